@@ -1,7 +1,8 @@
 /** Cases that a live server does not produce on demand. */
 import { expect, test } from "@playwright/test";
 import { paths } from "../src/components/charts/paths";
-import { backlog, DASH, dateTime, rate, total } from "../src/lib/format";
+import { hasStoppedItself } from "../src/lib/attention";
+import { backlog, DASH, dateTime, rate, total, visibleText } from "../src/lib/format";
 import { indentJson } from "../src/lib/json";
 
 test("an unknown value is a dash, and zero is not", () => {
@@ -26,4 +27,13 @@ test("indenting a row changes none of its values", () => {
     "  ]",
     "}",
   ]);
+});
+
+test("stray spaces and control characters are visible", () => {
+  expect(visibleText(" x  y\r\n😀 ")).toBe("␣x  y␍␊😀␣");
+});
+
+test("a stop at the error ratio is not taken for a pause", () => {
+  const reasons = ["drained", "9 rows failed [dlq-ratio]; has the data changed?"];
+  expect(reasons.map((reason) => hasStoppedItself({ phase: "paused", reason }))).toEqual([false, true]);
 });

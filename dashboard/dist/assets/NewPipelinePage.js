@@ -1,4 +1,4 @@
-import{H as e,Q as a,U as n,d as r,f as i}from"./index.js";import{t}from"./ManifestEditor.js";var o=a(),s=`apiVersion: etl.router/v1
+import{$ as e,U as a,W as n,f as r,p as i}from"./index.js";import{t}from"./ManifestEditor.js";var o=e(),s=`apiVersion: etl.router/v1
 kind: Pipeline
 metadata:
   name: my-pipeline
@@ -13,4 +13,4 @@ spec:
   sink:
     name: out
     blackhole: {}
-`;async function c({text:a}){let{pipelines:r}=await n(e.POST(`/v1/plan`,{body:{manifest:a}})),[t]=r;if(!t||r.length>1)throw Error("The manifest must have exactly one pipeline. Use `conveyorctl apply` for others.");if(t.fromVersion>0||t.phase)throw Error(`\`${i(t)}\` already exists. Choose another name, or edit it on its own page.`);return t}function l(){return o.jsxs(o.Fragment,{children:[o.jsx(r,{title:`New pipeline`}),o.jsx(t,{draftKey:`new`,stored:{text:s,version:0},plan:c})]})}export{l as default};
+`;async function c({text:e}){let{pipelines:r}=await n(a.POST(`/v1/plan`,{body:{manifest:e}})),[t]=r;if(!t||r.length>1)throw Error("The manifest must have exactly one pipeline. Use `conveyorctl apply` for others.");if(t.fromVersion>0||t.phase)throw Error(`\`${i(t)}\` already exists. Choose another name, or edit it on its own page.`);return t}function l(){return o.jsxs(o.Fragment,{children:[o.jsx(r,{title:`New pipeline`}),o.jsx(t,{draftKey:`new`,stored:{text:s,version:0},plan:c})]})}export{l as default};

@@ -27,6 +27,9 @@ test("dead letters are queried, corrected, replayed and purged", async ({ page, 
 
   await page.getByRole("row", { name: '"id":11,' }).getByRole("button").click();
   await retype(page, '"id": 11', '"id": 1100,');
+  // Playwright declines to discard the correction.
+  await page.keyboard.press("Escape");
+  await page.keyboard.press("Escape");
   await confirm(page, "Replay this row…");
   await expect(page.getByText("Dry run: 1 row would be replayed")).toBeVisible();
   await confirm(page, "Replay");
@@ -38,4 +41,16 @@ test("dead letters are queried, corrected, replayed and purged", async ({ page, 
   await expect(page.getByText("1 row would be deleted", { exact: true })).toBeVisible();
   await confirm(page, "Delete permanently");
   await expect(card(page, "By step and reason").getByRole("cell").nth(2)).toHaveText("10");
+
+  await page.getByLabel("SQL condition").fill(`row_json LIKE '%"id":11,%'`);
+  await button(page, "Filter").click();
+  await page.getByLabel("Include replayed").check();
+  await page.reload();
+  await expect(inspect).toHaveCount(1);
+  await expect(page.getByRole("cell", { name: "replayed", exact: true })).toBeVisible();
+
+  // A selection whose group is gone does not turn into all groups.
+  await page.goto(page.url().replace(/\?.*/, "?step=gone"));
+  await button(page, "Purge…").click();
+  await expect(page.getByText("0 rows would be deleted", { exact: true })).toBeVisible();
 });

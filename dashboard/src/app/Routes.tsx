@@ -1,12 +1,12 @@
-import { lazy } from "react";
 import { Empty } from "../components/States";
+import { lazyPage } from "../lib/lazy";
 import { ClusterPage } from "../pages/cluster/ClusterPage";
 import { DeadLettersPage } from "../pages/dead-letters/DeadLettersPage";
 import { PipelinePage } from "../pages/pipeline/PipelinePage";
 import { PipelinesPage } from "../pages/pipelines/PipelinesPage";
 
-const GraphqlPage = lazy(() => import("../pages/graphql/GraphqlPage"));
-const NewPipelinePage = lazy(() => import("../pages/manifest/NewPipelinePage"));
+const GraphqlPage = lazyPage(() => import("../pages/graphql/GraphqlPage"));
+const NewPipelinePage = lazyPage(() => import("../pages/manifest/NewPipelinePage"));
 
 export function Routes({ segments }: { segments: string[] }) {
   const [section = "pipelines", namespace, name, tab = ""] = segments;

@@ -1,4 +1,5 @@
 import type { Api } from "../api/types";
+import { hasStoppedItself, type PhaseAndReason } from "../lib/attention";
 import type { Maybe } from "../lib/format";
 import type { Tone } from "./Notice";
 
@@ -20,7 +21,8 @@ export function Status({ tone, children }: { tone: Tone; children: string }) {
   );
 }
 
-export function PhaseBadge({ phase }: { phase: Api["Phase"] }) {
+export function PhaseBadge({ phase, reason }: PhaseAndReason) {
+  if (hasStoppedItself({ phase, reason })) return <Status tone="bad">stopped</Status>;
   return <Status tone={PHASE_TONES[phase]}>{phase}</Status>;
 }
 

@@ -1,6 +1,6 @@
 import type { ReactNode } from "react";
 import type { Api } from "../api/types";
-import { valueText } from "../lib/format";
+import { valueText, visibleText } from "../lib/format";
 import { Scroll } from "./Layout";
 
 export interface Column<T> {
@@ -51,7 +51,7 @@ export function Value({ value }: { value: unknown }) {
   const text = valueText(value);
   return (
     <span className="cell mono truncate" title={text}>
-      {text}
+      {visibleText(text)}
     </span>
   );
 }

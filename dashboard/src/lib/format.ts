@@ -66,3 +66,13 @@ export function total(values: Maybe<number>[]) {
 /** A JSON value from a row. */
 export const valueText = (value: unknown) =>
   typeof value === "string" ? value : JSON.stringify(value ?? null);
+
+/** Text on one line, with symbols for control characters and for spaces at its ends. */
+export function visibleText(text: string) {
+  const symbols = text.replace(/[^ -\uffff]/g, (control) =>
+    String.fromCharCode(0x2400 + control.charCodeAt(0)),
+  );
+  return symbols.replace(/ +/g, (run, at: number) =>
+    at === 0 || at + run.length === text.length ? "␣".repeat(run.length) : run,
+  );
+}

@@ -1,7 +1,7 @@
 import { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
 import { bracketMatching, syntaxHighlighting } from "@codemirror/language";
 import { EditorState, type Extension } from "@codemirror/state";
-import { EditorView, keymap, lineNumbers } from "@codemirror/view";
+import { EditorView, highlightSpecialChars, keymap, lineNumbers } from "@codemirror/view";
 import { classHighlighter } from "@lezer/highlight";
 import { useEffect, useEffectEvent, useRef } from "react";
 import { flushSync } from "react-dom";
@@ -27,6 +27,8 @@ interface Props {
   /** Must keep its identity between renders. */
   language?: Extension;
   readOnly?: boolean;
+  /** Keeps and shows carriage returns, instead of taking them for line ends. */
+  exact?: boolean;
   findings?: Api["Finding"][];
   onChange?: (value: string) => void;
   /** Called on Ctrl+Enter. */
@@ -34,7 +36,16 @@ interface Props {
 }
 
 /** A code editor. Tab moves the focus, as everywhere else. */
-export function Editor({ label, value, language, readOnly = false, findings, onChange, onSubmit }: Props) {
+export function Editor({
+  label,
+  value,
+  language,
+  readOnly = false,
+  exact,
+  findings,
+  onChange,
+  onSubmit,
+}: Props) {
   const parent = useRef<HTMLDivElement>(null);
   const view = useRef<EditorView>(null);
   const initial = useEffectEvent(() => value);
@@ -52,6 +63,7 @@ export function Editor({ label, value, language, readOnly = false, findings, onC
       doc: initial(),
       extensions: [
         language ?? [],
+        exact ? [EditorState.lineSeparator.of("\n"), highlightSpecialChars()] : [],
         lineNumbers(),
         history(),
         bracketMatching(),
@@ -71,7 +83,7 @@ export function Editor({ label, value, language, readOnly = false, findings, onC
     });
     view.current = created;
     return () => created.destroy();
-  }, [label, language, readOnly]);
+  }, [label, language, readOnly, exact]);
 
   useEffect(() => {
     const state = view.current?.state;

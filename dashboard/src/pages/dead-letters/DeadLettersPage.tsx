@@ -18,7 +18,7 @@ const COLUMNS: Column<Pipeline>[] = [
     ),
   },
   { title: "Namespace", className: "wide-only", cell: (p) => p.namespace },
-  { title: "Phase", className: "wide-only", cell: (p) => <PhaseBadge phase={p.phase} /> },
+  { title: "Phase", className: "wide-only", cell: (p) => <PhaseBadge phase={p.phase} reason={p.reason} /> },
   { title: "Failing now", className: "number", cell: (p) => rate(p.errorsPerSecond) },
   { title: "Failed in total", className: "number", cell: (p) => count(p.deadLetters) },
 ];

@@ -22,7 +22,9 @@ export default function DeadLettersTab({ id, activity }: TabProps) {
   const { params } = useRoute();
   // The graph links here with a stage's name, and the table with an id.
   const find = (key: "stepId" | "step") => groups.data?.items.find((g) => g[key] === params.get("step"));
-  const step = find("stepId") ?? find("step");
+  const chosen = params.get("step");
+  // A step without dead letters stays selected: otherwise Replay and Purge would apply to all others.
+  const step = chosen ? (find("stepId") ?? find("step") ?? { step: chosen, stepId: chosen }) : undefined;
   const scope = step && { ...step, code: params.get("code") ?? undefined };
   const isSelected = (other: Group) =>
     other.stepId === scope?.stepId && (!scope.code || other.code === scope.code);

@@ -16,6 +16,7 @@ const FACTS = {
   column_name: "Column",
   source: "Source",
   split: "Split",
+  line: "Line",
   position: "Position",
   plan_version: "Version",
   attempts: "Attempts",
@@ -31,14 +32,18 @@ interface Props {
 export function LetterDialog({ letter, onReplay, onClose }: Props) {
   const { mayOperate } = useIdentity();
   const [edited, setEdited] = useState<string>();
+  const editable = mayOperate && letter.preview == null;
   const decoded = letter.row_json != null;
-  const original = decoded ? indentJson(valueText(letter.row_json)) : valueText(letter.raw ?? "");
+  const original = decoded
+    ? indentJson(valueText(letter.row_json))
+    : valueText(letter.preview ?? letter.raw ?? "");
   const corrected = edited === undefined ? letter : { ...letter, [decoded ? "row_json" : "raw"]: edited };
   const mistake = edited === undefined ? undefined : findMistake(edited, letter);
   return (
     <Dialog
       title="Dead letter"
       onClose={onClose}
+      mayClose={() => (edited ?? original) === original || confirm("Discard the correction?")}
       action={
         mayOperate && (
           <button className="button primary" disabled={!!mistake} onClick={() => onReplay(corrected)}>
@@ -49,7 +54,7 @@ export function LetterDialog({ letter, onReplay, onClose }: Props) {
     >
       <Notice tone="bad">
         <strong>{valueText(letter.code)}</strong>
-        <Sentence text={valueText(letter.message)} />
+        <p className="wrap">{valueText(letter.message)}</p>
       </Notice>
       <dl className="facts">
         {Object.entries(FACTS).map(
@@ -61,17 +66,30 @@ export function LetterDialog({ letter, onReplay, onClose }: Props) {
             ),
         )}
       </dl>
+      {letter.raw_is_hex === true && (
+        <Notice tone="info">
+          The record is not UTF-8, so its bytes are shown in hex. To correct it, edit the hex or replace all
+          of it with text.
+        </Notice>
+      )}
+      {letter.preview != null && (
+        <Notice tone="info">
+          The row is too large to show here, so this is its beginning. A replay uses all of it. To read or
+          correct it, use <code>conveyorctl dlq show</code>.
+        </Notice>
+      )}
       <Card
-        title={decoded ? "Row" : "Record as it was read"}
+        title={letter.raw == null ? "Row" : "Record as it was read"}
         footer={
-          mayOperate && "If the row is wrong, correct it here. If the pipeline is, change its manifest first."
+          editable && "If the row is wrong, correct it here. If the pipeline is, change its manifest first."
         }
       >
         <Editor
           label="Row"
           language={decoded ? JSON_LANGUAGE : undefined}
           value={edited ?? original}
-          readOnly={!mayOperate}
+          readOnly={!editable}
+          exact
           onChange={setEdited}
         />
       </Card>

@@ -2,25 +2,40 @@ import { RefreshCw, RotateCcw, Trash2 } from "lucide-react";
 import { useState } from "react";
 import { useIdentity } from "../../api/session";
 import type { Api, PipelineId } from "../../api/types";
+import { Status } from "../../components/Indicators";
 import { Card } from "../../components/Layout";
-import { Sentence } from "../../components/Notice";
 import { Empty, Loaded } from "../../components/States";
 import { Table, Value, type Column } from "../../components/Table";
 import { dateTime, valueText } from "../../lib/format";
+import { setParams, useRoute } from "../../lib/route";
 import { LetterDialog } from "./LetterDialog";
 import { PurgeDialog } from "./PurgeDialog";
-import { refresh, useLetters, type Letter, type Scope } from "./queries";
+import { refresh, useLetters, type Filter, type Letter, type Scope } from "./queries";
 import { ReplayDialog } from "./ReplayDialog";
+
+const STATUS: Column<Letter> = {
+  title: "Status",
+  cell: ({ status }) =>
+    typeof status === "string" && (
+      <Status tone={status === "open" ? "bad" : "neutral"}>{status.replace("-", " ")}</Status>
+    ),
+};
 
 /** The dead letters of a step or of all, and the actions on exactly that selection. */
 export function Letters({ id, scope }: { id: PipelineId; scope?: Scope }) {
   const { mayOperate } = useIdentity();
-  const [typed, setTyped] = useState("");
-  const [where, setWhere] = useState("");
-  const [all, setAll] = useState(false);
+  const { params } = useRoute();
+  const where = params.get("where") ?? "";
+  const all = params.has("all");
+  const [draft, setDraft] = useState<string>();
+  const typed = draft ?? where;
+  const submit = () => {
+    setParams({ where: typed });
+    setDraft(undefined);
+  };
   const [opened, setOpened] = useState<Letter>();
   const [replaying, setReplaying] = useState<Api["ReplayBody"]>();
-  const [purging, setPurging] = useState(false);
+  const [purging, setPurging] = useState<Filter>();
   const filterBy = (condition: string) => ({
     stepId: scope?.stepId,
     code: scope?.code,
@@ -36,11 +51,12 @@ export function Letters({ id, scope }: { id: PipelineId; scope?: Scope }) {
       className: "muted wide-only",
       cell: (letter) => dateTime(Date.parse(valueText(letter.failed_at)) * 1000),
     },
-    { title: "Error", className: "wrap", cell: (letter) => <Sentence text={valueText(letter.message)} /> },
+    ...(all ? [STATUS] : []),
+    { title: "Error", className: "wrap", cell: (letter) => valueText(letter.message) },
     {
       title: "Row",
       className: "wide-only",
-      cell: (letter) => <Value value={letter.row_json ?? letter.raw} />,
+      cell: (letter) => <Value value={letter.preview ?? letter.row_json ?? letter.raw} />,
     },
     {
       title: "Details",
@@ -60,24 +76,28 @@ export function Letters({ id, scope }: { id: PipelineId; scope?: Scope }) {
         aria-label="SQL condition"
         placeholder="SQL condition, such as attempts > 1"
         value={typed}
-        onChange={(event) => setTyped(event.target.value)}
-        onKeyDown={(event) => event.key === "Enter" && setWhere(typed)}
+        onChange={(event) => setDraft(event.target.value)}
+        onKeyDown={(event) => event.key === "Enter" && submit()}
       />
       {typed !== where && (
-        <button className="button" onClick={() => setWhere(typed)}>
+        <button className="button" onClick={submit}>
           Filter
         </button>
       )}
       <label>
-        <input type="checkbox" checked={all} onChange={(event) => setAll(event.target.checked)} /> Include
-        replayed
+        <input
+          type="checkbox"
+          checked={all}
+          onChange={(event) => setParams({ all: event.target.checked ? "true" : "" })}
+        />{" "}
+        Include replayed
       </label>
       <button className="icon-button" aria-label="Refresh" title="Refresh" onClick={() => void refresh(id)}>
         <RefreshCw />
       </button>
       {mayOperate && (
         <>
-          <button className="button" onClick={() => setPurging(true)}>
+          <button className="button" onClick={() => setPurging(filter)}>
             <Trash2 /> Purge…
           </button>
           <button className="button primary" onClick={() => setReplaying({ filter })}>
@@ -101,7 +121,9 @@ export function Letters({ id, scope }: { id: PipelineId; scope?: Scope }) {
           letters.length ? (
             <Table label="Rows" columns={columns} rows={letters} />
           ) : (
-            <Empty title="No open rows match">They were replayed, or the selection excludes them.</Empty>
+            <Empty title="No open rows match">
+              They were replayed or purged, or the selection excludes them.
+            </Empty>
           )
         }
       </Loaded>
@@ -120,7 +142,7 @@ export function Letters({ id, scope }: { id: PipelineId; scope?: Scope }) {
           onClose={() => setReplaying(undefined)}
         />
       )}
-      {purging && <PurgeDialog id={id} filter={filter} onClose={() => setPurging(false)} />}
+      {purging && <PurgeDialog id={id} filter={purging} onClose={() => setPurging(undefined)} />}
     </Card>
   );
 }

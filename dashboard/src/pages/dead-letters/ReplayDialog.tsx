@@ -64,8 +64,8 @@ export function ReplayDialog({ id, request: chosen, onStarted, onClose }: Props)
         </label>
       )}
       <p>
-        Rows go through the failed step and all later ones, with the current manifest. A row that fails again
-        stays a dead letter.
+        Rows go through the failed step and all later ones, with the current manifest. The dry run only counts
+        them. A row that fails again stays a dead letter, and can be replayed after the manifest is changed.
       </p>
       <ErrorNotice error={start.error} />
     </Dialog>

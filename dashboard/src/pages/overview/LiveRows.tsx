@@ -1,7 +1,7 @@
 import { useQuery } from "@tanstack/react-query";
 import { Lock } from "lucide-react";
 import { useState } from "react";
-import { api, body } from "../../api/client";
+import { api, body, problemOf } from "../../api/client";
 import { useIdentity } from "../../api/session";
 import type { Api, PipelineId } from "../../api/types";
 import { Empty, Loaded } from "../../components/States";
@@ -77,7 +77,7 @@ function Tap({
       if (old && !next.rows.length) return old;
       return { ...next, rows: [...next.rows.toReversed(), ...(old?.rows ?? [])].slice(0, MAX_ROWS) };
     },
-    refetchInterval: following && 1500,
+    refetchInterval: ({ state }) => following && problemOf(state.error)?.status !== 403 && 1500,
     refetchOnWindowFocus: following,
     gcTime: 0,
   });

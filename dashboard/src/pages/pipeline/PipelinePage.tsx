@@ -1,4 +1,3 @@
-import { lazy } from "react";
 import { useActivity } from "../../api/live";
 import { fullName, type Pipeline, type PipelineId } from "../../api/types";
 import { Boundary } from "../../components/Boundary";
@@ -7,31 +6,33 @@ import { PageHeader } from "../../components/Layout";
 import { Logs } from "../../components/Logs";
 import { Notice, Sentence } from "../../components/Notice";
 import { Empty, Streamed } from "../../components/States";
+import { hasStoppedItself } from "../../lib/attention";
 import { duration } from "../../lib/format";
+import { lazyPage } from "../../lib/lazy";
 import { pipelineHref } from "../../lib/route";
 import { Actions } from "./Actions";
 import type { TabProps } from "./tab";
 import { TasksTab } from "./TasksTab";
 
 const TABS = [
-  { path: "", label: "Overview", needsPlan: true, View: lazy(() => import("../overview/OverviewTab")) },
+  { path: "", label: "Overview", needsPlan: true, View: lazyPage(() => import("../overview/OverviewTab")) },
   {
     path: "dead-letters",
     label: "Dead letters",
     needsPlan: true,
-    View: lazy(() => import("../dead-letters/DeadLettersTab")),
+    View: lazyPage(() => import("../dead-letters/DeadLettersTab")),
   },
   {
     path: "manifest",
     label: "Manifest",
     needsPlan: false,
-    View: lazy(() => import("../manifest/ManifestTab")),
+    View: lazyPage(() => import("../manifest/ManifestTab")),
   },
   {
     path: "versions",
     label: "Versions",
     needsPlan: true,
-    View: lazy(() => import("../versions/VersionsTab")),
+    View: lazyPage(() => import("../versions/VersionsTab")),
   },
   { path: "tasks", label: "Tasks", needsPlan: true, View: TasksTab },
   {
@@ -51,7 +52,7 @@ export function PipelinePage({ id, tab }: { id: PipelineId; tab: string }) {
       <PageHeader title={id.name}>
         {pipeline && (
           <>
-            <PhaseBadge phase={pipeline.phase} />
+            <PhaseBadge phase={pipeline.phase} reason={pipeline.reason} />
             <span className="muted">
               {id.namespace}
               {pipeline.version > 0 && ` · version ${pipeline.version}`}
@@ -101,7 +102,11 @@ function Reasons({ pipeline: { phase, reason, waiting, waits } }: { pipeline: Pi
         </Notice>
       )}
       {reason && reason !== waiting?.reason && (
-        <Notice tone={phase === "running" ? "info" : PHASE_TONES[phase]}>
+        <Notice
+          tone={
+            hasStoppedItself({ phase, reason }) ? "bad" : phase === "running" ? "info" : PHASE_TONES[phase]
+          }
+        >
           <Sentence text={reason} />
         </Notice>
       )}

@@ -5,15 +5,10 @@ import { fullName, type Api, type Pipeline } from "../../api/types";
 import { PHASE_TONES } from "../../components/Indicators";
 import { Fact, PageHeader } from "../../components/Layout";
 import { Empty, Streamed } from "../../components/States";
+import { needsAttention } from "../../lib/attention";
 import { count, plural, rate, total } from "../../lib/format";
 import { setParams, useRoute } from "../../lib/route";
 import { PipelineTable } from "./PipelineTable";
-
-const needsAttention = ({ phase, reason, waits, waiting }: Pipeline) =>
-  phase === "failed" ||
-  phase === "degraded" ||
-  waits.length > 0 ||
-  (waiting ? waiting.cause !== "disabled" : phase === "pending" && !!reason);
 
 export function PipelinesPage() {
   const { mayOperate, standalone } = useIdentity();

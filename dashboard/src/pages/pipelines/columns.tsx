@@ -1,7 +1,8 @@
 import type { ReactNode } from "react";
-import { fullName, type Pipeline } from "../../api/types";
+import { type Pipeline } from "../../api/types";
 import { Sparkline } from "../../components/charts/Line";
 import { PhaseBadge } from "../../components/Indicators";
+import { isFallingBehind } from "../../lib/attention";
 import { ago, backlog, count, rate, type Maybe } from "../../lib/format";
 import { pipelineHref } from "../../lib/route";
 
@@ -14,12 +15,16 @@ interface Column {
 }
 
 const collator = new Intl.Collator("en", { numeric: true });
-export const byName = (a: Pipeline, b: Pipeline) => collator.compare(fullName(a), fullName(b));
+export const byName = (a: Pipeline, b: Pipeline) =>
+  collator.compare(a.name, b.name) || collator.compare(a.namespace, b.namespace);
 const by = (value: (pipeline: Pipeline) => Maybe<number>) => (a: Pipeline, b: Pipeline) =>
   (value(a) ?? -1) - (value(b) ?? -1);
 
 function Name({ pipeline }: { pipeline: Pipeline }) {
-  const bottleneck = pipeline.bottleneck && `bottleneck at ${pipeline.bottleneck.stage.replace(":", " ")}`;
+  const behind = isFallingBehind(pipeline);
+  const bottleneck =
+    pipeline.bottleneck &&
+    `${behind ? "falling behind, " : ""}bottleneck at ${pipeline.bottleneck.stage.replace(":", " ")}`;
   const note = (
     pipeline.waiting?.reason ??
     pipeline.waits[0]?.reason ??
@@ -35,7 +40,7 @@ function Name({ pipeline }: { pipeline: Pipeline }) {
       <span className="muted small truncate" title={note}>
         {pipeline.namespace}
         {note && " · "}
-        {waits ? (
+        {waits || behind ? (
           <strong className="toned" data-tone="warn">
             {note}
           </strong>
@@ -52,7 +57,7 @@ export const COLUMNS: Column[] = [
   {
     title: "Phase",
     width: 116,
-    cell: (p) => <PhaseBadge phase={p.phase} />,
+    cell: (p) => <PhaseBadge phase={p.phase} reason={p.reason} />,
     compare: (a, b) => collator.compare(a.phase, b.phase),
   },
   {

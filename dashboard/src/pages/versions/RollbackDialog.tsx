@@ -1,6 +1,7 @@
 import { useMutation } from "@tanstack/react-query";
 import { useState } from "react";
 import { api, ifMatch } from "../../api/client";
+import { useIdentity } from "../../api/session";
 import { PlanChanges, StateLossConsent } from "../../components/changes/PlanChanges";
 import { Dialog } from "../../components/Dialog";
 import { ErrorNotice } from "../../components/Notice";
@@ -8,6 +9,7 @@ import { Loaded } from "../../components/States";
 import { useDiff, type VersionPair } from "./useDiff";
 
 export function RollbackDialog({ id, from, to, onClose }: VersionPair & { onClose: () => void }) {
+  const { standalone } = useIdentity();
   const diff = useDiff({ id, from, to });
   const [acceptStateLoss, setAccepted] = useState(false);
   const rollback = useMutation({
@@ -30,6 +32,12 @@ export function RollbackDialog({ id, from, to, onClose }: VersionPair & { onClos
       }
     >
       <p>Its plan becomes a new version. Rows that were already written stay.</p>
+      {!standalone && (
+        <p>
+          If the pipeline uses stored objects, such as a Source, it no longer follows their edits until its
+          manifest is applied again.
+        </p>
+      )}
       <ErrorNotice error={rollback.error} />
       <Loaded query={diff}>
         {({ changes }) => (

@@ -1,16 +1,19 @@
 # syntax=docker/dockerfile:1
-# Two static binaries, no shell, no root. Build from the root of the repository:
+# Two programs and their libraries, no shell, no root. Build from the root of the repository:
 #   docker build -f deploy/docker/Dockerfile -t conveyor .
-FROM rust:1.95-alpine AS build
-RUN apk add --no-cache build-base perl linux-headers ca-certificates
+# The C library is glibc, as in the tests: the file source needs the creation times of files.
+FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
     cargo build --release --locked -p conveyor-cli -p conveyor-operator \
     && cp target/release/conveyorctl target/release/conveyor-operator / \
     && install -d -o 65532 -g 65532 /empty
+RUN mkdir /libraries && ldd /conveyorctl /conveyor-operator | grep -oP '/\S+(?= \(0x)' | sort -u \
+    | xargs cp --dereference --parents --target-directory=/libraries
 
 FROM scratch
+COPY --from=build /libraries /
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build /conveyorctl /conveyorctl
 COPY --from=build /conveyor-operator /conveyor-operator

@@ -30,7 +30,7 @@ def conveyor() -> Image:
     said = dict(re.findall(r"^([A-Z]+) (.*)$", stage, re.MULTILINE))
     sources = {"/conveyorctl": CONVEYORCTL, "/conveyor-operator": OPERATOR}
     files = {path: str(source) for path, source in sources.items() if f" {path}\n" in stage and source.exists()}
-    # The real image has static programs.
+    # The Dockerfile finds the libraries in the same way.
     libraries = [path for program in files.values() for path in re.findall(r"(/\S+) \(0x", call("ldd", program))]
     variables = dict(pair.split("=", 1) for pair in said["ENV"].split())
     files |= {path: path for path in [*libraries, variables["SSL_CERT_FILE"]] if Path(path).exists()}

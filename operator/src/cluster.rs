@@ -4,6 +4,7 @@
 mod autoscale;
 mod blockers;
 mod credentials;
+mod deletion;
 mod inject;
 mod members;
 mod pods;
@@ -25,7 +26,7 @@ use self::members::Step;
 pub(crate) use self::pods::SECRETS_FOLDER;
 pub(crate) use self::schema::definition;
 use self::schema::join;
-use self::spec::{DeletionPolicy, Spec};
+use self::spec::Spec;
 use crate::conditions::{self, Condition};
 use crate::context::Context;
 use crate::kubernetes::{Kind, Kubernetes, MANAGER, name, namespace, owner};
@@ -99,18 +100,21 @@ impl Cluster {
         })
     }
 
-    /// The metadata of an object that is deleted with the cluster.
+    /// The metadata of an object that Kubernetes deletes with the cluster.
     fn metadata(&self, name: &str, component: &str) -> Value {
         json!({"namespace": self.namespace, "name": name, "labels": self.labels(component), "ownerReferences": owner(&self.object)})
     }
 
-    /// The metadata of an object that holds state, and follows the deletion policy.
-    fn state_metadata(&self, suffix: &str) -> Value {
-        let mut metadata = self.metadata(&self.child(suffix), suffix);
-        if self.spec.deletion_policy == DeletionPolicy::Retain {
-            metadata["ownerReferences"] = Value::Null;
-        }
+    /// The metadata of an object that only [`deletion`] may delete: it holds state, or sidecars need it for their last commit.
+    fn unowned_metadata(&self, name: &str, component: &str) -> Value {
+        let mut metadata = self.metadata(name, component);
+        metadata["ownerReferences"] = Value::Null;
         metadata
+    }
+
+    /// The same for a Secret, ConfigMap or claim.
+    fn state_metadata(&self, suffix: &str) -> Value {
+        self.unowned_metadata(&self.child(suffix), suffix)
     }
 
     /// One of its objects. An unrelated object of that name is an error, and is never taken over.
@@ -145,7 +149,7 @@ impl fmt::Display for Cluster {
 /// One pass.
 pub(crate) async fn reconcile(context: Arc<Context>, object: Value) -> Result<Duration> {
     if finalizer::is_deleted(&object) {
-        return finalize(&context, &object).await;
+        return deletion::finalize(&context, &object).await;
     }
     finalizer::add(&context.kube, Kind::CLUSTER, &object).await?;
     let mut all = Vec::new();
@@ -165,21 +169,6 @@ pub(crate) async fn reconcile(context: Arc<Context>, object: Value) -> Result<Du
     context.kube.set_status(Kind::CLUSTER, &object, status).await?;
     let progressing = all.iter().any(|condition| condition.name == "Progressing" && condition.status);
     failure.map_or(Ok(if progressing { SOON } else { LATER }), Err)
-}
-
-/// Keeps the routers until the sidecars have committed and stopped. Owner references delete the rest.
-async fn finalize(context: &Context, object: &Value) -> Result<Duration> {
-    if let Ok(cluster) = Cluster::parse(object.clone())
-        && !finalizer::is_overdue(
-            object,
-            Duration::from_secs(cluster.spec.sidecars.drain_seconds.into()),
-            context.now(),
-        )
-        && sidecars::stop(&context.kube, &cluster).await?
-    {
-        return Ok(SOON);
-    }
-    finalizer::remove(&context.kube, Kind::CLUSTER, object).await.map(|()| LATER)
 }
 
 /// Returns the status without its conditions.
@@ -245,10 +234,14 @@ fn services_and_budgets(cluster: &Cluster, one_node: bool) -> Vec<(Kind, Value)>
     for component in [ROUTER, SIDECAR] {
         let (metadata, labels) =
             (cluster.metadata(&cluster.child(component), component), cluster.labels(component));
+        let of_service = match component {
+            ROUTER => cluster.unowned_metadata(&cluster.child(ROUTER), ROUTER),
+            _ => metadata.clone(),
+        };
         // Routers are not ready until they have found each other.
         all.push((
             Kind::SERVICE,
-            json!({"metadata": metadata, "spec": {
+            json!({"metadata": of_service, "spec": {
                 "clusterIP": "None", "publishNotReadyAddresses": true, "selector": labels,
                 "ports": [https, {"name": "grpc", "port": GRPC_PORT}],
             }}),

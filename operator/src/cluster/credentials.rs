@@ -39,13 +39,15 @@ pub(super) async fn reconcile(context: &Context, cluster: &Cluster) -> Result<Co
         all.push((name, json!({"ca.crt": ca, "token": encode(&token.current.private)})));
     }
     for (name, data) in all {
-        let secret = json!({"metadata": cluster.metadata(&cluster.child(name), name), "data": data});
+        let secret = json!({"metadata": cluster.state_metadata(name), "data": data});
         cluster.apply(kube, Kind::SECRET, secret).await?;
     }
     // The pipelines' reconciler fills it.
-    let copies = cluster.child("secrets");
-    if cluster.get(kube, Kind::SECRET, &copies).await?.is_none() {
-        kube.create(Kind::SECRET, json!({"metadata": cluster.metadata(&copies, "secrets")})).await?;
+    let (copies, empty) = (cluster.child("secrets"), json!({"metadata": cluster.state_metadata("secrets")}));
+    match cluster.get(kube, Kind::SECRET, &copies).await? {
+        None => drop(kube.create(Kind::SECRET, empty).await?),
+        Some(found) if found["metadata"]["ownerReferences"].is_null() => {}
+        Some(_) => drop(kube.merge(Kind::SECRET, &cluster.namespace, &copies, empty).await?),
     }
     Ok(match (refusal, keys.advance(kube, &secret, &metadata, &policy, context.now()).await?) {
         (Some(error), _) => Condition::of_error(CONDITION, false, &error),

@@ -209,7 +209,7 @@ fn ordinal(cluster: &Cluster, pod: &str) -> Option<u32> {
     pod.strip_prefix(&cluster.child("router-"))?.parse().ok()
 }
 
-fn claim_ordinal(cluster: &Cluster, claim: &Value) -> Option<u32> {
+pub(super) fn claim_ordinal(cluster: &Cluster, claim: &Value) -> Option<u32> {
     ordinal(cluster, name(claim).strip_prefix("raft-")?)
 }
 
@@ -232,7 +232,7 @@ async fn apply(kube: &Kubernetes, template: &Template<'_>, size: u32) -> Result<
         ));
     }
     let object = json!({
-        "metadata": join(cluster.metadata(&name, ROUTER), json!({"annotations": {STORAGE: storage}})),
+        "metadata": join(cluster.unowned_metadata(&name, ROUTER), json!({"annotations": {STORAGE: storage}})),
         "spec": {
             "replicas": size,
             "serviceName": name,
@@ -240,7 +240,7 @@ async fn apply(kube: &Kubernetes, template: &Template<'_>, size: u32) -> Result<
             // No router is ready until all first ones run.
             "podManagementPolicy": "Parallel",
             "updateStrategy": {"type": "OnDelete"},
-            "persistentVolumeClaimRetentionPolicy": {"whenDeleted": cluster.spec.deletion_policy, "whenScaled": "Retain"},
+            "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain", "whenScaled": "Retain"},
             "template": template.router(),
             // With the server's defaults, or each apply would count as a change.
             "volumeClaimTemplates": [{

@@ -8,9 +8,9 @@ use super::members::Step;
 use super::pods::Template;
 use super::routers::Routers;
 use super::spec::Workload;
-use super::{Cluster, SIDECAR, autoscale, join};
+use super::{SIDECAR, autoscale, join};
 use crate::context::Context;
-use crate::kubernetes::{Kind, Kubernetes, items, name};
+use crate::kubernetes::Kind;
 
 /// A hash of the pod template, as the operator wrote it.
 const TEMPLATE: &str = "etl.router/template";
@@ -79,21 +79,6 @@ pub(super) async fn reconcile(
         kube.delete(other, &replaced).await?;
     }
     Ok(sidecars)
-}
-
-/// Stops the sidecars of a deleted cluster. Returns whether there are pods to wait for.
-pub(super) async fn stop(kube: &Kubernetes, cluster: &Cluster) -> Result<bool> {
-    let orphaning = items(&cluster.object["metadata"]["finalizers"]).iter().any(|one| one == "orphan");
-    for kind in [Kind::DEPLOYMENT, Kind::DAEMON_SET] {
-        let Some(workload) = cluster.get(kube, kind, &cluster.child(SIDECAR)).await? else { continue };
-        // `kubectl delete --cascade=orphan` leaves all pods running.
-        if orphaning || workload["metadata"]["ownerReferences"].is_null() {
-            return Ok(false);
-        }
-        kube.delete(kind, &workload).await?;
-    }
-    let pods = cluster.list(kube, Kind::POD).await?;
-    Ok(pods.iter().any(|pod| name(pod).starts_with(&cluster.child(SIDECAR))))
 }
 
 impl Sidecars {

@@ -6,6 +6,7 @@ pub(crate) const CLUSTER_MISSING: &str = "cluster-missing";
 pub(crate) const CLUSTER_SPEC: &str = "cluster-spec";
 pub(crate) const CLUSTER_STARTING: &str = "cluster-starting";
 pub(crate) const CREDENTIALS_DAMAGED: &str = "credentials-damaged";
+pub(crate) const DELETED_BEFORE: &str = "deleted-before";
 pub(crate) const INJECTION_REFUSED: &str = "injection-refused";
 pub(crate) const KUBERNETES_CONFLICT: &str = "kubernetes-conflict";
 pub(crate) const KUBERNETES_NAME_TAKEN: &str = "kubernetes-name-taken";

@@ -93,6 +93,14 @@ fn status(kind: Kind) -> Value {
             "version": one("integer", "The version of its plan."),
             "lastScheduleTime": one("string", "When a scheduled run was last started or skipped."),
             "nextScheduleTime": one("string", "When the next run is due."),
+            "missedRuns": {"type": "array", "description": "Scheduled runs that could not start.", "items": {
+                "type": "object", "properties": {
+                    "time": one("string", "When it was due."),
+                    "noInput": one("boolean", "Whether it only lacks input files."),
+                    "message": one("string", "Why it did not start."),
+                    "restart": one("string", "The value of `spec.restart` at that attempt."),
+                },
+            }},
             "services": list("The Services of its sources that listen."),
             "warnings": list("The planner's first warnings."),
         }),

@@ -15,9 +15,10 @@ use serde_json::{Map, Value};
 
 use self::schema::{forms, types};
 use crate::cluster::{GRPC_PORT, HTTP_PORT};
+use crate::conditions::parse_time;
 use crate::kubernetes::{items, name, text};
 use crate::pipeline::instances::{SCHEDULE, scheduled};
-use crate::pipeline::schedule::Schedule;
+use crate::pipeline::schedule::{Schedule, zone};
 use crate::{codes, finalizer};
 
 /// Errors, and warnings, that are reported for one resource.
@@ -86,8 +87,8 @@ impl Findings {
                 self.error("spec", &format!("give either `{one}` or `{many}`"));
             }
         }
-        if let Some(schedule) = spec["schedule"].as_str() {
-            if let Err(why) = Schedule::parse(schedule) {
+        if spec["schedule"].is_string() {
+            if let Err(why) = Schedule::of(spec) {
                 self.error(
                     "spec.schedule",
                     &format!("{why}; write a cron expression such as \"30 2 * * *\""),
@@ -97,9 +98,15 @@ impl Findings {
                 self.error("spec.schedule", "only a job has a schedule; add `mode: job`");
             }
         }
+        if zone(spec).is_none() {
+            self.error("spec.timeZone", "this time zone is not known; write a name such as Europe/Berlin");
+        }
+        if spec["scheduleFrom"].is_string() && parse_time(&spec["scheduleFrom"]).is_none() {
+            self.error("spec.scheduleFrom", "this is not a time; write it like \"2026-03-01T00:00:00Z\"");
+        }
         for (name, value) in spec["values"].as_object().into_iter().flatten() {
             if text(value).contains(SCHEDULE)
-                && (spec["schedule"].is_null() || scheduled(text(value), 0).is_none())
+                && (spec["schedule"].is_null() || scheduled(spec, text(value), 0).is_none())
             {
                 let help = "with `spec.schedule`, a whole value can be ${schedule.date}, ${schedule.previousDate} or ${schedule.time}";
                 self.error(&format!("spec.values.{name}"), help);

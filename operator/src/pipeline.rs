@@ -10,6 +10,7 @@ pub(crate) mod instances;
 mod objects;
 mod reconcile;
 mod round;
+mod runs;
 pub(crate) mod schedule;
 mod secrets;
 mod services;
@@ -121,6 +122,7 @@ impl Controller {
                 sidecars: 0,
                 revision: None,
                 run: None,
+                history: Arc::default(),
                 problem: bundle.problem.clone(),
             };
             match home.clone() {
@@ -221,7 +223,8 @@ fn reference(pipeline: &Value) -> Option<String> {
     ))
 }
 
-/// The cluster of a pipeline, and why it may not be edited there. It stays `bound` to the one that has its state while that exists.
+/// The cluster of a pipeline, and why it may not be edited there. It stays `bound` to the one that has its state, even
+/// if that is deleted: its volumes or its pods may remain.
 fn home(
     cache: &Cache,
     namespace: &str,
@@ -234,11 +237,7 @@ fn home(
             .map(|cluster| key(&cluster.object))
             .map_err(|error| Problem::of_error(&error))
     };
-    let Some(cluster) =
-        bound.split_once('/').and_then(|(namespace, name)| cache.get(Kind::CLUSTER, namespace, name))
-    else {
-        return Ok((find(named)?, None));
-    };
+    let Some((of, name)) = bound.split_once('/') else { return Ok((find(named)?, None)) };
     let moved = named.filter(|named| *named != bound).map(|named| {
         let help = format!("to start from the beginning in {named}, delete the resource and create it again");
         Problem::new(
@@ -246,5 +245,12 @@ fn home(
             format!("spec.clusterRef: its state is in the cluster {bound}; {help}"),
         )
     });
+    let Some(cluster) = cache.get(Kind::CLUSTER, of, name) else {
+        let why = format!(
+            "its state is in the cluster {bound}, which was deleted; create that again. To start from the beginning in another \
+             cluster, delete any remaining pods of the old one, delete this resource and create it again"
+        );
+        return Err(Problem::new("ClusterMissing", why));
+    };
     Ok((key(&cluster.object), moved.or_else(|| find(Some(bound)).err())))
 }

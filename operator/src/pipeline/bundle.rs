@@ -11,23 +11,27 @@ use conveyor_model::secret::{file_name, parts_of};
 use serde_json::{Value, json};
 
 use super::cache::{Cache, Resource};
+use super::secrets::bound_to_servers;
 use super::status::Problem;
 use crate::cluster::SECRETS_FOLDER;
 use crate::kubernetes::{Kind, items, name, namespace, text};
 use crate::yaml;
 
 /// The keys of a pipeline's spec that the operator handles, and routers do not get.
-const OWN_KEYS: [&str; 10] = [
+const OWN_KEYS: [&str; 13] = [
     "acceptStateLoss",
     "clusterRef",
     "deletionPolicy",
     "deletionTimeout",
     "enabled",
+    "historyLimit",
     "parallelismPerSidecar",
     "reset",
     "restart",
     "schedule",
+    "scheduleFrom",
     "suspend",
+    "timeZone",
 ];
 
 /// A pipeline with all that it names.
@@ -67,7 +71,9 @@ impl Bundle {
         for Resource { object, mistakes } in
             [pipeline].into_iter().chain(bundle.objects.values().map(Arc::as_ref))
         {
+            // Plans that an earlier release has applied use the plain names.
             find_secrets(&object["spec"], home, &mut bundle.secrets);
+            find_secrets(&bound_to_servers(manifest(object))["spec"], home, &mut bundle.secrets);
             if let (Some(mistakes), None) = (mistakes, &bundle.problem) {
                 bundle.problem =
                     Some(Problem::new(Problem::INVALID, format!("{}: {mistakes}", title(object))));
@@ -81,27 +87,27 @@ impl Bundle {
         for source in both(spec, "source", "sources") {
             bundle.sources.insert(source.as_str().or(source["name"].as_str()).unwrap_or("source").to_owned());
         }
-        bundle.hash = fnv1a(bundle.text(None));
+        bundle.hash = fnv1a(
+            bundle.documents(bundle.pipeline.clone()).map(|one| yaml::document(&one)).collect::<String>(),
+        );
         bundle
     }
 
-    /// The YAML for the routers.
-    pub(super) fn text(&self, parallelism: Option<u64>) -> String {
-        self.text_with(parallelism, |_| {})
+    fn documents(&self, pipeline: Value) -> impl Iterator<Item = Value> {
+        [pipeline].into_iter().chain(self.objects.values().map(|one| manifest(&one.object)))
     }
 
-    /// The same after an edit of the pipeline's manifest.
+    /// The YAML for the routers, after an edit of the pipeline's manifest.
     pub(super) fn text_with(&self, parallelism: Option<u64>, edit: impl FnOnce(&mut Value)) -> String {
         let mut pipeline = self.pipeline.clone();
         edit(&mut pipeline);
         if let Some(parallelism) = parallelism {
             pipeline["spec"]["parallelism"] = parallelism.into();
         }
-        let objects = self.objects.values().map(|one| manifest(&one.object));
-        [pipeline].into_iter().chain(objects).map(|one| yaml::document(&one)).collect()
+        self.documents(pipeline).map(|one| yaml::document(&bound_to_servers(one))).collect()
     }
 
-    /// A finding about the [text](Self::text) that was `sent`, with its resource and field in place of its line.
+    /// A finding about the [text](Self::text_with) that was `sent`, with its resource and field in place of its line.
     pub(super) fn describe(&self, sent: &str, finding: &Finding) -> String {
         let Finding { path, message, code, line, .. } = finding;
         let nth = sent.lines().take(*line as usize).filter(|line| *line == "---").count();

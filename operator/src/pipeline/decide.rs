@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use super::bundle::Bundle;
 use super::cache::Resource;
 use super::instances::{DUE, JOB};
+use super::runs::History;
 use super::schedule::Schedule;
 use super::status::Problem;
 use crate::conditions::{parse_time, timestamp};
@@ -24,9 +25,10 @@ use crate::kubernetes::{name, namespace};
 pub(super) const MANAGER: &str = conveyor_api::managed::KUBERNETES;
 /// The id of a scheduled run is its start time.
 pub(super) const RUN: &str = "run";
-const MANIFEST: &str = "manifest";
-const RESTART: &str = "restart";
-const RESET: &str = "reset";
+/// Its id is a fingerprint, which may be followed by hashes of values, each after a `/`.
+pub(super) const MANIFEST: &str = "manifest";
+pub(super) const RESTART: &str = "restart";
+pub(super) const RESET: &str = "reset";
 const ACCEPT: &str = "acceptStateLoss";
 const SIDECARS: &str = "sidecars";
 const MAX_PARALLELISM: u64 = 1024;
@@ -35,6 +37,7 @@ const MAX_PARALLELISM: u64 = 1024;
 pub(super) type Ids = Vec<(&'static str, String)>;
 
 /// What an EtlPipeline asks for.
+#[derive(Clone)]
 pub(super) struct Wanted {
     pub(super) resource: Arc<Resource>,
     pub(super) bundle: Arc<Bundle>,
@@ -44,6 +47,7 @@ pub(super) struct Wanted {
     pub(super) revision: Option<String>,
     /// If its values follow the schedule: when the current run is or was due.
     pub(super) run: Option<i64>,
+    pub(super) history: Arc<History>,
     /// Why it cannot be applied.
     pub(super) problem: Option<Problem>,
 }
@@ -71,7 +75,13 @@ pub(super) fn is_managed(seen: &PipelineSummary) -> bool {
     seen.managed_by.as_deref() == Some(MANAGER)
 }
 
-fn is_active(seen: &PipelineSummary) -> bool {
+/// Whether it was stopped from outside. Only an edit or a restart ends a pause for too many dead letters.
+pub(super) fn is_interrupted(seen: &PipelineSummary) -> bool {
+    seen.phase == Phase::Paused
+        && !seen.reason.as_deref().unwrap_or_default().contains(&format!("[{DLQ_RATIO}]"))
+}
+
+pub(super) fn is_active(seen: &PipelineSummary) -> bool {
     matches!(seen.phase, Open::Known(Phase::Pending | Phase::Running | Phase::Degraded))
 }
 
@@ -103,39 +113,48 @@ impl Wanted {
 
     /// When a scheduled job is due. Runs that were missed count as one, unless each has its own values.
     pub(super) fn next_run(&self, seen: Option<&PipelineSummary>) -> Option<i64> {
-        let schedule = Schedule::parse(self.spec()["schedule"].as_str()?).ok()?;
+        let schedule = Schedule::of(self.spec()).ok()?;
         let id = if self.run.is_some() { DUE } else { RUN };
         let last = seen.and_then(|seen| parse_time(&json!(seen.done.get(id))));
         if self.run > last {
             return self.run;
         }
-        schedule.after(last.max(parse_time(&self.object()["metadata"]["creationTimestamp"]))?)
+        schedule.after(
+            last.max(self.skipped_until())
+                .max(parse_time(&self.object()["metadata"]["creationTimestamp"]))?,
+        )
     }
 
     /// Whether the cluster's plan was made from this manifest.
     pub(super) fn is_applied(&self, seen: &PipelineSummary) -> bool {
-        is_managed(seen) && seen.waiting.is_none() && seen.done.get(MANIFEST) == Some(&self.fingerprint())
+        let recorded = seen.done.get(MANIFEST).and_then(|id| id.split('/').next());
+        is_managed(seen) && seen.waiting.is_none() && recorded == Some(self.fingerprint().as_str())
     }
 
     /// The request that the manifest needs, if any.
     pub(super) fn apply(&self, seen: Option<&PipelineSummary>, now: i64) -> Option<Apply> {
-        let (reset, accept) = (self.request(RESET, seen), self.request(ACCEPT, seen));
+        let has_plan = seen.is_some_and(|seen| seen.version > 0);
+        // A new instance records the values even if they are used, since older instances may be deleted.
+        let [reset, accept] = [RESET, ACCEPT]
+            .map(|field| if has_plan { self.request_of_job(field, seen) } else { self.request(field, seen) });
         if seen.is_some_and(|seen| self.is_applied(seen)) && reset.is_none() && accept.is_none() {
             return None;
         }
-        let has_plan = seen.is_some_and(|seen| seen.version > 0);
         let restart = self.request(RESTART, seen);
         let is_early = self.spec()["schedule"].is_string() && self.due_run(seen, now).is_none();
-        let must_not_start = self.is_suspended() || is_early && restart.is_none();
+        let must_not_start =
+            self.is_suspended() || is_early && restart.is_none() && !seen.is_some_and(is_interrupted);
+        // Any other value may be left over from before the pipeline was renamed. Each scheduled run reads its sources from the start.
+        let may_repeat = self.spec()[ACCEPT] == name(self.object())
+            || self.run.is_some() && !self.history.started.is_empty();
         let mut apply = Apply {
             ids: Vec::new(),
             reset: has_plan && reset.is_some(),
-            accept_state_loss: accept.is_some(),
+            accept_state_loss: if has_plan { accept.is_some() } else { may_repeat },
             deferred: must_not_start && !seen.is_some_and(is_active),
-            // Any other value may be left over from before the pipeline was renamed.
-            must_not_repeat: !has_plan && self.spec()[ACCEPT] != name(self.object()),
+            must_not_repeat: !has_plan && !may_repeat,
         };
-        let manifest = unrecorded(MANIFEST, self.fingerprint(), seen);
+        let manifest = unrecorded(MANIFEST, self.manifest_id(), seen);
         apply.ids.extend([manifest, reset, accept, restart.filter(|_| !has_plan)].into_iter().flatten());
         apply
             .ids
@@ -154,17 +173,14 @@ impl Wanted {
         if self.is_suspended() || restart.is_some() && is_active(seen) {
             return is_active(seen).then_some(Step::Pause);
         }
-        let reason = seen.reason.as_deref().unwrap_or_default();
         // It would be recorded as done with the values of the last run.
         let due = self.due_run(Some(seen), now).filter(|_| self.run.is_none() || self.is_applied(seen));
         let followed = due.as_ref().and(self.run).and_then(|run| unrecorded(DUE, timestamp(run), Some(seen)));
-        // Only an edit or a restart ends a pause for too many dead letters.
-        let was_stopped = seen.phase == Phase::Paused && !reason.contains(&format!("[{DLQ_RATIO}]"));
         // The old sidecars may have lacked a volume or a variable.
         let retry = self.new_sidecars(Some(seen)).filter(|_| seen.phase == Phase::Failed);
         // Resuming a job that still runs only records the id, which skips that run.
         let ids: Ids = restart.into_iter().chain(retry).chain(due).chain(followed).collect();
-        (was_stopped || !ids.is_empty()).then_some(Step::Resume(ids))
+        (is_interrupted(seen) || !ids.is_empty()).then_some(Step::Resume(ids))
     }
 
     fn new_sidecars(&self, seen: Option<&PipelineSummary>) -> Option<(&'static str, String)> {
@@ -177,9 +193,31 @@ impl Wanted {
     }
 
     /// The id for a field that is valid once, unless its value has been used.
-    fn request(&self, field: &'static str, seen: Option<&PipelineSummary>) -> Option<(&'static str, String)> {
+    pub(super) fn request(
+        &self,
+        field: &'static str,
+        seen: Option<&PipelineSummary>,
+    ) -> Option<(&'static str, String)> {
         let value = self.spec()[field].as_str().filter(|value| !value.is_empty())?;
         unrecorded(field, format!("{:016x}", fnv1a(value)), seen)
+    }
+
+    /// The same for a field that is valid once among all instances.
+    pub(super) fn request_of_job(
+        &self,
+        field: &'static str,
+        seen: Option<&PipelineSummary>,
+    ) -> Option<(&'static str, String)> {
+        self.request(field, seen)
+            .filter(|(_, id)| self.history.instances.iter().all(|other| other.done.get(field) != Some(id)))
+    }
+
+    /// After a rollback, the `/` makes the earlier operator apply the manifest with its own names of secrets.
+    fn manifest_id(&self) -> String {
+        match self.has_instances() || !self.bundle.secrets.is_empty() {
+            true => format!("{}/{}", self.fingerprint(), self.value_hashes().join("/")),
+            false => self.fingerprint(),
+        }
     }
 
     fn fingerprint(&self) -> String {

@@ -15,8 +15,9 @@ use conveyor_model::{Kind as ErrorKind, Result};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use super::decide::{Apply, Ids, Step, Wanted, is_managed};
+use super::decide::{Apply, Ids, Step, Wanted, is_active, is_managed};
 use super::round::{Routers, View};
+use super::runs::Missed;
 use super::services;
 use super::status::{Problem, Report};
 use crate::context::Context;
@@ -30,6 +31,8 @@ const DELETION_TIMEOUT: Duration = Duration::from_secs(300);
 const SERVICES_EVERY: i64 = 60;
 /// Seconds for which a source or sink may wait for another system before its pipeline is not ready.
 const LONG_WAIT: f64 = 10.0;
+/// Seconds between looks for the input of a missed run, and until a failed deletion of an instance is tried again.
+const HISTORY_EVERY: i64 = 30;
 const FINDINGS_SHOWN: usize = 8;
 
 /// What saves requests between the rounds of one pipeline. Losing it does no harm.
@@ -38,6 +41,10 @@ pub(super) struct Memory {
     attempt: Option<Attempt>,
     /// The listeners and the plan version for which the Services were written, and when they are due again.
     exposed: (Vec<Listener>, u64, i64),
+    /// The missed run that was last checked for input, and when the next check is due.
+    checked: (i64, i64),
+    /// When an expired instance may be deleted.
+    prune_at: i64,
 }
 
 /// A request that has not led to a plan.
@@ -96,8 +103,59 @@ impl Reconciler<'_> {
                 .map(|one| Problem::new("WaitingForSystem", format!("{}: {}", one.node, one.wait.reason)));
             report.unready = stepped.and(exposed).err().map(|error| Problem::of_error(&error)).or(wait);
         }
+        if self.wanted.run.is_some() {
+            let mut missed = self.wanted.missed();
+            if let Some(problem) = &report.unapplied {
+                self.wanted.note_rejection(&mut missed, problem, self.context.now());
+            }
+            if self.wanted.problem.is_none() {
+                self.check_for_input(routers, &mut missed).await;
+                self.prune(routers).await;
+            }
+            report.unready = report.unready.or(self.wanted.incomplete_runs(&missed));
+            status["missedRuns"] = list(missed.into_values().collect());
+        }
         report.seen = seen.as_ref();
         self.report(&report, status).await
+    }
+
+    /// Plans the runs that had no input, one at a time, so that files that arrive later are reported.
+    async fn check_for_input(&mut self, routers: &Routers, missed: &mut Missed) {
+        let ((last, due), now) = (self.memory.checked, self.context.now());
+        let empty = missed
+            .iter_mut()
+            .filter(|(time, run)| now >= due && run["noInput"] == true && Some(**time) != self.wanted.run);
+        let Some((&time, run)) = empty.min_by_key(|(time, _)| (**time <= last, **time)) else { return };
+        let Some(_permit) = routers.turn().await else { return };
+        self.memory.checked = (time, now + HISTORY_EVERY);
+        let job = self.wanted.at(time);
+        let body =
+            ApplyBody { manifest: job.manifest(), accept_state_loss: true, reset: false, plan_sha256: None };
+        if routers
+            .client
+            .apply(&job.id(), &body, ChangeOptions { validate_only: true, if_version: None })
+            .await
+            .is_ok()
+        {
+            run["noInput"] = false.into();
+            run["message"] = "its input arrived after the next run was due".into();
+        }
+    }
+
+    /// Deletes an instance beyond `historyLimit`.
+    async fn prune(&mut self, routers: &Routers) {
+        let expired = self.wanted.expired().filter(|_| self.context.now() >= self.memory.prune_at);
+        let Some(id) = expired.map(PipelineSummary::id) else { return };
+        let Some(_permit) = routers.turn().await else { return };
+        match routers.client.delete(&id, false, ChangeOptions::default()).await {
+            Ok(()) => {
+                self.context.kube.wrote(&format!("deleted the instance {id}, which is beyond `historyLimit`"))
+            }
+            Err(error) => {
+                tracing::warn!("the instance {id} is kept despite `historyLimit`: {error}");
+                self.memory.prune_at = self.context.now() + HISTORY_EVERY;
+            }
+        }
     }
 
     async fn report(&self, report: &Report<'_>, mut status: Value) -> Result<()> {
@@ -192,11 +250,12 @@ impl Reconciler<'_> {
         let warnings =
             applied.warnings.iter().take(FINDINGS_SHOWN).map(|one| bundle.describe(&body.manifest, one));
         status["warnings"] = list(warnings.collect());
-        if validate_only
-            && request.must_not_repeat
-            && let Some(problem) = Problem::of_repetition(&applied.warnings, name(self.wanted.object()))
-        {
-            return Ok(Some(problem));
+        if validate_only && request.must_not_repeat {
+            let (job, may_expire) = (name(self.wanted.object()), !self.wanted.history.started.is_empty());
+            let expired = Problem::of_expiry(&applied.warnings, job).filter(|_| may_expire);
+            if let Some(problem) = expired.or(Problem::of_repetition(&applied.warnings, job)) {
+                return Ok(Some(problem));
+            }
         }
         if deferred {
             return Ok(Some(Problem::new(
@@ -268,7 +327,8 @@ impl Reconciler<'_> {
         let (object, id) = (self.wanted.object(), self.wanted.id());
         let seen = self.view.routers.as_ref().ok().and_then(|routers| {
             let mut all = routers.pipelines.values().map(|one| &one.summary);
-            all.find(|seen| self.wanted.owns(seen)).or_else(|| Some(&routers.pipelines.get(&id)?.summary))
+            all.find(|seen| self.wanted.owns(seen) || self.is_left_over(seen))
+                .or_else(|| Some(&routers.pipelines.get(&id)?.summary))
         });
         let waits = match (&self.view.routers, seen) {
             _ if object["status"]["cluster"].is_null() => None,
@@ -297,10 +357,15 @@ impl Reconciler<'_> {
         finalizer::remove(&self.context.kube, Kind::PIPELINE, object).await
     }
 
+    /// Whether an earlier deletion has retained this instance, and the policy now deletes it.
+    fn is_left_over(&self, seen: &PipelineSummary) -> bool {
+        self.wanted.spec()["deletionPolicy"] == "Delete" && self.wanted.has_instance(seen) && !is_active(seen)
+    }
+
     /// Returns what the deletion still waits for.
     async fn stop(&self, routers: &Routers, seen: &PipelineSummary) -> Result<Option<Problem>> {
         let draining = Problem::new("Deleting", "it commits what it has read, and then stops");
-        if !is_managed(seen) {
+        if !is_managed(seen) && !self.is_left_over(seen) {
             return Ok((seen.phase == Phase::Draining).then_some(draining));
         }
         let Some(_permit) = routers.turn().await else { return Ok(Some(draining)) };
@@ -315,7 +380,7 @@ impl Reconciler<'_> {
             }
             self.context.kube.wrote(&format!("deleted the pipeline {id} and its state"));
             // The next round finds any further instance.
-            return Ok(self.wanted.owns(seen).then_some(draining));
+            return Ok(self.wanted.has_instance(seen).then_some(draining));
         }
         routers.client.release(&id, ChangeOptions::default()).await?;
         self.context.kube.wrote(&format!("stopped the pipeline {id}, which keeps its state"));
@@ -332,6 +397,6 @@ fn once(routers: &Routers, ids: &Ids) -> Client {
 }
 
 /// An empty list is left out of the status.
-fn list(items: Vec<String>) -> Value {
+fn list<T: Into<Value>>(items: Vec<T>) -> Value {
     if items.is_empty() { Value::Null } else { items.into() }
 }

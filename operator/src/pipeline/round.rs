@@ -157,7 +157,8 @@ impl Rounds {
                 || routers.pipelines.get(&wanted.id()).is_some_and(|seen| wanted.is_applied(&seen.summary))
         });
         let named = usable.flat_map(|wanted| &wanted.bundle.secrets).collect();
-        self.copies.update(context, cluster, &named, &earlier).await?;
+        let current = members.iter().flat_map(|wanted| &wanted.bundle.secrets).collect();
+        self.copies.update(context, cluster, &named, &current, &earlier).await?;
         for id in orphans {
             routers.client.release(id, ChangeOptions::default()).await?;
             context.kube.wrote(&format!("stopped the pipeline {id}, which has no resource"));

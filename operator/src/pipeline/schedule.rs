@@ -1,20 +1,103 @@
-//! The cron schedule of a job, in UTC.
+//! The cron schedule of a job, in its time zone.
 
-use chrono::DateTime;
+use chrono::{DateTime, NaiveDate, Offset as _};
+use chrono_tz::Tz;
 use croner::Cron;
+use serde_json::Value;
+
+use crate::kubernetes::text;
+
+const HOUR: i64 = 3600;
+const DAY: i64 = 24 * HOUR;
 
 /// A cron expression that matches some time.
-pub(crate) struct Schedule(Cron);
+pub(crate) struct Schedule {
+    cron: Cron,
+    zone: Tz,
+}
 
 impl Schedule {
-    /// Five fields, six with seconds first, or a name such as `@daily`. The error says what is wrong.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let schedule = Self(text.parse::<Cron>().map_err(|e| e.to_string())?);
+    /// From `schedule`: five fields, six with seconds first, or a name such as `@daily`. The error says what is wrong.
+    pub(crate) fn of(spec: &Value) -> Result<Self, String> {
+        let cron = text(&spec["schedule"]).parse::<Cron>().map_err(|e| e.to_string())?;
+        let schedule = Self { cron, zone: zone(spec).unwrap_or(Tz::UTC) };
         schedule.after(0).map(|_| schedule).ok_or_else(|| "no date matches it".to_owned())
     }
 
-    /// The first time after this one, both in seconds since 1970.
+    /// The first time after this one, both in seconds since 1970. A local time that the clocks skip moves forward with them. One that
+    /// they repeat counts once, unless the hours before and after it match too.
     pub(super) fn after(&self, time: i64) -> Option<i64> {
-        Some(self.0.find_next_occurrence(&DateTime::from_timestamp(time, 0)?, false).ok()?.timestamp())
+        let mut local = time + self.offset(time)?.min(self.offset(time - DAY)?);
+        let first = loop {
+            local = self.next_match(local)?;
+            let (before, later) = (self.offset(local - DAY)?, self.offset(local + DAY)?);
+            let valid =
+                [before, later].into_iter().find(|offset| self.offset(local - offset) == Some(*offset));
+            let instant = local - valid.unwrap_or(before);
+            if instant > time {
+                break instant;
+            }
+        };
+        let offset = self.offset(first)?;
+        let is_hourly =
+            |local: &i64| [local - HOUR, local + HOUR].iter().all(|at| self.next_match(at - 1) == Some(*at));
+        let repeated = self.next_match(time + offset).filter(is_hourly).map(|local| local - offset);
+        Some(repeated.filter(|at| *at < first && self.offset(*at) == Some(offset)).unwrap_or(first))
+    }
+
+    /// In local seconds. With a zone, the library can return a time in the past during a repeated hour.
+    fn next_match(&self, local: i64) -> Option<i64> {
+        Some(self.cron.find_next_occurrence(&DateTime::from_timestamp(local, 0)?, false).ok()?.timestamp())
+    }
+
+    fn offset(&self, time: i64) -> Option<i64> {
+        Some(
+            DateTime::from_timestamp(time, 0)?
+                .with_timezone(&self.zone)
+                .offset()
+                .fix()
+                .local_minus_utc()
+                .into(),
+        )
+    }
+}
+
+/// The time zone of a job; `None` if it is unknown.
+pub(crate) fn zone(spec: &Value) -> Option<Tz> {
+    spec["timeZone"].as_str().map_or(Some(Tz::UTC), |name| name.parse().ok())
+}
+
+/// The date in a job's time zone.
+pub(super) fn date(spec: &Value, time: i64) -> Option<NaiveDate> {
+    Some(DateTime::from_timestamp(time, 0)?.with_timezone(&zone(spec).unwrap_or(Tz::UTC)).date_naive())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::conditions::{parse_time, timestamp};
+
+    #[test]
+    fn a_change_of_the_clocks_skips_and_repeats_no_run() {
+        let time = |text: &str| parse_time(&json!(format!("2026-{text}:00Z"))).unwrap();
+        for (cron, times) in [
+            ("30 2 * * *", ["03-28T01:30", "03-29T01:30", "03-30T00:30"]),
+            ("30 2 * * *", ["10-24T00:30", "10-25T00:30", "10-26T01:30"]),
+            ("30 2 * * *", ["10-25T01:10", "10-26T01:30", "10-27T01:30"]),
+            ("@hourly", ["03-29T00:00", "03-29T01:00", "03-29T02:00"]),
+            ("@hourly", ["10-25T00:00", "10-25T01:00", "10-25T02:00"]),
+            ("*/20 * * * *", ["10-25T00:40", "10-25T01:00", "10-25T01:20"]),
+        ] {
+            let schedule = Schedule::of(&json!({"schedule": cron, "timeZone": "Europe/Berlin"})).unwrap();
+            for pair in times.map(time).windows(2) {
+                assert_eq!(schedule.after(pair[0]).map(timestamp), Some(timestamp(pair[1])), "{cron}");
+            }
+        }
+        assert_eq!(
+            date(&json!({"timeZone": "Asia/Tokyo"}), time("03-01T16:00")).unwrap().to_string(),
+            "2026-03-02"
+        );
     }
 }

@@ -1,21 +1,65 @@
 //! Copies the keys of Secrets that pipelines name into the one Secret that a cluster's pods mount.
+//!
+//! A credential has a copy for each server that it is sent to. When an edit changes both, the new plan waits for its own file, and
+//! the file of the old plan keeps its value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::Result;
-use conveyor_model::secret::parts_of;
+use conveyor_model::hash::fnv1a;
+use conveyor_model::secret::{file_name, parts_of};
 use futures::future::join_all;
 use serde_json::{Map, Value, json};
 
 use crate::cluster::Cluster;
 use crate::context::Context;
-use crate::kubernetes::Kind;
+use crate::kubernetes::{Kind, items, namespace, text};
 
 /// Seconds until a Secret is read again. The operator is not allowed to watch Secrets.
 const REFRESH: i64 = 30;
 /// The same for one that could not be copied.
 const RETRY: i64 = 5;
 const AT_ONCE: usize = 16;
+/// In the name of a copy, it stands between the key and a hash of the server's address.
+const FOR_SERVER: &str = ".for-server-";
+/// The connectors whose state does not depend on the names of their credentials.
+const CONNECTORS: [&str; 3] = ["http", "kafka", "postgres"];
+const ADDRESSES: [&str; 4] = ["url", "tokenUrl", "brokers", "host"];
+
+/// A manifest whose credentials name the copies for their servers.
+pub(super) fn bound_to_servers(mut manifest: Value) -> Value {
+    let home = namespace(&manifest).to_owned();
+    bind(&mut manifest["spec"], &home, false, None);
+    manifest
+}
+
+fn bind(value: &mut Value, home: &str, in_connector: bool, server: Option<u64>) {
+    if let (Some(server), Some(key)) = (server, value["secret"]["key"].as_str()) {
+        let key = format!("{key}{FOR_SERVER}{server:016x}");
+        if file_name(home, text(&value["secret"]["name"]), &key).is_some() {
+            value["secret"]["key"] = key.into();
+        }
+        return;
+    }
+    let server = server_of(value).filter(|_| in_connector).or(server);
+    match value {
+        Value::Object(fields) => {
+            for (key, field) in fields.iter_mut().filter(|(key, _)| !ADDRESSES.contains(&key.as_str())) {
+                bind(field, home, in_connector || CONNECTORS.contains(&key.as_str()), server);
+            }
+        }
+        Value::Array(all) => all.iter_mut().for_each(|item| bind(item, home, in_connector, server)),
+        _ => {}
+    }
+}
+
+/// A hash of the addresses in these settings, without their paths.
+fn server_of(settings: &Value) -> Option<u64> {
+    let given = ADDRESSES.iter().flat_map(|key| items(&settings[key]).iter().chain([&settings[key]]));
+    let parts: Vec<_> =
+        given.filter_map(Value::as_str).flat_map(|url| url.split(['/', '?']).take(3)).collect();
+    (!parts.is_empty()).then(|| fnv1a(parts.join("/")))
+}
 
 /// The copies of one cluster, by file name.
 #[derive(Default)]
@@ -37,12 +81,14 @@ impl Copies {
         files.iter().find_map(|file| self.files.get(file)?.problem.as_deref())
     }
 
-    /// Copies the `named` files, and removes the others, except in namespaces where an `earlier` version may need them.
+    /// Copies the `named` files, and removes the others, except in namespaces where an `earlier` version may need them. A copy for a
+    /// server is updated only while it is in a `current` spec.
     pub(super) async fn update(
         &mut self,
         context: &Context,
         cluster: &Cluster,
         named: &BTreeSet<&String>,
+        current: &BTreeSet<&String>,
         earlier: &BTreeSet<&str>,
     ) -> Result<()> {
         let (now, target) = (context.now(), cluster.child("secrets"));
@@ -62,12 +108,15 @@ impl Copies {
             let data: Map<_, _> = unused.into_iter().map(|file| (file.clone(), Value::Null)).collect();
             context.kube.merge(Kind::SECRET, &cluster.namespace, &target, json!({"data": data})).await?;
         }
+        let kept: Vec<_> =
+            kept.into_iter().filter(|file| current.contains(file) || !file.contains(FOR_SERVER)).collect();
         self.files.retain(|file, _| named.contains(file) || kept.contains(&file));
         let mut due = BTreeMap::<_, Vec<_>>::new();
         for file in kept.iter().chain(named).collect::<BTreeSet<_>>() {
             if let Some([namespace, name, key]) = parts_of(file)
                 && self.files.get(*file).is_none_or(|copied| copied.due <= now)
             {
+                let key = key.rsplit_once(FOR_SERVER).map_or(key, |(key, _)| key);
                 due.entry((namespace, name)).or_default().push((file.as_str(), key));
             }
         }

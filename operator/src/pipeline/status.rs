@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::decide::{RUN, Wanted, is_managed};
 use crate::codes;
 use crate::conditions::{self, Condition, timestamp};
+use crate::kubernetes::{items, text};
 
 /// Why a condition is false.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +22,7 @@ pub(super) struct Problem {
 impl Problem {
     pub(super) const INVALID: &str = "Invalid";
     pub(super) const REJECTED: &str = "Rejected";
+    pub(super) const RUNS: &str = "RunsIncomplete";
     pub(super) const DEFERRED: &str = "Deferred";
     pub(super) const SECRETS: &str = "WaitingForSecrets";
     pub(super) const SERVICE: &str = "WaitingForService";
@@ -51,6 +53,13 @@ impl Problem {
             "if you renamed it, go back to the old name; otherwise give the sink another target, or allow this with \
              `spec.acceptStateLoss: \"{name}\"`"
         );
+        Some(Self::new(Self::REJECTED, format!("it was not started: {message} [{code}]; {help}")))
+    }
+
+    /// Why an instance is not started again after `historyLimit` has deleted its state.
+    pub(super) fn of_expiry(warnings: &[Finding], name: &str) -> Option<Self> {
+        let Finding { message, code, .. } = warnings.iter().find(|one| one.code == codes::DELETED_BEFORE)?;
+        let help = format!("remove its earlier rows, and set `spec.acceptStateLoss: \"{name}\"`");
         Some(Self::new(Self::REJECTED, format!("it was not started: {message} [{code}]; {help}")))
     }
 
@@ -86,15 +95,21 @@ impl Report<'_> {
             status["lastScheduleTime"] = json!(self.seen.and_then(|seen| seen.done.get(RUN)));
             status["nextScheduleTime"] = json!(next.map(timestamp));
         }
-        let ready = self.ready(wanted, &phase);
+        let mut ready = self.ready(wanted, &phase);
+        if let Some(run) =
+            items(&status["missedRuns"]).iter().rfind(|run| ready.status && run["noInput"] == true)
+        {
+            ready.message =
+                format!("the run of {} had no input; see `status.missedRuns`", text(&run["time"]));
+        }
         let applied = match &self.unapplied {
             Some(problem) => problem.condition("Applied"),
             None => Condition::new("Applied", true, "Applied", "the cluster has this spec"),
         };
-        let is_stalled =
-            [Problem::INVALID, Problem::REJECTED, "Failed", "Paused"].contains(&ready.reason.as_str());
+        let is_stalled = [Problem::INVALID, Problem::REJECTED, Problem::RUNS, "Failed", "Paused"]
+            .contains(&ready.reason.as_str());
         let stalled = is_stalled.then(|| Condition::new("Stalled", true, &ready.reason, &ready.message));
-        let is_complete = phase == "Finished" && self.unapplied.is_none();
+        let is_complete = phase == "Finished" && self.unapplied.is_none() && ready.reason != Problem::RUNS;
         let complete = wanted.is_job().then(|| Condition::new("Complete", is_complete, &phase, ""));
         let all: Vec<_> = [ready, applied].into_iter().chain(complete).chain(stalled).collect();
         status["conditions"] = conditions::merge(wanted.object(), &all, now);

@@ -1,5 +1,7 @@
 //! The pure parts of the controller: bundles, decisions and statuses.
 
+mod runs;
+
 use conveyor_api::open::PipelineSummary;
 use conveyor_api::views::Finding;
 use serde_json::json;
@@ -25,6 +27,7 @@ fn wanted(mut spec: Value) -> Wanted {
         sidecars: 2,
         revision: None,
         run: None,
+        history: Arc::default(),
         problem: None,
     }
 }
@@ -63,6 +66,21 @@ fn a_bundle_follows_names_through_transforms_and_takes_only_its_own_secrets() {
     put(&mut cache, Kind::SINK, "out", json!({"blackhole": {}}));
     assert_eq!(bundle(&cache).problem, None);
     assert_eq!(Vec::from_iter(bundle(&cache).secrets), ["shop_a_b", "shop_s_k"]);
+}
+
+#[test]
+fn a_credential_has_a_copy_for_each_server() {
+    let key = |url: &str| {
+        let sink = json!({"http": {"url": url, "token": {"secret": {"name": "api", "key": "k"}}}});
+        let mut cache = Cache::default();
+        put(&mut cache, Kind::PIPELINE, "p", json!({"source": {"generator": {}}, "sink": sink}));
+        let bundle = Bundle::of(cache.get(Kind::PIPELINE, "shop", "p").unwrap(), &cache);
+        let key = bundle.secrets.last().unwrap().replace("shop_api_", "");
+        assert!(bundle.text_with(None, |_| {}).contains(&key));
+        key
+    };
+    assert_eq!(key("https://a.invalid/x"), key("https://a.invalid/y?z"));
+    assert_ne!(key("https://a.invalid/x"), key("https://b.invalid/x"));
 }
 
 #[test]
@@ -133,7 +151,7 @@ fn a_pipeline_stays_in_the_cluster_that_has_its_state() {
     assert_eq!(found("", None), None);
     assert_eq!(found("shop/a", None), Some(("a".to_owned(), false)));
     assert_eq!(found("shop/a", Some("shop/b")), Some(("a".to_owned(), true)));
-    assert_eq!(found("shop/gone", Some("shop/b")), Some(("b".to_owned(), false)));
+    assert_eq!(found("shop/gone", Some("shop/b")), None);
 }
 
 #[test]
@@ -204,8 +222,9 @@ fn each_night_is_an_instance_and_none_is_skipped() {
         let night = |phase| PipelineSummary { name: name.clone(), ..seen(&job, phase, "") };
         let Some(Step::Resume(ids)) = job.step(&night("running"), now) else { panic!("not recorded") };
         let [failed, finished] = ["failed", "finished"].map(|phase| recorded(night(phase), ids.clone()));
-        job.choose_run(all.iter().chain([&failed]), now);
-        assert_eq!((job.id().name, job.step(&failed, now)), (name, None));
+        let same_day = job.run.unwrap() + DAY - 1;
+        job.choose_run(all.iter().chain([&failed]), same_day);
+        assert_eq!((job.id().name, job.step(&failed, same_day)), (name, None));
         all.push(finished);
     }
     job.choose_run(all.iter(), now);

@@ -66,7 +66,22 @@ pub(crate) static OPERATOR: Table = Table {
         key(
             "schedule",
             Shape::Text,
-            "On Kubernetes: when a job runs, as a cron expression in UTC; once by default.",
+            "On Kubernetes: when a job runs, as a cron expression; once by default.",
+        ),
+        key(
+            "timeZone",
+            Shape::Text,
+            "On Kubernetes: the time zone of `schedule`, such as Europe/Berlin; UTC by default.",
+        ),
+        key(
+            "scheduleFrom",
+            Shape::Text,
+            "On Kubernetes: runs that are due before this RFC 3339 time are not started or reported.",
+        ),
+        key(
+            "historyLimit",
+            Shape::Integer { min: 1, max: 100_000 },
+            "On Kubernetes: how many finished instances of scheduled runs keep their state; all by default.",
         ),
         key(
             "parallelismPerSidecar",

@@ -22,6 +22,7 @@ SCENARIOS = {
         pipelines.flights,
         pipelines.schedule,
         pipelines.parameters,
+        pipelines.missed_runs,
         pipelines.http_source,
         edits.edits,
         edits.pipeline_created_again,
@@ -41,6 +42,7 @@ SCENARIOS = {
         credentials.rotation,
         clusters.cluster_mistakes,
         clusters.all_volumes_lost,
+        clusters.deletions,
         clusters.own_tokens,
         clusters.monitoring,
         clusters.lease_expires,
@@ -58,7 +60,7 @@ SCENARIOS = {
     ]
 }
 # What `cargo test` runs.
-CORE = "task-page manifests changed-by-kubectl flights edits pipeline-created-again scale-both lost-volume upgrade operator-killed"
+CORE = "task-page manifests changed-by-kubectl flights edits pipeline-created-again scale-both lost-volume upgrade deletions operator-killed"
 
 
 def forbidden(since: int) -> set[str]:

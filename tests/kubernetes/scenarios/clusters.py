@@ -80,6 +80,26 @@ def all_volumes_lost() -> None:
     space.remove()
 
 
+def deletions() -> None:
+    """State outlasts the routers' StatefulSet, and a foreground deletion right after a change to Retain sends no row again."""
+    cluster = Cluster(space := Namespace("deletions"), replicas=1, sidecars={"replicas": 1}, deletionPolicy="Delete")
+    cluster.settle(1, 1)
+    members = cluster.members()
+    space.kubectl(f"delete statefulset {cluster.name}-router --cascade=foreground {TIMEOUT}")
+    cluster.settle(1, 1)
+    assert not any(claim["metadata"].get("ownerReferences") for claim in space.all("persistentvolumeclaim").values())
+    with under_load(cluster, "deletions") as load:
+        cluster.patch(deletionPolicy="Retain")
+        space.kubectl(f"delete {KIND} {cluster.name} --cascade=foreground {TIMEOUT}")
+        until("the end of all pods", lambda: not space.all("pod"))
+        assert space.kubectl("get secrets --output name").split() == [f"secret/{cluster.name}-keys"]
+        space.wait(PIPELINE, load.name, status=False, saying="which was deleted")
+        space.apply(cluster.manifest)
+        cluster.settle(1, 1)
+        assert cluster.members() == members
+    space.remove()
+
+
 def own_tokens() -> None:
     """A user's token works, outlasts an invalid edit, and is revoked with its Secret."""
     cluster, token = shared(), "a-token-of-the-test"

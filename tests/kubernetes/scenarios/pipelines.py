@@ -109,6 +109,31 @@ def parameters() -> None:
     assert_same("runs", written("timed"), set(written("timed")))
 
 
+def missed_runs() -> None:
+    """A day without files is passed over and reported when they arrive. A day beyond `historyLimit` is not written again."""
+    cluster, space, name = shared(), shared().space, "yearly"
+    status = lambda: space.status(PIPELINE, name)
+    years = lambda: [row["year"] for row in read_rows(cluster.files / "yearly-out")]
+    deliver = lambda year: write_rows(cluster.files / f"yearly-in/{year}-01-01.ndjson", [{"year": year}])
+    deliver(2021)
+    deliver(2023)
+    when = {"schedule": "0 0 0 1 1 * 2021-2023", "timeZone": "Asia/Tokyo", "scheduleFrom": "2020-06-01T00:00:00Z", "historyLimit": 1}
+    job = {"mode": "job", "params": {"day": {}}, "values": {"day": "${schedule.date}"}}
+    ends = {"source": {"file": {"path": "/files/yearly-in/${params.day}.ndjson"}}, "sink": {"file": {"path": "/files/yearly-out"}}}
+    space.apply(resource("EtlPipeline", name, {**when, **job, **ends}))
+    until("the last year", lambda: 2023 in years(), status)
+    space.wait(PIPELINE, name, saying="2021-12-31T15:00:00Z had no input")
+    deliver(2022)
+    space.wait(PIPELINE, name, "Stalled", saying="RunsIncomplete")
+    space.patch(PIPELINE, name, restart="late")
+    until("the late year", lambda: 2022 in years() and "missedRuns" not in status(), status)
+    until("one instance", lambda: sum(item["name"].startswith(name) for item in cluster.ask("overview")["items"]) == 1)
+    space.patch(PIPELINE, name, values={"day": "2021-01-01"}, restart="again")
+    space.wait(PIPELINE, name, "Stalled", saying="deleted-before")
+    space.delete(PIPELINE, name)
+    assert_same("years", years(), [2021, 2022, 2023])
+
+
 def http_source() -> None:
     """An HTTP source has a Service, which follows it to another sidecar and is deleted with the pipeline."""
     cluster, space = shared(), shared().space

@@ -24,7 +24,7 @@ pub(super) use self::tries::Tries;
 use super::body::{Bodies, Format, decode_blocking};
 use super::endpoint::{Access, Endpoint};
 use super::template::{Values, filled};
-use crate::{charset, codes, invalid};
+use crate::{charset, codes, error_body, invalid};
 
 const MOST_REDIRECTS: usize = 5;
 
@@ -138,17 +138,28 @@ impl Client {
         expected: &[u16],
         read: impl Fn(&Response) -> Result<T> + Send + Sync + 'static,
     ) -> Result<T> {
-        let (read, mut tries) = (Arc::new(read), Tries::new(self));
+        let (read, mut tries, mut has_renewed) = (Arc::new(read), Tries::new(self), false);
         loop {
             let (answer, read) = (self.send(&request, expected).await?, read.clone());
-            let reading = move || Ok((read(&answer).map_err(|e| e.in_split(answer.shown())), answer.headers));
+            let reading = move || Ok((read(&answer).map_err(|e| e.in_split(answer.shown())), answer));
             match decode_blocking(reading).await? {
-                (Err(error), headers) if error.kind() == Kind::Unavailable => {
-                    tries.pause(error, &headers).await?
+                (Err(error), answer) if error.kind() == Kind::Unavailable => {
+                    tries.pause(error, &answer.headers).await?
                 }
+                (Err(_), answer) if !has_renewed && self.forgets_token(&answer).await => has_renewed = true,
                 (result, _) => return result,
             }
         }
+    }
+
+    /// Forgets the OAuth token if the body of a failure is about credentials, and returns whether it did.
+    pub(super) async fn forgets_token(&self, answer: &Response) -> bool {
+        let used = self.tokens.as_ref().zip(answer.access.token.as_ref());
+        let Some((tokens, token)) = used.filter(|_| error_body::says_denied(&answer.body)) else {
+            return false;
+        };
+        tokens.refused(token).await;
+        true
     }
 
     /// Retries a request until its status is 2xx or in `expected`, or it is a write that gets a receipt.
@@ -156,6 +167,16 @@ impl Client {
     /// # Errors
     /// `Unavailable` after `retryTimeout`; `BadInput` for errors that a retry cannot fix.
     pub(super) async fn send(&self, request: &Request, expected: &[u16]) -> Result<Response> {
+        self.send_until(request, expected, |_| false).await
+    }
+
+    /// Like [`Self::send`], but also returns a response that the caller `handles`.
+    pub(super) async fn send_until(
+        &self,
+        request: &Request,
+        expected: &[u16],
+        handles: impl Fn(&Response) -> bool,
+    ) -> Result<Response> {
         let mut tries = Tries::new(self);
         // Until then an unanswered attempt may still run, which servers with idempotency keys report as 409.
         let mut in_doubt_until = Instant::now();
@@ -163,6 +184,7 @@ impl Client {
         loop {
             self.wait_for_turn().await;
             let answer = match tries.watch(self.follow(request)).await {
+                Ok(answer) if handles(&answer) => return Ok(answer),
                 Ok(answer) => answer,
                 Err(error) if error.kind() == Kind::Unavailable => {
                     tries.pause(error, &HeaderMap::new()).await?;

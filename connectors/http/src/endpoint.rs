@@ -183,8 +183,12 @@ impl Endpoint {
         Ok(url)
     }
 
-    /// A warning if a plain `url` seems to hold a credential.
+    /// A warning if a plain `url` or `oauth` seems to hold a credential.
     pub(super) fn warning(&self) -> Option<String> {
+        self.url_warning().or_else(|| self.oauth.as_ref()?.warning())
+    }
+
+    fn url_warning(&self) -> Option<String> {
         let url = Url::parse(self.plain_url()?).ok()?;
         if WEBHOOKS.iter().any(|start| url.as_str().starts_with(start)) {
             return Some(format!(

@@ -51,7 +51,7 @@ const TEMPORARY: [&str; 17] = [
 /// Words of a failure that only means an empty list.
 const EMPTY: [&str; 7] =
     ["noresult", "zeroresults", "norecord", "nodata", "noitem", "nomore", "pageoutofrange"];
-const DENIED: [&str; 9] = [
+const DENIED: [&str; 11] = [
     "unauth",
     "notauth",
     "invalidauth",
@@ -61,7 +61,11 @@ const DENIED: [&str; 9] = [
     "apikey",
     "invalidtoken",
     "tokenexpired",
+    "tokeninvalid",
+    "expiredtoken",
 ];
+/// Words of a failure that is about the key of a lookup.
+const NO_ROW: [&str; 7] = ["found", "nosuch", "notexist", "nomatch", "invalid", "incorrect", "unknown"];
 /// Members that Google's lists share with their records.
 const SHARED: [&str; 3] = ["kind", "etag", "selfLink"];
 /// Bytes of a body that are searched for words.
@@ -105,6 +109,47 @@ pub(super) fn records(answer: &Response, bodies: &Bodies, expected: Expected<'_>
 pub(super) fn is_miss(error: &Error, answer: &Response, bodies: &Bodies) -> bool {
     error.code() == codes::HTTP_ERROR_BODY
         && (says(answer, &["notfound"]) || !says(answer, &DENIED) && !lacks_records(answer, bodies))
+}
+
+/// Whether a [miss](is_miss) may as well be a failure of the server.
+pub(super) fn is_doubtful_miss(answer: &Response) -> bool {
+    json::members(&answer.body).is_some_and(|body| reports_failure(&body))
+        && (!says(answer, &NO_ROW) && !says(answer, &["404"]) || says(answer, &["unknownerror"]))
+}
+
+/// Refuses records that come with GraphQL's `errors`, or with a search engine's sign of an incomplete result.
+///
+/// # Errors
+/// `Unavailable` if the cause passes, and otherwise `BadInput`.
+pub(super) fn refuse_partial(answer: &Response, bodies: &Bodies, records: &Records) -> Result<()> {
+    let place = bodies.records_place().filter(|_| json::records(&records.bytes).next().is_some());
+    let Some(place) = place.map(|place| place.trim_start_matches('/')) else { return Ok(()) };
+    for (name, value) in json::members(&answer.body).unwrap_or_default() {
+        let text = value.get().as_bytes();
+        let passes = match name.as_str() {
+            "errors" if place.starts_with("data") && is_failure(&name, value.get()) => says_temporary(text),
+            "timed_out" | "incomplete_results" if text == b"true" => true,
+            "_shards" if json::scalar(text, "failed").is_some_and(|count| count != "0") => false,
+            _ => continue,
+        };
+        let reason = format!("with incomplete records: `{name}` is {}", answer.quote(text));
+        let error = match passes {
+            true => busy(&answer.shown(), &reason),
+            false => Error::bad_input(codes::HTTP_ERROR_BODY, format!("{} answers {reason}", answer.shown())),
+        };
+        return Err(error.help("remove the cause that the server names, or set `allowPartial: true`"));
+    }
+    Ok(())
+}
+
+/// Whether the text of a failure says that it passes.
+pub(super) fn says_temporary(text: &[u8]) -> bool {
+    has_word(text, &TEMPORARY)
+}
+
+/// Whether the text of a failure is about credentials.
+pub(super) fn says_denied(text: &[u8]) -> bool {
+    has_word(text, &DENIED)
 }
 
 /// A warning about a first page that [`records`] has accepted.
@@ -181,27 +226,33 @@ fn says_empty(answer: &Response) -> bool {
 }
 
 fn says(answer: &Response, words: &[&str]) -> bool {
-    let text = json::plain_name(&String::from_utf8_lossy(&answer.body[..answer.body.len().min(SEARCHED)]));
+    has_word(&answer.body, words)
+}
+
+fn has_word(text: &[u8], words: &[&str]) -> bool {
+    let text = json::plain_name(&String::from_utf8_lossy(&text[..text.len().min(SEARCHED)]));
     words.iter().any(|word| text.contains(word))
 }
 
 /// Whether an object clearly says that the request failed.
 fn reports_failure(members: &Members<'_>) -> bool {
-    members.iter().any(|(name, value)| match json::plain_name(name).as_str() {
-        "ok" | "success" => value.get() == "false",
-        "status" | "statuscode" | "stat" | "result" => {
-            json::text(value.get().as_bytes()).is_some_and(|text| {
-                let text = json::plain_name(&text);
-                text.starts_with("error")
-                    || text.starts_with("fail")
-                    || matches!(text.parse::<u16>(), Ok(400..600))
-            })
-        }
+    members.iter().any(|(name, value)| is_failure(name, value.get()))
+}
+
+/// Whether a member with this JSON value clearly reports a failure.
+pub(super) fn is_failure(name: &str, value: &str) -> bool {
+    match json::plain_name(name).as_str() {
+        "ok" | "success" => value == "false",
+        "status" | "statuscode" | "stat" | "result" => json::text(value.as_bytes()).is_some_and(|text| {
+            let text = json::plain_name(&text);
+            text.starts_with("error")
+                || text.starts_with("fail")
+                || matches!(text.parse::<u16>(), Ok(400..600))
+        }),
         name => {
-            ERRORS.contains(&name)
-                && serde_json::from_str(value.get()).is_ok_and(|value: Value| is_set(&value))
+            ERRORS.contains(&name) && serde_json::from_str(value).is_ok_and(|value: Value| is_set(&value))
         }
-    })
+    }
 }
 
 /// Whether an object without records may say so: it has a sentence, or an outcome that is not known to be good.

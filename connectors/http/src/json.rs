@@ -82,6 +82,15 @@ pub(super) fn items(value: &[u8]) -> Vec<&[u8]> {
     items.into_iter().map(|item| item.get().as_bytes()).collect()
 }
 
+/// The items of a list, or else the documents that follow each other in a text; none unless it is JSON.
+pub(super) fn values(text: &[u8]) -> Vec<&[u8]> {
+    if text.starts_with(b"[") {
+        return items(text);
+    }
+    let all = serde_json::Deserializer::from_slice(text).into_iter::<&RawValue>();
+    all.map(|one| Some(one.ok()?.get().as_bytes())).collect::<Option<_>>().unwrap_or_default()
+}
+
 /// The path of a member of the value at `path`.
 pub(super) fn below(path: &str, name: &str) -> String {
     format!("{path}/{}", name.replace('~', "~0").replace('/', "~1"))

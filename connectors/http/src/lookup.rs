@@ -45,6 +45,9 @@ pub struct Config {
     miss_on: Vec<u16>,
     /// How to find the next page, when the whole table is loaded.
     paging: Option<Paging>,
+    /// Continues if the server reports unread pages or incomplete records, and takes an unknown error with status 200 for a miss.
+    #[setting(default = false)]
+    allow_partial: bool,
     #[setting(flatten)]
     endpoint: Endpoint,
 }
@@ -159,6 +162,10 @@ impl TypedLookup for HttpLookup {
                     .map_or_else(|| columns(&records.schema(&wanted.declared)?, &wanted), Ok)?;
                 let rows = all_rows(&records, &columns, answer)?;
                 let outcome = config.outcome(&page, answer, &records, rows.num_rows())?;
+                if !config.allow_partial {
+                    error_body::refuse_partial(answer, &config.bodies, &records)?;
+                    outcome.doubt.iter().try_for_each(|doubt| doubt.refuse(&page))?;
+                }
                 Ok(((!outcome.is_repeat).then_some((rows, columns)), outcome))
             };
             let (found, outcome) = client.fetch(get, ends_on, read).await.map_err(for_good)?;
@@ -196,6 +203,7 @@ impl TypedLookup for HttpLookup {
                 columns: columns(&declared_schema(&request.declared)?, request)?,
                 has_values: request.declared.len() > named.len(),
                 bodies: config.bodies.clone(),
+                allow_partial: config.allow_partial,
                 has_warned: AtomicBool::new(false),
             }),
             template: config.endpoint.template()?,
@@ -253,6 +261,7 @@ struct Reader {
     columns: Columns,
     /// There are columns other than the keys, which a response need not repeat.
     has_values: bool,
+    allow_partial: bool,
     has_warned: AtomicBool,
 }
 
@@ -265,12 +274,21 @@ impl Reader {
         let expected = Expected { columns: self.columns.all(), is_complete: self.has_values, is_list: false };
         match error_body::records(answer, &self.bodies, expected) {
             Err(error) if error_body::is_miss(&error, answer, &self.bodies) => {
+                if !self.allow_partial && error_body::is_doubtful_miss(answer) {
+                    return Err(error.help("remove the cause that the server names; if it only means that a key has no row, set `allowPartial: true`"));
+                }
                 if !self.has_warned.swap(true, Relaxed) {
                     tracing::warn!(lookup = %self.name, "{}; this and similar responses count as misses", error.message());
                 }
                 Ok(None)
             }
-            records => all_rows(&records?, &self.columns, answer).map(Some),
+            Err(error) => Err(error),
+            Ok(records) => {
+                if !self.allow_partial {
+                    error_body::refuse_partial(answer, &self.bodies, &records)?;
+                }
+                all_rows(&records, &self.columns, answer).map(Some)
+            }
         }
     }
 }

@@ -99,6 +99,7 @@ pub(super) struct Doubt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Evidence {
     Weak,
+    Total,
     Link,
     Flag,
 }
@@ -106,6 +107,16 @@ pub(super) enum Evidence {
 impl Doubt {
     fn weak(what: impl Into<String>, help: &str) -> Self {
         Self { evidence: Evidence::Weak, what: what.into(), help: help.to_owned() }
+    }
+
+    /// Fails with `BadInput` if records after this page clearly stay unread. Where paging has worked so far, another link or token on
+    /// the last page may be meant for a later poll.
+    pub(super) fn refuse(&self, page: &Page) -> Result<()> {
+        if self.evidence < if page.is_first() { Evidence::Total } else { Evidence::Flag } {
+            return Ok(());
+        }
+        Err(Error::bad_input(codes::HTTP_PAGING, format!("records would be left out: {}", self.what))
+            .help(format!("{}; to read only this much, set `allowPartial: true`", self.help)))
     }
 
     pub(super) fn warning(&self) -> String {
@@ -194,7 +205,7 @@ impl Page {
                 let total =
                     signs.total.filter(|total| self.is_first() && count > 0 && *total > count as u64)?;
                 (
-                    Evidence::Weak,
+                    if signs.is_page { Evidence::Total } else { Evidence::Weak },
                     format!("the answer has {count} of {total} records, and no next page is read"),
                 )
             }

@@ -53,6 +53,9 @@ pub(super) struct Config {
     /// With `url`: reads only new records. Without it each poll delivers all records.
     #[setting(operational)]
     incremental: Option<Incremental>,
+    /// With `url`: continues if the server reports unread pages or incomplete records.
+    #[setting(default = false, operational)]
+    allow_partial: bool,
     #[setting(flatten)]
     pub(super) endpoint: Endpoint,
 }
@@ -79,8 +82,8 @@ struct State {
 }
 
 impl State {
-    /// Adapts a restored state to the current settings. Returns what the user should know.
-    fn adapt(&mut self, config: &Value, access: &Access, resumes: bool) -> Vec<&'static str> {
+    /// Adapts a restored state to the current settings. Returns what the user should know, and fails if rows would repeat.
+    fn adapt(&mut self, config: &Value, access: &Access, resumes: bool) -> Result<Vec<&'static str>> {
         let (settings, mut warnings) = (fnv1a(route(config)), Vec::new());
         let mut plain = config.clone();
         plain["url"] = access.template.as_str().into();
@@ -93,7 +96,11 @@ impl State {
         }
         match &mut self.next {
             Some((page, _)) if resumes && was_plain => page.conceal(access),
-            Some(_) if !resumes || self.settings != settings => {
+            Some(_) if resumes && self.settings != settings => {
+                return Err(Error::bad_input(codes::HTTP_PAGING, "the requests were edited during a poll, so its rows would be delivered again")
+                    .help("let this poll finish with the earlier settings, or restart it with `paging.resume: false`"));
+            }
+            Some(_) if !resumes => {
                 warnings.push(
                     "the interrupted poll starts over, so the rows of its earlier pages are delivered again",
                 );
@@ -103,7 +110,7 @@ impl State {
             _ => {}
         }
         (self.settings, self.secret) = (settings, secret);
-        warnings
+        Ok(warnings)
     }
 }
 
@@ -183,7 +190,7 @@ impl Config {
         let mut state = restored(&context.restore, SPLIT)?.unwrap_or_else(fresh);
         let client = Client::new(self.endpoint.clone(), self.bodies.clone())?;
         let resumes = self.paging.as_ref().is_none_or(|paging| paging.resume);
-        for warning in state.adapt(&context.config, &client.access()?, resumes) {
+        for warning in state.adapt(&context.config, &client.access()?, resumes)? {
             tracing::warn!(source = %context.name, "{warning}");
         }
         let rested = state
@@ -195,7 +202,12 @@ impl Config {
             done: context.mode == Mode::Job && rested.is_some(),
             draining: false,
             fetch: JoinSet::new(),
-            api: Arc::new(Api { client, config: self, columns }),
+            api: Arc::new(Api {
+                client,
+                is_sample: context.mode == Mode::Streaming && !self.reads_list(),
+                config: self,
+                columns,
+            }),
             committed: state.offset,
             failure: None,
             warned: None,
@@ -252,7 +264,7 @@ pub(super) fn survival(before: &Value, after: &Value) -> Survival {
         )
     } else if route(before) != route(after) {
         Survival::Partly(
-            "finished polls are not repeated; an interrupted one restarts at its first page".to_owned(),
+            "finished polls are not repeated; an interrupted one must finish first, unless `paging.resume` is false".to_owned(),
         )
     } else {
         Survival::Whole

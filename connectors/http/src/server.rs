@@ -49,6 +49,8 @@ use crate::codes;
 
 /// The only split.
 const SPLIT: &str = "requests";
+/// The largest delivery of GitHub, which does not retry.
+const GITHUB_BYTES: usize = 25 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 enum BadRecords {
@@ -133,6 +135,13 @@ struct State {
 }
 
 impl Config {
+    /// Sets the defaults that depend on the sender.
+    pub(super) fn adapt_defaults(&mut self, written: &serde_json::Value) {
+        if self.scheme() == Some(Scheme::Github) && written.get("maxBodyBytes").is_none() {
+            self.bodies.max_body_bytes = GITHUB_BYTES;
+        }
+    }
+
     /// The columns, and a note for the plan.
     ///
     /// # Errors

@@ -3,11 +3,12 @@
 mod bulk;
 mod headers;
 mod lane;
+mod receipt;
 mod rows;
 mod unfilled;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
@@ -63,7 +64,7 @@ enum Idempotency {
 struct Results {
     /// Where the response has the array: a field name, or a path such as `/data/items`. By default the response is the array.
     list: Option<String>,
-    /// The field of a result that has its HTTP status, or `true` or `false`.
+    /// The field of a result that has its HTTP status, `true` or `false`, or a word such as `created` or `failed`.
     #[setting(default = "status")]
     status: String,
 }
@@ -111,6 +112,9 @@ pub struct Config {
     reject_on: Vec<u16>,
     /// For servers whose 2xx response has an array with a result for each row, in row order.
     results: Option<Results>,
+    /// Without `results` or `bulk`: counts any 2xx response as a success, even if its body seems to report a failure.
+    #[setting(default = false)]
+    ignore_response_body: bool,
     #[setting(flatten)]
     endpoint: Endpoint,
 }
@@ -298,7 +302,15 @@ impl TypedSink for HttpSink {
         Ok(Box::new(Writer {
             name: format!("{}/{}", context.pipeline, context.name),
             encoder: TextFormat::Ndjson.encoder(&context.schema)?,
-            sender: Sender { config, client, url, url_columns, headers, bytes: AtomicU64::new(0) },
+            sender: Sender {
+                config,
+                client,
+                url,
+                url_columns,
+                headers,
+                bytes: AtomicU64::new(0),
+                omits_ids: AtomicBool::new(false),
+            },
         }))
     }
 

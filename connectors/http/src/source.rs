@@ -40,6 +40,7 @@ pub struct Config {
 
 impl Config {
     fn validate(&mut self, written: &Value) -> Result<()> {
+        self.server.iter_mut().for_each(|server| server.adapt_defaults(written));
         let (of_server, of_poll) = (names::<server::Config>(), names::<poll::Config>());
         let (mode, own, other) = match (&self.server, &self.poll) {
             (Some(_), None) => ("listen", of_server, of_poll),

@@ -181,6 +181,11 @@ impl Properties {
 }
 
 impl Connection {
+    /// A warning if a credential seems to be written in the settings.
+    pub(super) fn warning(&self) -> Option<String> {
+        self.sasl.as_ref()?.oauth.as_ref()?.warning()
+    }
+
     /// Identifies the cluster, in whatever order the brokers are listed.
     pub(super) fn sorted_brokers(&self) -> Vec<String> {
         let mut brokers = self.brokers.clone();

@@ -62,6 +62,10 @@ impl TypedSink for KafkaSink {
         layout::Layout::new(&config, schema, &[]).map(drop)
     }
 
+    fn plan_warnings(&self, config: SinkConfig, _schema: &SchemaRef) -> Vec<String> {
+        Vec::from_iter(config.connection.warning())
+    }
+
     fn target_info(&self, config: SinkConfig) -> TargetInfo {
         let (topic, serial) = (config.written_topic(), config.writes_changes());
         let (brokers, ledger) =

@@ -22,6 +22,10 @@ const MOST_BYTES: usize = 1 << 20;
 const ASSUMED_LIFETIME: f64 = 3600.0;
 /// For this long, a failed request also answers the other callers.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+/// The longest `Retry-After` that is obeyed, in seconds.
+const LONGEST_PAUSE: u64 = 3600;
+/// Endings of the names of fields that hold credentials.
+const CREDENTIALS: [&str; 5] = ["secret", "token", "password", "assertion", "key"];
 /// The errors that are quoted. Any other text of the server could repeat the secret.
 const ERRORS: [&str; 9] = [
     "invalid_request",
@@ -55,6 +59,9 @@ pub struct OAuth {
     /// Other form fields, such as `resource`.
     #[setting(default)]
     form: BTreeMap<String, String>,
+    /// Form fields whose values are secrets, such as `refresh_token`.
+    #[setting(default)]
+    secret_form: BTreeMap<String, SecretRef>,
     /// PEM file of the endpoint's CA.
     #[setting(kind = Path)]
     ca_cert: Option<String>,
@@ -90,6 +97,22 @@ impl OAuth {
                 .help("set `clientAuth: body`"));
         }
         Ok(url)
+    }
+
+    /// A warning if `tokenUrl` or `form` seems to hold a credential.
+    pub fn warning(&self) -> Option<String> {
+        let url = Url::parse(&self.token_url).ok()?;
+        let in_url = url.query_pairs().map(|(name, _)| ("tokenUrl", name.into_owned()));
+        let mut all = in_url.chain(self.form.keys().map(|name| ("form", name.clone())));
+        let (setting, name) =
+            all.find(|(_, name)| CREDENTIALS.iter().any(|end| name.to_lowercase().ends_with(end)))?;
+        let instead = match name.as_str() {
+            "client_secret" => "clientAuth: body".to_owned(),
+            _ => format!("secretForm: {{'{name}': {{secret: {{env: NAME}}}}}}"),
+        };
+        Some(format!(
+            "`{name}` in `oauth.{setting}` seems to be a credential, and shows in plans; take it out and set `{instead}`"
+        ))
     }
 }
 
@@ -137,11 +160,12 @@ impl TokenSource {
         if let Some(token) = cache.token.as_ref().filter(|token| Instant::now() < token.renew_at) {
             return Ok(token.clone());
         }
+        let mut pause = FAILURE_PAUSE;
         let failure = match cache.failure.take().filter(|(_, until)| Instant::now() < *until) {
             Some(failure) => failure,
-            None => match self.fetch().await {
+            None => match self.fetch(&mut pause).await {
                 Ok(token) => return Ok(cache.token.insert(token).clone()),
-                Err(error) => (error, Instant::now() + FAILURE_PAUSE),
+                Err(error) => (error, Instant::now() + pause),
             },
         };
         let error = copy(&cache.failure.insert(failure).0);
@@ -155,9 +179,13 @@ impl TokenSource {
         self.cache.lock().await.token.take_if(|current| Arc::ptr_eq(&current.value, &token.value));
     }
 
-    async fn fetch(&self) -> Result<Token> {
+    /// Raises `pause` to what the server asks for.
+    async fn fetch(&self, pause: &mut Duration) -> Result<Token> {
         let (request, began) = (self.request()?, Instant::now());
         let mut response = request.send().await.map_err(|e| self.unreachable(e))?;
+        let asked =
+            response.headers().get("retry-after").and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+        *pause = Duration::from_secs(asked.unwrap_or(0).min(LONGEST_PAUSE)).max(*pause);
         let mut body = Vec::new();
         while body.len() <= MOST_BYTES
             && let Some(chunk) = response.chunk().await.map_err(|e| self.unreachable(e))?
@@ -171,7 +199,7 @@ impl TokenSource {
         let value = body["access_token"].as_str().filter(is_usable);
         let value = value.ok_or_else(|| self.refusal(response.status(), &body))?.into();
         let seconds = body["expires_in"].as_f64().or_else(|| body["expires_in"].as_str()?.parse().ok());
-        let seconds = seconds.filter(|seconds| *seconds > 0.0).unwrap_or(ASSUMED_LIFETIME);
+        let seconds = seconds.filter(|seconds| *seconds >= 0.0).unwrap_or(ASSUMED_LIFETIME);
         let lifetime = Duration::from_secs_f64(seconds.min(u32::MAX.into()));
         Ok(Token { value, expires: began + lifetime, renew_at: began + lifetime * 3 / 4 })
     }
@@ -187,6 +215,9 @@ impl TokenSource {
         form.extend((!scopes.is_empty()).then(|| ("scope", scopes.join(" "))));
         form.extend(audience.clone().map(|audience| ("audience", audience)));
         form.extend(self.settings.form.iter().map(|(name, value)| (name.as_str(), value.clone())));
+        for (name, reference) in &self.settings.secret_form {
+            form.insert(name.as_str(), String::from_utf8_lossy(&EnvSecrets.resolve(reference)?).into_owned());
+        }
         match client_auth {
             ClientAuth::Basic => {
                 request = request.basic_auth(form_encoded(client_id), Some(form_encoded(&secret)))

@@ -1,6 +1,6 @@
 //! What a response says about further pages, by the conventions of common APIs.
 //!
-//! Signs cause warnings, and settle what a repeated or missing page means. They never decide which page is read.
+//! Signs cause errors or warnings, and settle what a repeated or missing page means. They never decide which page is read.
 
 use crate::client::Response;
 use crate::json::{self, Members};
@@ -52,6 +52,8 @@ const TOTALS: [&str; 9] = [
     "totalelements",
     "totalsize",
 ];
+/// Members that show that a total counts the records of several pages.
+const PAGED: [&str; 8] = ["limit", "offset", "skip", "page", "perpage", "pagesize", "startat", "maxresults"];
 /// Levels of objects that are searched below the body.
 const DEPTH: usize = 2;
 
@@ -64,6 +66,8 @@ pub(super) struct Signs {
     pub(super) next: Option<String>,
     /// The number of records on all pages.
     pub(super) total: Option<u64>,
+    /// The response describes itself as a page.
+    pub(super) is_page: bool,
 }
 
 impl Signs {
@@ -81,7 +85,7 @@ impl Signs {
             signs.search(&members, head, &place, DEPTH);
         }
         let total = answer.header_texts("x-total-count").pop().and_then(|total| total.parse().ok());
-        Self { total: signs.total.or(total), ..signs }
+        Self { total: signs.total.or(total), is_page: signs.is_page || total.is_some(), ..signs }
     }
 
     /// What the flag says.
@@ -96,6 +100,7 @@ impl Signs {
             if path == records {
                 continue;
             }
+            self.is_page |= !records.is_empty() && PAGED.contains(&name.as_str());
             let is_more = MORE.contains(&name.as_str());
             if let Some(truth) = truth(value)
                 .filter(|_| is_more || LAST.contains(&name.as_str()) && !value[0].is_ascii_digit())

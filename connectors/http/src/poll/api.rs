@@ -18,6 +18,8 @@ pub(super) struct Api {
     pub(super) config: Config,
     pub(super) client: Client,
     pub(super) columns: Columns,
+    /// It reads the same page again and again, so other pages are not missed.
+    pub(super) is_sample: bool,
 }
 
 /// A page's new rows, and the state after it.
@@ -56,6 +58,11 @@ impl Api {
         } else {
             (None, page.beyond_last(answer))
         };
+        // A total may also count the records before the cursor.
+        let is_clear = |doubt: &&Doubt| doubt.evidence != Evidence::Total || state.cursor.value.is_none();
+        if !self.config.allow_partial && !self.is_sample {
+            outcome.doubt.iter().filter(is_clear).try_for_each(|doubt| doubt.refuse(page))?;
+        }
         let shortened = std::mem::take(&mut reached.is_shortened).then(|| {
             format!(
                 "more than {MOST_AHEAD} records are within `lookBack`, so a late record that is older than all of those is \
@@ -83,6 +90,9 @@ impl Api {
         let expected =
             Expected { columns: self.columns.all(), is_complete: true, is_list: config.reads_list() };
         let all = error_body::records(answer, bodies, expected)?;
+        if !config.allow_partial {
+            error_body::refuse_partial(answer, bodies, &all)?;
+        }
         let outcome = |count| page.outcome(config.paging.as_ref(), (answer, bodies), &all, count);
         let Some(by) = &config.incremental else {
             let rows = all.decode(&self.columns)?;

@@ -119,11 +119,21 @@ impl Config {
         body: Bytes,
         columns: &Columns,
     ) -> Result<Rows> {
+        let is_text =
+            |name: &String| columns.all().iter().any(|c| c.name() == name && c.data_type().is_string());
+        let is_payload = self.has_payload_forms() && form::is_form(headers) && body.starts_with(b"payload=");
+        let body = if is_payload && self.body_column.as_ref().is_some_and(is_text) {
+            document.clone()
+        } else {
+            body
+        };
         let added = self.request_values(headers, body, columns)?;
         let mut records = match self.reads_no_records(columns) {
             true => self.bodies.records(Format::Ndjson, "{}".into())?,
             false => self.bodies.records(format, document)?,
         };
+        // Each kind of event has other members, and GitHub does not repeat one that is refused.
+        records.may_be_envelope &= self.scheme() != Some(Scheme::Github);
         if !added.is_empty() {
             if self.body_column.is_none() {
                 records.refuse_envelope(columns.all())?;

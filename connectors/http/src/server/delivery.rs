@@ -27,6 +27,8 @@ impl<'a> DeliveryId<'a> {
             (.., Some(Scheme::Stripe)) => Self::Field("id"),
             (.., Some(Scheme::Shopify)) => Self::Shopify,
             (.., Some(Scheme::Slack)) => Self::Slack,
+            (.., Some(Scheme::Standard)) => Self::Header("webhook-id"),
+            (.., Some(Scheme::Svix)) => Self::Header("svix-id"),
             (.., Some(Scheme::Hmac) | None) => Self::Header("Idempotency-Key"),
         }
     }

@@ -20,7 +20,7 @@ use super::delivery::DeliveryId;
 use super::inbox::{Inbox, full};
 use super::refusals::Refusals;
 use super::signature::Scheme;
-use super::{BadRecords, Config, auth};
+use super::{BadRecords, Config, auth, form};
 use crate::body::{Columns, Rows, decode_blocking};
 use crate::{codes, json};
 
@@ -32,6 +32,8 @@ const DISCARD_FOR: Duration = Duration::from_secs(5);
 const DECODERS: usize = 2;
 /// Maximum rejected records whose reasons are listed in a response.
 const ERRORS_TOLD: usize = 10;
+/// Maximum size of the unsigned form with which Slack checks the certificate.
+const SSL_CHECK_BYTES: u64 = 256;
 
 /// What the connections and the source's task share.
 pub(super) struct Service {
@@ -110,7 +112,13 @@ impl Service {
                 Error::bad_input(codes::HTTP_METHOD, "this method is not allowed").help("use POST or PUT")
             );
         }
-        if let Some(signature) = &config.signature {
+        let may_be_check = config.scheme() == Some(Scheme::Slack)
+            && form::is_form(&head.headers)
+            && body.size_hint().upper().is_some_and(|size| size <= SSL_CHECK_BYTES);
+        // Any other request without a signature is refused once its body has arrived.
+        if let Some(signature) = &config.signature
+            && (!may_be_check || head.headers.contains_key(signature.header()))
+        {
             signature.admit(&head.headers, self.clock.wall_us() / 1_000_000)?;
         }
         let content = config.content(&head.headers, &self.columns)?;
@@ -204,10 +212,16 @@ impl Service {
     /// Decodes a body into the inbox. Returns its number there, and the response to send after its commit:
     /// null for an empty one.
     fn put(&self, content: Content, headers: &HeaderMap, body: Bytes) -> Result<(u64, Value)> {
+        let is_slack = self.config.scheme() == Some(Scheme::Slack);
+        if is_slack
+            && content == Content::Form
+            && body.split(|byte| *byte == b'&').any(|pair| pair == b"ssl_check=1")
+        {
+            return Ok((0, Value::Null));
+        }
         self.verify(headers, &body)?;
         let body = self.config.bodies.decompress(headers, body)?;
         let (format, document) = self.config.document(content, headers, &body, &self.columns)?;
-        let is_slack = self.config.scheme() == Some(Scheme::Slack);
         if is_slack && json::scalar(&document, "type").as_deref() == Some("url_verification") {
             // It has no rows, so it waits for no commit.
             return Ok((0, json!({"challenge": json::scalar(&document, "challenge")})));

@@ -16,6 +16,8 @@ use crate::{codes, invalid};
 
 const BODY: &str = "{body}";
 const TIMESTAMP: &str = "{timestamp}";
+const ID: &str = "{id}";
+const STANDARD: &str = "{id}.{timestamp}.{body}";
 const TOLERANCE: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
@@ -24,6 +26,8 @@ pub(super) enum Scheme {
     Stripe,
     Shopify,
     Slack,
+    Standard,
+    Svix,
     Hmac,
 }
 
@@ -43,7 +47,7 @@ enum Encoding {
 /// The setting `signature`.
 #[derive(Debug, Settings)]
 pub(super) struct Signature {
-    /// The sender, or `hmac` for any other.
+    /// The sender, `standard` for Standard Webhooks, or `hmac` for any other.
     pub(super) scheme: Scheme,
     /// The signing secrets. One of them must match.
     pub(super) secrets: Vec<SecretRef>,
@@ -93,6 +97,8 @@ impl Signature {
             ("`scheme: hmac` needs `signature.header`", "name the header that has the signature")
         } else if layout.signed.matches(BODY).count() != 1 {
             ("`signature.signed` must contain `{body}` once", "write it like `'{timestamp}.{body}'`")
+        } else if is_generic && layout.signed.contains(ID) {
+            ("`{id}` in `signature.signed` is not filled in", "use `scheme: standard` or `scheme: svix`")
         } else if layout.signed.contains(TIMESTAMP) != layout.timestamp.is_some() {
             ("`timestampHeader` and `{timestamp}` in `signed` require each other", "give both, or neither")
         } else if self.tolerance.is_some() && layout.timestamp.is_none() {
@@ -148,7 +154,8 @@ impl Signature {
         let layout = self.layout();
         let (before, after) = layout.signed.split_once(BODY).expect("`check` requires it");
         let timestamp = layout.timestamp_in(headers).unwrap_or_default();
-        let [before, after] = [before, after].map(|text| text.replace(TIMESTAMP, timestamp));
+        let id = self.id_header().and_then(|name| headers.get(name)?.to_str().ok()).unwrap_or_default();
+        let [before, after] = [before, after].map(|text| text.replace(TIMESTAMP, timestamp).replace(ID, id));
         let algorithm = match self.algorithm.unwrap_or(Algorithm::Sha256) {
             Algorithm::Sha1 => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
             Algorithm::Sha256 => hmac::HMAC_SHA256,
@@ -156,13 +163,26 @@ impl Signature {
         };
         let given = items(headers, layout.header, layout.prefix);
         let given: Vec<_> = given.filter_map(|text| layout.encoding.decode(text)).collect();
-        let is_valid = keys.iter().any(|key| {
+        // Standard Webhooks write their keys in base64, but some senders sign with the text itself.
+        let decode = |key: &Vec<u8>| BASE64_STANDARD.decode(key.strip_prefix(b"whsec_").unwrap_or(key)).ok();
+        let encoded = keys.iter().filter(|_| self.id_header().is_some());
+        let decoded: Vec<_> = encoded.filter_map(decode).filter(|key| !key.is_empty()).collect();
+        let is_valid = decoded.iter().chain(keys).any(|key| {
             let mut context = hmac::Context::with_key(&hmac::Key::new(algorithm, key));
             [before.as_bytes(), body, after.as_bytes()].iter().for_each(|part| context.update(part));
             let expected = context.sign();
             given.iter().any(|given| is_equal(given, expected.as_ref()))
         });
         if is_valid { Ok(()) } else { Err(self.wrong()) }
+    }
+
+    /// The header that fills in `{id}`.
+    fn id_header(&self) -> Option<&'static str> {
+        match self.scheme {
+            Scheme::Standard => Some("webhook-id"),
+            Scheme::Svix => Some("svix-id"),
+            _ => None,
+        }
     }
 
     fn layout(&self) -> Layout<'_> {
@@ -176,6 +196,12 @@ impl Signature {
             Scheme::Slack => {
                 let timestamp = Some(("X-Slack-Request-Timestamp", ""));
                 ("X-Slack-Signature", "v0=", Encoding::Hex, "v0:{timestamp}:{body}", timestamp)
+            }
+            Scheme::Standard => {
+                ("webhook-signature", "v1,", Encoding::Base64, STANDARD, Some(("webhook-timestamp", "")))
+            }
+            Scheme::Svix => {
+                ("svix-signature", "v1,", Encoding::Base64, STANDARD, Some(("svix-timestamp", "")))
             }
             Scheme::Hmac => (
                 self.header.as_deref().unwrap_or_default(),

@@ -80,6 +80,28 @@ fn the_signatures_of_other_libraries_pass() {
     }
 }
 
+/// From Python's `hmac`.
+#[test]
+fn standard_webhooks_sign_the_id_with_a_decoded_key() {
+    for (scheme, start) in [("standard", "webhook"), ("svix", "svix")] {
+        let [id, time, signature] = ["id", "timestamp", "signature"].map(|name| format!("{start}-{name}"));
+        let headers = [
+            (&*id, "msg_7"),
+            (&*time, "1531420618"),
+            (&*signature, "v1,AAAA v1,37/cQvZPAatcZHA8XaPr11csepDLvUNp4VJ3IuZGzXk="),
+        ];
+        passes(json!({"scheme": scheme}), "whsec_gIGCg4SFhoeIiYqLjI2Oj5CRkpOUlZaX", "{}", &headers);
+    }
+}
+
+#[test]
+fn github_may_send_its_largest_delivery() {
+    let settings = json!({"listen": "127.0.0.1:7080", "signature": {"scheme": "github", "secrets": []}});
+    let mut config = Config::parse(&settings).unwrap();
+    config.adapt_defaults(&settings);
+    assert!(config.bodies.max_body_bytes >= 25_000_000);
+}
+
 #[test]
 fn settings_that_would_store_a_credential_or_check_nothing_are_refused() {
     let secret = json!({"secret": {"env": "UNUSED"}});
@@ -97,6 +119,7 @@ fn settings_that_would_store_a_credential_or_check_nothing_are_refused() {
         (hmac("secrets", json!([])), "empty"),
         (hmac("scheme", json!("github")), "takes only"),
         (hmac("signed", json!("text")), "`{body}` once"),
+        (hmac("signed", json!("{id}.{body}")), "not filled in"),
         (hmac("timestampHeader", json!("T")), "each other"),
         (hmac("tolerance", json!(1000)), "no meaning"),
     ] {

@@ -5,9 +5,11 @@ use conveyor_connector_sdk::settings::Settings;
 use conveyor_model::dead_letter::RowError;
 use serde_json::Value;
 
-use super::Results;
+use super::receipt::{self, Verdict};
 use super::rows::Row;
-use crate::{codes, template};
+use super::{Config, Results};
+use crate::client::Response;
+use crate::{codes, json, template};
 
 /// A longer `_id` makes the server refuse the whole request.
 const LONGEST_ID: usize = 512;
@@ -26,9 +28,28 @@ impl Bulk {
         Results { list: Some("items".to_owned()), status: format!("/{}/status", self.action) }
     }
 
-    /// Whether a conflict means that an earlier attempt stored this very row.
-    pub(super) fn conflict_is_duplicate(&self, key: &[String]) -> bool {
-        self.action == "create" && key.is_empty()
+    /// Whether a row replaces its document, so that it can be sent twice.
+    pub(super) fn replaces(&self) -> bool {
+        self.action == "index"
+    }
+
+    /// What an item of the response means for its row; `None` if it has no status.
+    pub(super) fn verdict<'a>(&self, config: &Config, row: &Row<'_>, item: &'a [u8]) -> Option<Verdict<'a>> {
+        let item = json::find(item, &self.action)?;
+        let status = json::scalar(item, "status")?.parse().ok()?;
+        if (200..300).contains(&status) {
+            return Some(Verdict::Accepted);
+        }
+        let error = json::find(item, "error").unwrap_or(item);
+        let is_blocked = matches!(status, 401 | 403)
+            || json::scalar(error, "type").is_some_and(|name| name == "index_closed_exception");
+        Some(match status {
+            _ if is_blocked && !config.reject_on.contains(&403) => Verdict::Deferred(error),
+            400 if !row.omits_id && contains(error, "_id must be unset") => Verdict::OmitId,
+            // An earlier attempt has stored this very row.
+            409 if !self.replaces() && config.key.is_empty() && !row.omits_id => Verdict::Accepted,
+            _ => receipt::of_status(config, status, error),
+        })
     }
 
     /// The line before a row, with its line break.
@@ -56,6 +77,21 @@ impl Bulk {
         let index = self.index.as_ref().map(|index| index_member(index, batch, row.index)).transpose()?;
         Ok(format!("{{\"{}\":{{{}\"_id\":{}}}}}\n", self.action, index.unwrap_or_default(), Value::from(id)))
     }
+}
+
+/// An action line for a time series index, which computes its own ids.
+pub(super) fn without_id(line: &str) -> String {
+    let (start, _) = line.split_once("\"_id\":").expect("an action line ends with an id");
+    format!("{}}}}}\n", start.trim_end_matches(','))
+}
+
+/// Whether the server lacks the memory for a request, which may be too large ever to fit.
+pub(super) fn lacks_memory(answer: &Response) -> bool {
+    answer.status == 429 && contains(&answer.body, "bytes")
+}
+
+fn contains(text: &[u8], words: &str) -> bool {
+    memchr::memmem::find(text, words.as_bytes()).is_some()
 }
 
 fn index_member(index: &str, batch: &RecordBatch, row: usize) -> Result<String, RowError> {

@@ -1,7 +1,8 @@
 //! Sends rows in order, one request at a time, until each is accepted or rejected.
 
+use std::collections::HashSet;
 use std::io::Write as _;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use arrow::array::RecordBatch;
 use conveyor_model::dead_letter::RowError;
@@ -12,12 +13,13 @@ use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderValue};
 use uuid::Uuid;
 
 use super::headers::RowHeaders;
+use super::receipt::{self, Receipt, Verdict};
 use super::rows::{self, Row};
-use super::{Compression, Config, Format, Idempotency, Results};
+use super::{Compression, Config, Format, Idempotency, bulk};
 use crate::client::{Client, Request, Response, Target, Tries};
 use crate::endpoint::header_name;
 use crate::template::{self, Values};
-use crate::{codes, invalid, json};
+use crate::{codes, error_body, invalid};
 
 /// What the lanes of a subtask share.
 pub(super) struct Sender {
@@ -29,13 +31,15 @@ pub(super) struct Sender {
     pub(super) headers: RowHeaders,
     /// Bytes of the bodies that the server has accepted.
     pub(super) bytes: AtomicU64,
+    /// The only index of `bulk` has refused an `_id`.
+    pub(super) omits_ids: AtomicBool,
 }
 
 impl Sender {
     /// Sends a lane's rows, and returns those that the server rejects.
     ///
     /// # Errors
-    /// As for [`Client::send`], and if per-row results cannot be parsed.
+    /// As for [`Client::send`], and if a response does not show which rows have failed.
     pub(super) async fn send(&self, batch: &RecordBatch, lane: &[Row<'_>]) -> Result<Refused> {
         let indices: Result<Vec<_>, _> =
             self.url_columns.iter().map(|name| batch.schema_ref().index_of(name)).collect();
@@ -47,6 +51,7 @@ impl Sender {
             match addition {
                 Ok((action, headers)) => {
                     (row.action, row.headers) = (action.as_str(), headers.as_slice());
+                    row.omits_id = self.omits_ids.load(Relaxed);
                     complete.push(row);
                 }
                 Err(error) => refused.push((row.index, error.clone())),
@@ -91,81 +96,111 @@ impl Sender {
     async fn settle(&self, rows: &[Row<'_>], values: &Values, refused: &mut Refused) -> Result<()> {
         // The last one is sent next.
         let mut parts = vec![rows.to_vec()];
-        let mut tries = None;
+        let (mut tries, mut has_renewed) = (None, false);
         while let Some(mut part) = parts.pop() {
             let request = self.request(&part, values.clone())?;
-            let mut answer = self.client.send(&request, &self.config.reject_on).await?;
-            if self.config.reject_on.contains(&answer.status.as_u16()) {
-                match part[..] {
-                    [row] => refused.push((row.index, rejection(&answer.reason()))),
-                    _ => parts.extend([part.split_off(part.len() / 2), part]),
+            let can_split = self.config.bulk.is_some() && part.len() > 1;
+            let is_too_large = move |answer: &Response| can_split && bulk::lacks_memory(answer);
+            let mut answer = self.client.send_until(&request, &self.config.reject_on, is_too_large).await?;
+            let wait = if is_too_large(&answer) {
+                parts.extend([part.split_off(part.len() / 2), part]);
+                Some(answer.reason())
+            } else if self.config.reject_on.contains(&answer.status.as_u16()) {
+                match (part.len(), receipt::accepted_before(&answer.body)) {
+                    (1, _) => refused.push((part[0].index, rejection(&answer.reason()))),
+                    (count, Some(bad)) if bad < count => {
+                        parts.extend([part.split_off(bad + 1), vec![part[bad]]])
+                    }
+                    (count, _) => parts.extend([part.split_off(count / 2), part]),
                 }
-                continue;
-            }
-            self.bytes.fetch_add(request.body.len() as u64, Relaxed);
-            let Some(results) = &self.config.results else { continue };
-            // After a 303, the results are at another URL.
-            if let Some(to) = answer.location().and_then(|to| answer.access.store(to).ok()) {
-                answer = self.client.send(&Request::get(Target::Stored(to)), &[]).await?;
-            }
-            let (later, reason) = self.read_row_results(results, &answer, &part, refused)?;
-            if later.len() < part.len() {
-                tries = None;
-            }
-            if !later.is_empty() {
+                None
+            } else {
+                // After a 303, the results are at another URL.
+                let location = answer.location().filter(|_| self.config.results.is_some());
+                if let Some(to) = location.and_then(|to| answer.access.store(to).ok()) {
+                    answer = self.client.send(&Request::get(Target::Stored(to)), &[]).await?;
+                }
+                let (again, wait) = match receipt::read(&self.config, &answer.body, &part) {
+                    Receipt::Accepted => (Vec::new(), None),
+                    Receipt::Rows(verdicts) => self.sort_out(&part, &verdicts, &answer, refused),
+                    Receipt::Failed if !has_renewed && self.client.forgets_token(&answer).await => {
+                        has_renewed = true;
+                        (part.clone(), None)
+                    }
+                    Receipt::Failed => {
+                        self.sort_out(&part, &vec![self.of_failure(&answer)?; part.len()], &answer, refused)
+                    }
+                    Receipt::Unreadable => return Err(self.unreadable(&answer, part.len())),
+                };
+                if again.len() < part.len() {
+                    self.bytes.fetch_add(request.body.len() as u64, Relaxed);
+                    tries = None;
+                }
+                parts.push(again);
+                wait
+            };
+            parts.retain(|part| !part.is_empty());
+            if let Some(reason) = wait {
                 let tries = tries.get_or_insert_with(|| Tries::new(&self.client));
                 tries.pause(self.client.busy(&reason), &answer.headers).await?;
-                parts.push(later);
             }
         }
         Ok(())
     }
 
-    /// Parses the per-row results. Returns the rows to retry, and the reason.
-    fn read_row_results<'a>(
+    /// Adds the rejected rows to `refused`. Returns the rows to send again, and the reason to wait before that.
+    fn sort_out<'a>(
         &self,
-        results: &Results,
-        answer: &Response,
         rows: &[Row<'a>],
+        verdicts: &[Verdict<'_>],
+        answer: &Response,
         refused: &mut Refused,
-    ) -> Result<(Vec<Row<'a>>, String)> {
-        let bulk = self.config.bulk.as_ref();
-        let unreadable = || {
-            let what = format!(
-                "the response of {} does not have a status for each of {} rows",
-                answer.shown(),
-                rows.len()
-            );
-            Error::bad_input(codes::HTTP_RESULTS, what).because(answer.reason()).help(match bulk {
-                Some(_) => "check that `url` ends with `/_bulk`, without `filter_path`",
-                None => "check `results.list` and `results.status`",
-            })
-        };
-        let lines = json::lines(&answer.body, results.list.as_deref()).map_err(|_| unreadable())?;
-        if json::records(&lines).count() != rows.len() {
-            return Err(unreadable());
-        }
-        let place = results.status.as_str();
-        let (mut later, mut reason) = (Vec::new(), String::new());
-        for (row, result) in rows.iter().zip(json::records(&lines)) {
-            let status = match json::find(result, place) {
-                Some(b"true") => continue,
-                Some(b"false") => None,
-                _ => Some(
-                    json::scalar(result, place).and_then(|text| text.parse().ok()).ok_or_else(unreadable)?,
-                ),
-            };
-            match status {
-                Some(200..300) => {}
-                Some(409) if bulk.is_some_and(|bulk| bulk.conflict_is_duplicate(&self.config.key)) => {}
-                Some(status) if self.client.endpoint.retries(status) => {
-                    later.push(*row);
-                    reason = answer.quote(result);
+    ) -> (Vec<Row<'a>>, Option<String>) {
+        let (mut again, mut deferred, mut wait) = (Vec::new(), HashSet::new(), None);
+        for (row, verdict) in rows.iter().zip(verdicts) {
+            match *verdict {
+                // It has overtaken an earlier row of its key, which must not be the last to arrive.
+                Verdict::Accepted => again.extend(deferred.contains(&row.key).then_some(*row)),
+                Verdict::Rejected(why) => refused.push((row.index, rejection(&answer.quote(why)))),
+                Verdict::Deferred(why) => {
+                    deferred.insert(row.key);
+                    again.push(*row);
+                    wait = Some(why);
                 }
-                _ => refused.push((row.index, rejection(&answer.quote(result)))),
+                Verdict::OmitId => {
+                    let index = self.config.bulk.as_ref().and_then(|bulk| bulk.index.as_deref());
+                    self.omits_ids.store(
+                        self.url_columns.is_empty() && index.is_none_or(|index| !index.contains('{')),
+                        Relaxed,
+                    );
+                    again.push(Row { omits_id: true, ..*row });
+                }
             }
         }
-        Ok((later, reason))
+        (again, wait.map(|why| answer.quote(why)))
+    }
+
+    /// The verdict for all rows of a request whose response names none. It is not split, because some may have been stored.
+    fn of_failure<'a>(&self, answer: &'a Response) -> Result<Verdict<'a>> {
+        if error_body::says_temporary(&answer.body) {
+            return Ok(Verdict::Deferred(&answer.body));
+        }
+        if self.config.most_rows() == 1 && !error_body::says_denied(&answer.body) {
+            return Ok(Verdict::Rejected(&answer.body));
+        }
+        Err(Error::bad_input(codes::HTTP_ERROR_BODY, format!("{} reports a failure with {}", answer.shown(), answer.reason())).help(
+            "remove the cause and start again; with `batchRows: 1`, invalid rows become dead letters; if all rows were stored, set \
+             `ignoreResponseBody: true`",
+        ))
+    }
+
+    fn unreadable(&self, answer: &Response, rows: usize) -> Error {
+        let what =
+            format!("the response of {} does not have a status for each of {rows} rows", answer.shown());
+        Error::bad_input(codes::HTTP_RESULTS, what).because(answer.reason()).help(match self.config.bulk {
+            Some(_) => "check that `url` ends with `/_bulk`, without `filter_path`",
+            None => "check `results.list` and `results.status`",
+        })
     }
 
     fn request(&self, rows: &[Row<'_>], values: Values) -> Result<Request> {

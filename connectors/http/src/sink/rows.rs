@@ -10,6 +10,7 @@ use conveyor_model::{Batch, Result};
 use hyper::header::HeaderValue;
 use sha2::{Digest as _, Sha256};
 
+use super::bulk::{self, Bulk};
 use super::{Config, Format, Idempotency};
 use crate::invalid;
 use conveyor_formats::TextFormat;
@@ -22,13 +23,15 @@ const ID_BYTES: usize = 38;
 pub(super) struct Row<'a> {
     /// Its index in the batch.
     pub(super) index: usize,
-    object: &'a [u8],
+    pub(super) object: &'a [u8],
     /// Hash of its key columns.
-    key: u64,
+    pub(super) key: u64,
     /// Hash of the sink, the row's origin and its content, where the settings need it.
     pub(super) id: u128,
     /// With `bulk`, the line before it.
     pub(super) action: &'a str,
+    /// That line is sent without its `_id`.
+    pub(super) omits_id: bool,
     /// Its values of the headers that have placeholders.
     pub(super) headers: &'a [HeaderValue],
 }
@@ -63,10 +66,11 @@ pub(super) fn next_request(config: &Config, rows: &[Row<'_>]) -> usize {
     let id_bytes = config.id_field.as_ref().map_or(0, |name| name.len() + ID_BYTES);
     let (before, after) = config.around();
     let (mut bytes, mut keys) = (before.len() + after.len() + 1, HashSet::new());
+    // A server with per-row results could defer one row of a key and accept the next, which then has to be sent again.
+    let may_repeat = config.results.is_none() || config.bulk.as_ref().is_some_and(Bulk::replaces);
     let fits = |row: &&Row<'_>| {
         bytes += row.action.len() + row.object.len() + id_bytes + 1;
-        // A server with per-row results could defer one row of a key and accept the next.
-        bytes <= config.batch_bytes && (config.results.is_none() || keys.insert(row.key))
+        bytes <= config.batch_bytes && (may_repeat || keys.insert(row.key))
     };
     let alike = rows.iter().take_while(|row| row.headers == rows[0].headers);
     alike.take(config.most_rows()).take_while(fits).count().max(1)
@@ -85,7 +89,10 @@ pub(super) fn body(config: &Config, rows: &[Row<'_>]) -> Vec<u8> {
     body.extend_from_slice(before.as_bytes());
     for (number, row) in rows.iter().enumerate() {
         body.extend_from_slice(if number == 0 { open } else { between }.as_bytes());
-        body.extend_from_slice(row.action.as_bytes());
+        match row.omits_id {
+            true => body.extend_from_slice(bulk::without_id(row.action).as_bytes()),
+            false => body.extend_from_slice(row.action.as_bytes()),
+        }
         body.extend_from_slice(row.object);
         if let Some(name) = &id_name {
             body.pop();

@@ -35,7 +35,8 @@ pub(super) async fn examine(config: &SourceConfig, request: &DiscoverRequest) ->
     let extras = config.extras();
     let is_extra = |field: &FieldRef| extras.iter().any(|(name, _)| name == field.name());
     let declared: Vec<FieldRef> = request.declared.iter().filter(|field| !is_extra(field)).cloned().collect();
-    let (mut notes, mut warnings, mut config) = (guarantees(config), Vec::new(), config.clone());
+    let (mut notes, mut warnings, mut config) =
+        (guarantees(config), Vec::from_iter(config.connection.warning()), config.clone());
     if config.format.has_schemas() || (config.format == Format::Json && declared.is_empty()) {
         add_matched(&mut config, declared.is_empty()).await?;
     }

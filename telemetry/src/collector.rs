@@ -3,18 +3,27 @@
 use std::error::Error;
 use std::io::Write as _;
 use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use conveyor_model::retry::{RetryPolicy, jitter_seed};
 use flate2::write::GzEncoder;
 use http_body_util::{BodyExt as _, Limited};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
 use percent_encoding::percent_decode;
 use prost::Message as _;
 use reqwest::{Body, Certificate, Client, Identity, RequestBuilder};
+use tokio::time::{Instant, sleep_until};
 
 use crate::settings::Endpoint;
 
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(100), Duration::from_secs(5));
+/// Retries of a request that gets no answer. They are few, so that a missing collector hardly delays an exit.
+const UNANSWERED_RETRIES: u32 = 2;
+/// The longest `Retry-After` that is obeyed, in seconds.
+const LONGEST_PAUSE: u64 = 300;
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ANSWER_BYTES: usize = 64 << 10;
 /// A gRPC message starts with a flag for compression, and its length.
 const GRPC_PREFIX: usize = 5;
@@ -26,12 +35,14 @@ const TRANSIENT_GRPC: [&str; 6] = ["1", "4", "10", "11", "14", "15"];
 pub(crate) struct Failure {
     why: String,
     pub(crate) is_transient: bool,
+    /// If the collector has answered, how long it asks to wait.
+    pause: Option<Duration>,
 }
 
 impl Failure {
     fn of(error: &(dyn Error + 'static)) -> Self {
         let causes = std::iter::successors(Some(error), |&error| error.source()).map(ToString::to_string);
-        Self { why: causes.collect::<Vec<_>>().join(": "), is_transient: true }
+        Self { why: causes.collect::<Vec<_>>().join(": "), is_transient: true, pause: None }
     }
 }
 
@@ -48,16 +59,20 @@ pub(crate) struct Collector {
     /// Dropped after a failure, so that renewed certificates are read.
     client: Option<Client>,
     is_failing: bool,
+    /// No request is sent before this time.
+    held_until: Instant,
+    /// Set once the collector has asked for a retry.
+    was_busy: Arc<AtomicBool>,
 }
 
 impl Collector {
-    pub(crate) fn new(endpoint: Endpoint) -> Self {
-        Self { endpoint, client: None, is_failing: false }
+    pub(crate) fn new(endpoint: Endpoint, was_busy: Arc<AtomicBool>) -> Self {
+        Self { endpoint, client: None, is_failing: false, held_until: Instant::now(), was_busy }
     }
 
-    /// Sends an encoded export request. Logs the start and the end of an outage.
+    /// Sends an encoded export request, with retries within the timeout. Logs the start and the end of an outage.
     pub(crate) async fn send(&mut self, message: Vec<u8>) -> Result<(), Failure> {
-        let sent = self.exchange(message).await;
+        let sent = self.retry(&message).await;
         let (signal, to) = (self.endpoint.signal.name(), self.endpoint.url.origin().ascii_serialization());
         match (&sent, std::mem::replace(&mut self.is_failing, sent.is_err())) {
             (Err(Failure { why, .. }), false) => tracing::warn!(
@@ -67,6 +82,24 @@ impl Collector {
             _ => {}
         }
         sent
+    }
+
+    async fn retry(&mut self, message: &[u8]) -> Result<(), Failure> {
+        let deadline = Instant::now() + self.endpoint.timeout.unwrap_or(DEFAULT_TIMEOUT);
+        let (policy, mut retries) = (RETRY.with_jitter(jitter_seed()), 0);
+        loop {
+            sleep_until(self.held_until).await;
+            let failure = match self.exchange(message.to_vec()).await {
+                Err(failure) if failure.is_transient => failure,
+                sent => return sent,
+            };
+            self.was_busy.fetch_or(failure.pause.is_some(), Relaxed);
+            self.held_until = Instant::now() + policy.delay(retries).max(failure.pause.unwrap_or_default());
+            if self.held_until > deadline || failure.pause.is_none() && retries >= UNANSWERED_RETRIES {
+                return Err(failure);
+            }
+            retries += 1;
+        }
     }
 
     async fn exchange(&mut self, message: Vec<u8>) -> Result<(), Failure> {
@@ -89,8 +122,11 @@ impl Collector {
 /// Reads files, so it blocks.
 fn client(endpoint: &Endpoint) -> Result<Client, Failure> {
     let read = |path: &String| {
-        std::fs::read(path)
-            .map_err(|e| Failure { why: format!("{path} cannot be read: {e}"), is_transient: true })
+        std::fs::read(path).map_err(|e| Failure {
+            why: format!("{path} cannot be read: {e}"),
+            is_transient: true,
+            pause: None,
+        })
     };
     let mut builder = Client::builder()
         .user_agent(concat!("conveyor/", env!("CARGO_PKG_VERSION")))
@@ -135,9 +171,11 @@ fn request(client: &Client, endpoint: &Endpoint, mut message: Vec<u8>) -> Reques
 
 async fn check(response: http::Response<Body>, is_grpc: bool) -> Result<(), Failure> {
     let (head, body) = response.into_parts();
+    let asked = head.headers.get("retry-after").and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+    let pause = Some(Duration::from_secs(asked.unwrap_or(0).min(LONGEST_PAUSE)));
     if !head.status.is_success() {
         let is_transient = TRANSIENT_HTTP.contains(&head.status.as_u16());
-        return Err(Failure { why: format!("it answers {}", head.status), is_transient });
+        return Err(Failure { why: format!("it answers {}", head.status), is_transient, pause });
     }
     let body = Limited::new(body, MAX_ANSWER_BYTES).collect().await.map_err(|e| Failure::of(&*e))?;
     if is_grpc {
@@ -150,7 +188,7 @@ async fn check(response: http::Response<Body>, is_grpc: bool) -> Result<(), Fail
                 "it answers with gRPC status {status} {:?}",
                 text("grpc-message").unwrap_or_default()
             );
-            return Err(Failure { why, is_transient: TRANSIENT_GRPC.contains(&&*status) });
+            return Err(Failure { why, is_transient: TRANSIENT_GRPC.contains(&&*status), pause });
         }
     }
     // The answers for both signals have the same fields.
@@ -161,7 +199,7 @@ async fn check(response: http::Response<Body>, is_grpc: bool) -> Result<(), Fail
     match answer.ok().and_then(|answer| answer.partial_success).filter(|part| part.rejected_spans > 0) {
         Some(part) => {
             let why = format!("it rejects {} of them: {:?}", part.rejected_spans, part.error_message);
-            Err(Failure { why, is_transient: false })
+            Err(Failure { why, is_transient: false, pause })
         }
         None => Ok(()),
     }

@@ -75,7 +75,7 @@ impl Otlp {
         }
     }
 
-    /// A request that fails is not repeated: the next one has the totals too.
+    /// A request that keeps failing is dropped: the next one has the totals too.
     pub(crate) async fn send_metrics(self: Arc<Self>, mut collector: Collector, clock: Arc<dyn Clock>) {
         let (mut converter, mut is_last) = (Converter::new(nanoseconds(clock.wall_us())), false);
         while !is_last {

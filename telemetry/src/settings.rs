@@ -9,6 +9,8 @@ use reqwest::Url;
 
 /// The most spans that may be queued or sent at once, whatever the variables say.
 const MAX_SPANS: u64 = 1 << 20;
+/// What a timeout of 0 stands for.
+pub(crate) const UNLIMITED: Duration = Duration::from_millis(u32::MAX as u64);
 
 /// Reads a variable.
 pub(crate) struct Variables<'a>(pub(crate) &'a dyn Fn(&str) -> Option<String>);
@@ -88,7 +90,10 @@ impl Variables<'_> {
             traces,
             metrics,
             resource,
-            sampler: self.sampler()?,
+            sampler: self.sampler().unwrap_or_else(|why| {
+                tracing::warn!("the default sampler is used: {why}");
+                Sampler::EachSecond
+            }),
             queue_spans: spans("OTEL_BSP_MAX_QUEUE_SIZE", 2048)?,
             request_spans: spans("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 512)?,
             span_delay: time("OTEL_BSP_SCHEDULE_DELAY", 5000)?,
@@ -125,7 +130,10 @@ impl Variables<'_> {
             is_grpc,
             is_compressed: self.is_other(&name("COMPRESSION"), "none", "gzip")?,
             headers,
-            timeout: self.number(&name("TIMEOUT"))?.map(Duration::from_millis),
+            timeout: match self.text(&name("TIMEOUT")).as_deref() {
+                Some("0") => Some(UNLIMITED),
+                _ => self.number(&name("TIMEOUT"))?.map(Duration::from_millis),
+            },
             authorities: self.text(&name("CERTIFICATE")),
             identity: self.text(&certificate).zip(self.text(&key)),
         }))

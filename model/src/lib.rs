@@ -44,6 +44,7 @@ pub mod predicate;
 pub mod progress;
 pub mod replica;
 pub mod retry;
+pub mod runs;
 pub mod secret;
 pub mod service;
 pub mod settings;

@@ -11,6 +11,7 @@ use crate::dead_letter::RowError;
 use crate::life::Holder;
 use crate::manifest::StagedRef;
 use crate::plan::{Delivery, Mode, Retry};
+use crate::runs::WriteMode;
 use crate::service::ServiceRef;
 use crate::waits::Waiting;
 use crate::{Batch, Clock, Epoch, Error, Incarnation, PipelineId, Result, codes};
@@ -127,6 +128,15 @@ pub trait Committer: Send {
 
     /// Like [`Source::set_waiting`](crate::source::Source::set_waiting); called before the first commit.
     fn set_waiting(&mut self, _waiting: Waiting) {}
+
+    /// Makes the next commit, a job's last, remove all output that earlier incarnations than this one have staged.
+    /// Only for sinks with [`WriteMode::Replace`].
+    fn replace_before(&mut self, _incarnation: Incarnation) {}
+
+    /// The other sinks of a pipeline with this name that have a ledger at this target; empty if unknown. Read-only.
+    async fn other_sinks(&mut self) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Publishes the staged objects of a committed epoch and records the epoch in the target's ledger,
     /// atomically for the target's readers. Idempotent: an epoch at or below the ledger's is a no-op. `last`
@@ -307,6 +317,11 @@ pub trait SinkConnector: Send + Sync {
     /// [`SinkConnector::check`].
     fn keeps_together(&self, _config: &serde_json::Value) -> Vec<String> {
         Vec::new()
+    }
+
+    /// What it does with the rows of a job's earlier runs.
+    fn write_mode(&self, _config: &serde_json::Value, _delivery: Delivery) -> WriteMode {
+        WriteMode::Append
     }
 
     /// Whether a single subtask must receive all rows, in the order in which each source subtask read them,

@@ -412,6 +412,11 @@ pub trait SourceConnector: Send + Sync {
         released::positions_after(before, after)
     }
 
+    /// Whether a job's later run may deliver rows that an earlier one has delivered, as when a replaced file is read.
+    fn may_repeat_rows(&self, _config: &serde_json::Value) -> bool {
+        false
+    }
+
     /// Whether a start without positions delivers earlier rows again. False if clients push them, for example.
     fn can_read_again(&self, _config: &serde_json::Value) -> bool {
         true

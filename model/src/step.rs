@@ -276,7 +276,12 @@ impl Extension {
     /// # Errors
     /// `plan-mismatch` if they have another form.
     pub fn settings<T: DeserializeOwned>(&self) -> Result<T> {
-        T::deserialize(&self.settings).map_err(|error| {
+        let mut settings = self.settings.clone();
+        if let Some(all) = settings.as_object_mut() {
+            // It belongs to the pipeline.
+            all.remove(crate::runs::SETTING);
+        }
+        T::deserialize(settings).map_err(|error| {
             Error::runtime(codes::PLAN_MISMATCH, format!("the settings of `{}` cannot be read", self.keyword))
                 .because(error)
                 .help("compile the plan again with this version")

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::connector::{ConnectorSpec, Probe, released};
 use crate::plan::{Delivery, Mode};
+use crate::runs::WriteMode;
 use crate::settings::{ConnectorSettings, Role};
 use crate::sink::{
     Committer, Held, NoStaging, Product, Sink, SinkConnector, SinkContext, SinkRequest, Staging,
@@ -126,6 +127,11 @@ pub trait TypedSink: Send + Sync {
         TargetInfo::default()
     }
 
+    /// See [`SinkConnector::write_mode`].
+    fn output_mode(&self, _settings: Self::Settings, _delivery: Delivery) -> WriteMode {
+        WriteMode::Append
+    }
+
     /// Whether two values of [`TargetInfo::identity`] name the same destination. By default they must be equal.
     fn same_identity(&self, one: &Value, other: &Value) -> bool {
         one == other
@@ -215,6 +221,12 @@ impl<T: TypedSink> SinkConnector for T {
 
     fn keeps_together(&self, config: &Value) -> Vec<String> {
         target(self, config).key_columns
+    }
+
+    fn write_mode(&self, config: &Value, delivery: Delivery) -> WriteMode {
+        T::Settings::from_config(config)
+            .map(|settings| self.output_mode(settings, delivery))
+            .unwrap_or_default()
     }
 
     fn is_serial(&self, config: &Value) -> bool {

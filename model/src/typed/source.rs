@@ -122,6 +122,11 @@ pub trait TypedSource: Send + Sync {
         released::positions_after(before, after)
     }
 
+    /// See [`SourceConnector::may_repeat_rows`].
+    fn repeats_rows(&self, _settings: &Self::Settings) -> bool {
+        false
+    }
+
     /// Whether a start without positions delivers earlier rows again. If not, as when clients push them, a reset keeps dead
     /// letters open, and is refused where it would delete output.
     fn is_rereadable(&self, _settings: &Self::Settings) -> bool {
@@ -219,6 +224,10 @@ impl<T: TypedSource> SourceConnector for T {
 
     fn positions_after(&self, before: &Value, after: &Value) -> Survival {
         self.positions_after_edit(before, after)
+    }
+
+    fn may_repeat_rows(&self, config: &Value) -> bool {
+        T::Settings::from_config(config).is_ok_and(|settings| self.repeats_rows(&settings))
     }
 
     fn can_read_again(&self, config: &Value) -> bool {

@@ -1,0 +1,234 @@
+//! What the steps of a job keep for its later runs. This follows from the plan, so stored plans need no change (ADR 37).
+//!
+//! An edge carries either the new rows of a run, or a *full result*: all rows that follow from all input so far. Each
+//! incarnation that reaches the end of the input sends a full result exactly once.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::NodeId;
+use crate::connector::Registry;
+use crate::dead_letter::REPLAY;
+use crate::plan::{DEAD_LETTERS, Edge, Mode, Node, NodeInput, NodeOutput, Plan, Port};
+use crate::step::{Op, Step};
+use crate::windows::{Aggregate, Emit, Join, JoinType, TimeCondition, WINDOW_END, WINDOW_START};
+
+/// The key of [`LaterRuns`] in a manifest, and in the stored settings of each `aggregate`, `top` and `join`.
+pub const SETTING: &str = "laterRuns";
+
+/// In the state of a sink's ack: the sink receives a full result.
+pub const FULL_RESULT: &str = "#full-result";
+
+/// What a user has said about the later runs of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LaterRuns {
+    /// New rows add to the earlier ones, even if they look like a repeated delivery.
+    Combined,
+    /// As `Combined`, and written rows may stay although they are no longer in the result.
+    Lenient,
+    /// Each run uses only the rows that it reads.
+    Separate,
+}
+
+impl LaterRuns {
+    /// The setting of a plan.
+    pub fn of(plan: &Plan) -> Option<Self> {
+        plan.nodes.iter().flat_map(|node| &node.steps).find_map(|step| match &step.op {
+            Op::Extension(extension) => Self::deserialize(extension.settings.get(SETTING)?).ok(),
+            _ => None,
+        })
+    }
+}
+
+/// What a sink does with rows of earlier runs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WriteMode {
+    /// They stay.
+    #[default]
+    Append,
+    /// A row replaces the one with the same key.
+    Upsert,
+    /// It can replace all of them: see [`Committer::replace_before`](crate::sink::Committer::replace_before).
+    Replace,
+}
+
+/// The part of one node. Arrays have the main or left input, then the right one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Role {
+    /// Its first step keeps this input after the end of a run.
+    pub keeps: [bool; 2],
+    /// This input is a full result, so state that an earlier incarnation made from it is discarded.
+    pub full_input: [bool; 2],
+    /// It sends or writes a full result.
+    pub full_output: bool,
+    /// A source of this input may deliver earlier rows again.
+    pub may_repeat: [bool; 2],
+    /// This input has groups of the rows of single runs.
+    pub grouped: [bool; 2],
+    /// A source leads to both inputs.
+    pub is_self_join: bool,
+    /// Of its sink.
+    pub write_mode: WriteMode,
+}
+
+/// The roles of a plan's nodes.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Roles {
+    nodes: Vec<Role>,
+    /// Why a later run cannot be right. No node has a role then.
+    pub conflict: Option<String>,
+}
+
+/// What is known of the rows on an edge.
+#[derive(Clone, Default)]
+struct Content {
+    sources: BTreeSet<NodeId>,
+    has_full: bool,
+    has_new: bool,
+    may_repeat: bool,
+    is_grouped: bool,
+}
+
+/// The kinds of sinks that a node leads to.
+#[derive(Clone, Copy, Default)]
+struct Reach {
+    report: bool,
+    append: bool,
+}
+
+impl Roles {
+    /// Streams, replays and jobs with separate runs have no roles.
+    pub fn of(plan: &Plan, registry: &Registry) -> Self {
+        let is_separate = LaterRuns::of(plan) == Some(LaterRuns::Separate);
+        if plan.mode != Mode::Job || is_separate || plan.pipeline.name.contains(REPLAY) {
+            return Self::default();
+        }
+        let (mut nodes, mut outputs) = (Vec::new(), Vec::new());
+        for (node, reach) in plan.nodes.iter().zip(reaches(plan, registry)) {
+            let input = |port| merged(inputs(plan, node).filter(|edge| edge.port() == port), &outputs);
+            let both = [input(Port::Main), input(Port::Right)];
+            let write_mode = write_mode(plan, node, registry).unwrap_or_default();
+            let role = Role { write_mode, ..role(node, &both, reach) };
+            let conflict = if both.iter().any(|input| input.has_full && input.has_new) {
+                Some("gets both a result over all input and the new rows of each run")
+            } else {
+                (role.full_output && reach.append)
+                    .then_some("leads both to a sink that replaces its results and to one that appends them")
+            };
+            if let Some(why) = conflict {
+                return Self { nodes: Vec::new(), conflict: Some(format!("`{}` {why}", node.name)) };
+            }
+            let mut output = merged(inputs(plan, node), &outputs);
+            (output.has_full, output.has_new) = (role.full_output, !role.full_output);
+            output.is_grouped = !role.full_output && (output.is_grouped || has_final_groups(node));
+            if let NodeInput::Source(source) = &node.input {
+                let connector = registry.sources.get(source.connector.as_str());
+                output.may_repeat =
+                    connector.is_some_and(|connector| connector.may_repeat_rows(&source.config));
+                output.sources.insert(node.id);
+            }
+            nodes.push(role);
+            outputs.push(output);
+        }
+        Self { nodes, conflict: None }
+    }
+
+    /// The role of a node.
+    pub fn get(&self, node: NodeId) -> Role {
+        self.nodes.get(node.0 as usize).copied().unwrap_or_default()
+    }
+
+    /// Whether any step keeps input.
+    pub fn keeps_input(&self) -> bool {
+        self.nodes.iter().any(|role| role.keeps.contains(&true))
+    }
+}
+
+fn role(node: &Node, inputs: &[Content; 2], reach: Reach) -> Role {
+    let full_input = inputs.each_ref().map(|input| input.has_full);
+    let mut role = Role {
+        full_input,
+        full_output: full_input.contains(&true),
+        may_repeat: inputs.each_ref().map(|input| input.may_repeat),
+        grouped: inputs.each_ref().map(|input| input.is_grouped),
+        is_self_join: !inputs[0].sources.is_disjoint(&inputs[1].sources),
+        ..Role::default()
+    };
+    if let Some(join) = join(node) {
+        // A run's rows with their own totals belong to that run.
+        let is_of_one_run = role.is_self_join && role.grouped.contains(&true);
+        role.keeps = full_input.map(|is_full| !is_full && !is_of_one_run);
+        let is_as_of = join.times.is_some_and(|times| matches!(times.condition, TimeCondition::AsOf { .. }));
+        let results_can_change = is_as_of || join.join_type != JoinType::Inner;
+        role.full_output |= results_can_change && reach.report && !reach.append;
+    } else if has_final_groups(node) && reach.report {
+        (role.keeps[0], role.full_output) = (!full_input[0], true);
+    }
+    role
+}
+
+fn join(node: &Node) -> Option<Join> {
+    let Op::Extension(extension) = &node.steps.first().filter(|step| step.is_join())?.op else { return None };
+    extension.settings().ok()
+}
+
+fn has_final_groups(node: &Node) -> bool {
+    node.steps.first().and_then(Step::grouping).is_some_and(|grouping| grouping.emit == Emit::Final)
+}
+
+/// The edges that bring a node its rows.
+fn inputs<'p>(plan: &'p Plan, node: &Node) -> impl Iterator<Item = &'p Edge> + use<'p> {
+    plan.inputs(node.id).filter(|edge| !edge.name.ends_with(DEAD_LETTERS))
+}
+
+fn merged<'p>(edges: impl Iterator<Item = &'p Edge>, outputs: &[Content]) -> Content {
+    let mut all = Content::default();
+    for one in edges.filter_map(|edge| outputs.get(edge.from.0 as usize)) {
+        all.sources.extend(&one.sources);
+        all.has_full |= one.has_full;
+        all.has_new |= one.has_new;
+        all.may_repeat |= one.may_repeat;
+        all.is_grouped |= one.is_grouped;
+    }
+    all
+}
+
+fn reaches(plan: &Plan, registry: &Registry) -> Vec<Reach> {
+    let mut all = vec![Reach::default(); plan.nodes.len()];
+    for (index, node) in plan.nodes.iter().enumerate().rev() {
+        if let Some(mode) = write_mode(plan, node, registry) {
+            all[index] = Reach { report: mode != WriteMode::Append, append: mode == WriteMode::Append };
+        }
+        let own = all[index];
+        for edge in inputs(plan, node) {
+            all[edge.from.0 as usize].report |= own.report;
+            all[edge.from.0 as usize].append |= own.append;
+        }
+    }
+    all
+}
+
+/// `None` without a sink, and for standard output, which shows whatever the other sinks need.
+fn write_mode(plan: &Plan, node: &Node, registry: &Registry) -> Option<WriteMode> {
+    let NodeOutput::Sink(sink) = &node.output else { return None };
+    let connector = registry.sinks.get(sink.connector.as_str()).filter(|sink| !sink.takes_stdout())?;
+    // A key of a topic or an API may only order rows. It identifies them if it has the key of their groups.
+    let key = connector.keeps_together(&sink.config);
+    let identifies = |edge: &Edge| {
+        let step = plan.node(edge.from).steps.first().filter(|step| step.op.keyword() == Aggregate::KEYWORD);
+        step.and_then(Step::grouping).is_some_and(|groups| {
+            let has_bound = key.iter().any(|column| column == WINDOW_START || column == WINDOW_END);
+            groups.key.iter().all(|column| key.contains(column)) && (has_bound || groups.window.is_none())
+        })
+    };
+    Some(match connector.write_mode(&sink.config, sink.delivery) {
+        WriteMode::Append if !key.is_empty() && inputs(plan, node).all(identifies) => WriteMode::Upsert,
+        declared => declared,
+    })
+}

@@ -321,7 +321,11 @@ impl Builder<'_> {
             clock: self.shared.clock.clone(),
             room: self.shared.config.room.clone(),
         };
-        let mut chain = Chain::new(operators::build_chain(steps, &context)?);
+        let (mut operators, registry) = (operators::build_chain(steps, &context)?, &self.components.registry);
+        let markers =
+            self.restored.continuation.adapt(&mut operators, node, (self.part, registry), &context)?;
+        let mut chain = Chain::new(operators);
+        chain.set_markers(markers, id.subtask);
         let before = usize::from(node.input != NodeInput::Edges) + node.steps.len() - steps.len();
         chain.measure(steps, &self.metrics.meters(id)[before..]);
         let state = self.components.state.as_ref();

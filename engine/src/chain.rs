@@ -11,7 +11,7 @@ use conveyor_model::{Batch, Error, Result, RowCounters, Watermark};
 
 use crate::edge::combine::counted_rows;
 use crate::metrics::{OpenSpan, StageMeter};
-use crate::operator::{Emitter, Failed, Operator, StepInfo};
+use crate::operator::{Emitter, Failed, Operator, StateCopy, StepInfo};
 use crate::task::uploader::State;
 
 /// The [`Operator::fetch_load`] to aim at. Above 1, so that one slow answer does not leave the others idle.
@@ -66,6 +66,8 @@ pub(crate) struct Chain {
     divided: bool,
     /// Rows of the last input batch.
     last_rows: usize,
+    /// See [`Chain::set_markers`].
+    markers: Vec<(&'static str, bool)>,
 }
 
 impl Chain {
@@ -80,7 +82,14 @@ impl Chain {
             watermark: Watermark::MIN,
         };
         let links = operators.into_iter().map(link).collect();
-        Self { links, under_way: Vec::new(), watermark: Watermark::MIN, divided: false, last_rows: 0 }
+        Self {
+            links,
+            under_way: Vec::new(),
+            watermark: Watermark::MIN,
+            divided: false,
+            last_rows: 0,
+            markers: Vec::new(),
+        }
     }
 
     /// Measures the steps that the chain was built from, each with the meter at its index.
@@ -95,6 +104,12 @@ impl Chain {
                 None => self.links[next - 1].projection = Some(meter.clone()),
             }
         }
+    }
+
+    /// Adds these keys to each snapshot. Only a node's first subtask stores them; in the others they make the ack list
+    /// state that has not changed.
+    pub(crate) fn set_markers(&mut self, markers: Vec<&'static str>, subtask: u32) {
+        self.markers = markers.into_iter().map(|marker| (marker, subtask == 0)).collect();
     }
 
     /// Whether rows pass unchanged.
@@ -274,7 +289,11 @@ impl Chain {
                 .or_else(|| link.operator.snapshot().map(State::Whole))?;
             Some((link.info.id.to_string(), state))
         };
-        self.links.iter_mut().filter_map(state).collect()
+        let markers = self.markers.iter().map(|&(marker, is_stored)| {
+            let copy = StateCopy::new(move || Ok(marker.into()));
+            (marker.to_owned(), if is_stored { State::Whole(copy) } else { State::Unchanged })
+        });
+        self.links.iter_mut().filter_map(state).chain(markers).collect()
     }
 
     /// The operators with their steps, for restoring state.

@@ -16,6 +16,7 @@ mod edge;
 mod error_ratio;
 mod event_time;
 mod failpoints;
+mod later_runs;
 pub mod lookups;
 mod member;
 mod metrics;

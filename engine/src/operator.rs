@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::plan::Port;
+use conveyor_model::runs::{LaterRuns, Role};
 use conveyor_model::secret::Secrets;
 use conveyor_model::step_status::StepStatus;
 use conveyor_model::{Batch, Clock, Result, RowCounters, Watermark};
@@ -114,6 +115,9 @@ pub trait Operator: Send {
     fn on_watermark(&mut self, _watermark: Watermark, _out: &mut Emitter) -> Result<()> {
         Ok(())
     }
+
+    /// Tells a step with two inputs which of them to keep for a job's later runs. Called before its state is restored.
+    fn keep_input(&mut self, _role: Role, _setting: Option<LaterRuns>) {}
 
     /// The pipeline is draining: remaining rows were already in flight or buffered. May be repeated.
     fn on_drain(&mut self) {}

@@ -12,6 +12,7 @@ use conveyor_model::{Positions, Result, planted};
 
 use crate::chain::Chain;
 use crate::config::EngineComponents;
+use crate::later_runs::{Continuation, WRITTEN, is_marker};
 use crate::member::Portion;
 use crate::source_records;
 use crate::staging::is_rows;
@@ -92,6 +93,7 @@ pub(crate) struct StartState {
     no_records: SavedRecords,
     /// Watermarks, and what was idle.
     pub(crate) marks: StartWatermarks,
+    pub(crate) continuation: Continuation,
 }
 
 /// Steps that some task of this member runs.
@@ -111,7 +113,8 @@ impl StartState {
         components: &EngineComponents,
     ) -> Result<Self> {
         let plan = part.plan.as_ref();
-        let mut all = Self::default();
+        let continuation = Continuation::new(manifest, part, &components.registry)?;
+        let mut all = Self { continuation, ..Self::default() };
         let Some(manifest) = manifest else {
             all.seed(part, components).await?;
             return Ok(all);
@@ -124,13 +127,17 @@ impl StartState {
             positions.extend(task.ack.positions.iter().map(|(id, state)| (id.clone(), state.clone())));
             let heads = task.ack.state.keys().filter(|key| parse_part(key).is_none() && !is_rows(key));
             for step in heads.filter(|step| *step != source_records::STEP && !forget.steps.contains(*step)) {
-                if !plan.nodes.iter().flat_map(|n| &n.steps).any(|s| s.id == *step) {
+                if is_marker(step) || all.continuation.discarded.contains(step) {
+                    continue;
+                }
+                let is_of_sink = step.starts_with(WRITTEN);
+                if !is_of_sink && !plan.nodes.iter().flat_map(|n| &n.steps).any(|s| s.id == *step) {
                     if task.ack.status.is_none_or(|status| status.rows_held > 0) {
                         tracing::warn!(%step, "the plan no longer has this step; its state is not restored");
                     }
                     continue;
                 }
-                if !steps_here(part).any(|s| s.id == *step) {
+                if !is_of_sink && !steps_here(part).any(|s| s.id == *step) {
                     continue;
                 }
                 let of = manifest.tasks.iter().filter(|t| t.node == task.node).count() as u32;

@@ -46,6 +46,8 @@ pub(crate) struct FileCommitter {
     cleaned: bool,
     /// Whether the files that this run replaces have been recorded.
     noted: bool,
+    /// See [`Committer::replace_before`].
+    replace_before: Option<Incarnation>,
 }
 
 impl FileCommitter {
@@ -58,7 +60,17 @@ impl FileCommitter {
         let target = Target::new(locate(&plan.folder, &plan.config.store, secrets)?)?;
         let layout = Layout::new(&context, &plan);
         let ledger = Ledger::new(&context, &plan, &layout, &target);
-        Ok(Self { context, plan, layout, target, ledger, newest: None, cleaned: false, noted: false })
+        Ok(Self {
+            context,
+            plan,
+            layout,
+            target,
+            ledger,
+            newest: None,
+            cleaned: false,
+            noted: false,
+            replace_before: None,
+        })
     }
 
     async fn newest(&mut self) -> Result<Option<(Epoch, Incarnation)>> {
@@ -119,6 +131,9 @@ impl FileCommitter {
 
     async fn check_there(&self, name: &str, ours: bool) -> Result<()> {
         if !self.target.exists(name).await? {
+            return Ok(());
+        }
+        if ours && self.may_replace().await? {
             return Ok(());
         }
         if ours || self.plan.config.existing == Existing::Append {
@@ -217,8 +232,9 @@ impl FileCommitter {
         self.note_earlier().await?;
         publish(&self.target, staged).await?;
         self.replace_earlier(last).await?;
+        self.replace_report().await?;
         let joined = if last { self.join(staged).await? } else { None };
-        let writer = self.ledger.write(epoch, staged, last, joined).await?;
+        let writer = self.ledger.write(epoch, staged, last, joined, self.replace_before).await?;
         self.newest = Some(Some((epoch, writer)));
         self.check_fence(self.newest.flatten())?;
         if self.plan.single.is_none() && !self.layout.replays() {
@@ -241,7 +257,10 @@ impl FileCommitter {
                 break;
             }
             if self.ledger.is_part(&entry).await? {
-                let files = entry.files.into_iter().filter(|file| self.layout.left(&file.path).is_some());
+                let files = entry
+                    .files
+                    .into_iter()
+                    .filter(|file| self.layout.left(&file.path).is_some() && !self.is_replaced(&file.path));
                 for file in files {
                     size += file.bytes;
                     parts.push(file.path);
@@ -261,6 +280,7 @@ impl FileCommitter {
             let part = format!("{folder}/{name}");
             if epoch.is_some_and(|epoch| self.is_ours(epoch))
                 && !parts.contains(&part)
+                && !self.is_replaced(&part)
                 && let Some(left) = self.layout.left(&part)
             {
                 let size = self.target.size(&part).await?;
@@ -277,11 +297,18 @@ impl FileCommitter {
         let continued = self.has_made(&name).await?;
         let (parts, size) = self.parts(staged).await?;
         self.leave(&parts).await?;
+        if continued
+            && self.replace_before.is_none()
+            && self.may_replace().await?
+            && self.target.exists(&name).await?
+        {
+            self.check_columns(&name).await?;
+        }
         self.acquire_append_lock(&name, continued).await?;
         fail::fail_point!("file-join-before");
         let mut pieces =
             Pieces { head: crate::write::encode::head(&self.plan)?, parts, size, ..Pieces::default() };
-        if continued || self.plan.config.existing != Existing::Replace {
+        if self.replace_before.is_none() && (continued || self.plan.config.existing != Existing::Replace) {
             let base = self.layout.base(self.context.forgotten);
             // Keep a base from before a crash: the file itself may already contain this run's rows.
             let there = self.target.exists(&base).await?;
@@ -388,6 +415,19 @@ impl Committer for FileCommitter {
             return Ok(None);
         }
         self.held().await.map(Some).map_err(|e| e.at(&self.context.name))
+    }
+
+    fn replace_before(&mut self, incarnation: Incarnation) {
+        self.replace_before = Some(incarnation);
+    }
+
+    async fn other_sinks(&mut self) -> Vec<String> {
+        let names = published::ledgers(&self.target).await.unwrap_or_default();
+        let writers = names.iter().filter_map(|name| Layout::writer(name));
+        writers
+            .filter(|(id, sink)| *id == self.context.pipeline && **sink != *self.context.name)
+            .map(|(_, sink)| sink)
+            .collect()
     }
 
     async fn owner(&mut self) -> Result<Option<String>> {

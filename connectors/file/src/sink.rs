@@ -7,7 +7,8 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::settings::newer;
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::Probe;
-use conveyor_model::plan::Mode;
+use conveyor_model::plan::{Delivery, Mode};
+use conveyor_model::runs::WriteMode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{PipelineId, Result};
@@ -21,7 +22,7 @@ use crate::base::store::unescape;
 use crate::commit::FileCommitter;
 use crate::commit::ledger::Whole;
 use crate::write::FileSink;
-use crate::write::config::{Encoding, SinkConfig, SinkPlan, split_file, split_tables};
+use crate::write::config::{Encoding, Existing, SinkConfig, SinkPlan, split_file, split_tables};
 use crate::write::target::is_one_file;
 
 /// Points at which a test can stop the process (cargo feature `failpoints`): before and after every durable
@@ -113,6 +114,15 @@ impl TypedSink for FileSinkConnector {
             parts_location: crate::write::target::is_one_file(path)
                 .then_some("as parts under its `_conveyor/` unless the job has finished"),
             ..TargetInfo::default()
+        }
+    }
+
+    fn output_mode(&self, config: SinkConfig, delivery: Delivery) -> WriteMode {
+        let has_ledger = delivery == Delivery::ExactlyOnce || is_one_file(&config.path);
+        if config.existing == Existing::Replace && has_ledger {
+            WriteMode::Replace
+        } else {
+            WriteMode::Append
         }
     }
 

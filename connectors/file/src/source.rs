@@ -17,7 +17,7 @@ use conveyor_objects::EnvSecrets;
 use serde_json::Value;
 
 use super::{edit, probe};
-use crate::base::config::SourceConfig;
+use crate::base::config::{OnReplace, SourceConfig};
 use crate::base::overlap;
 use crate::codes;
 use crate::read::quarantine::Known;
@@ -79,6 +79,10 @@ impl FileSourceConnector {
 #[async_trait]
 impl TypedSource for FileSourceConnector {
     type Settings = SourceConfig;
+
+    fn repeats_rows(&self, config: &SourceConfig) -> bool {
+        config.on_replace == OnReplace::Read
+    }
 
     async fn discover(
         &self,

@@ -28,6 +28,7 @@ use conveyor_connector_sdk::tables::PLACEHOLDER;
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::Probe;
 use conveyor_model::plan::{Delivery, Mode};
+use conveyor_model::runs;
 use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{Error, Result};
 use serde_json::{Value, json};
@@ -220,6 +221,10 @@ impl TypedSink for PostgresSink {
             memory_estimate: Held { bytes: 2 * conveyor_connector_sdk::staged::HELD_BYTES, setting: None },
             ..TargetInfo::default()
         }
+    }
+
+    fn output_mode(&self, config: Config, _: Delivery) -> runs::WriteMode {
+        if config.mode == WriteMode::Upsert { runs::WriteMode::Upsert } else { runs::WriteMode::Append }
     }
 
     fn output_info(&self, config: Config, _schema: &SchemaRef, _mode: Mode) -> OutputInfo {

@@ -10,6 +10,7 @@
 mod as_of;
 mod chunk;
 mod input;
+mod later_runs;
 mod merge;
 mod output;
 mod pairs;
@@ -20,12 +21,14 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use conveyor_model::plan::Port;
+use conveyor_model::runs::{LaterRuns, Role};
 use conveyor_model::step::{Extension, Step};
 use conveyor_model::step_status::StepStatus;
 use conveyor_model::windows::{self, TimeCondition};
 use conveyor_model::{Batch, Result, Watermark, credit};
 
 use self::input::Input;
+use self::later_runs::Keeping;
 use self::output::{Output, PART_BYTES, PART_ROWS};
 use self::pairs::Pairing;
 use self::run::{overlap, span};
@@ -85,6 +88,7 @@ struct Join {
     sides: [Side; 2],
     store: Store,
     output: Output,
+    keeping: Keeping,
     work: VecDeque<Work>,
     is_saved: bool,
     /// The last input watermark whose rows are released, and the output watermark that followed from it.
@@ -111,6 +115,7 @@ pub(crate) fn build(
         inputs,
         sides,
         store: Store::new(StepState::new(FORM, kinds, join.retention.max_bytes, context)?),
+        keeping: Keeping::default(),
         work: VecDeque::new(),
         is_saved: true,
         closed: Watermark::MIN,
@@ -202,6 +207,7 @@ impl Join {
         if self.mode == Mode::AsOf {
             as_of::prepare(self.horizon(LEFT, watermark), &mut self.sides, &mut self.store)?;
         }
+        self.remember_flags();
         self.work.push_front(Work::Expire(watermark));
         for (side, run, entry) in self.due(watermark).into_iter().rev() {
             self.work.push_front(Work::Release { side, run, entry, horizon: self.horizon(side, watermark) });
@@ -221,11 +227,12 @@ impl Join {
         let entry = &mut self.sides[side].runs[run].entries[entry];
         let limit = PART_ROWS.min(PART_BYTES.div_ceil(entry.row_bytes() + added_bytes));
         let chunk = self.store.read(entry.id)?;
-        let rows: Vec<usize> =
+        let mut rows: Vec<usize> =
             entry.flags.open_rows().filter(|&row| chunk.times[row] < horizon).take(limit).collect();
         rows.iter().for_each(|&row| entry.flags.close(row));
         entry.find_oldest_open(&chunk);
         let has_more = entry.is_due(horizon);
+        rows.retain(|&row| self.mode == Mode::AsOf || !self.output.earlier.has_written(&chunk, row));
         if !rows.is_empty() {
             let batch = match self.mode {
                 Mode::AsOf => as_of::join(&chunk, &rows, &self.sides, &mut self.store, &self.output)?,
@@ -270,8 +277,9 @@ impl Operator for Join {
         self.is_saved = false;
         self.new_rows += rows.len();
         self.new_bytes += credit::cost(&rows.rows) as usize;
-        self.sides[side].add(rows, self.mode != Mode::AsOf, &mut self.store)?;
+        self.sides[side].add(rows, self.mode != Mode::AsOf || self.keeping.has_earlier, &mut self.store)?;
         if self.mode == Mode::Interval
+            && !self.keeping.pairs_at_end()
             && self.is_affordable(self.pairing_bytes(side), self.sides[side].unpaired_bytes())
         {
             self.pair(side)?;
@@ -281,6 +289,9 @@ impl Operator for Join {
 
     fn on_watermark(&mut self, watermark: Watermark, _: &mut Emitter) -> Result<()> {
         let is_end = watermark == Watermark::MAX;
+        if is_end {
+            self.prepare_end()?;
+        }
         if is_end || self.by_watermark {
             self.store.state.advance(watermark);
             let watermark = self.store.state.watermark();
@@ -319,6 +330,10 @@ impl Operator for Join {
         Ok(())
     }
 
+    fn keep_input(&mut self, role: Role, setting: Option<LaterRuns>) {
+        self.start_keeping(role, setting);
+    }
+
     fn has_more(&self) -> bool {
         !self.work.is_empty()
     }
@@ -341,6 +356,7 @@ impl Operator for Join {
                     self.work.push_front(work);
                 }
             }
+            Work::Expire(_) if self.keeping.is_on() => self.keep()?,
             Work::Expire(watermark) => self.expire(watermark)?,
             Work::Save => self.sides.iter_mut().try_for_each(|side| side.save(&mut self.store))?,
         }
@@ -391,6 +407,7 @@ impl Operator for Join {
             side.load(&mut self.store)?;
             side.horizon = self.store.state.fact(name).filter(|_| self.by_watermark).unwrap_or(i64::MIN);
         }
+        self.continue_keeping();
         let [left, right] = &mut self.sides;
         if self.mode == Mode::AsOf
             && let Some(oldest) = left.entries().map(|entry| entry.oldest_open).min()

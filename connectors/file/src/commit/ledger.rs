@@ -42,6 +42,9 @@ pub(crate) struct Entry {
     /// The file that all parts were merged into.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) joined: Option<String>,
+    /// The output of incarnations before this one was removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) replaced_before: Option<Incarnation>,
 }
 
 /// A file that an epoch has added.
@@ -308,6 +311,7 @@ impl Ledger {
         staged: &[StagedRef],
         last: bool,
         joined: Option<String>,
+        replaced_before: Option<Incarnation>,
     ) -> Result<Incarnation> {
         let files =
             staged.iter().map(|s| Published { path: s.publish.clone(), rows: s.rows, bytes: s.bytes });
@@ -324,6 +328,7 @@ impl Ledger {
             files: files.collect(),
             makes: self.makes.clone().filter(|_| !staged.is_empty()),
             joined,
+            replaced_before,
         };
         fail::fail_point!("file-ledger-before-write");
         let created = self.target.put_new(&self.layout.manifest(epoch), pretty(&entry)?).await?;

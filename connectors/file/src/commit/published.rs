@@ -32,7 +32,7 @@ pub(crate) async fn writers(path: &str) -> Vec<(PipelineId, String)> {
 }
 
 /// Names of the ledger folders directly under the reserved folder.
-async fn ledgers(target: &Target) -> Result<Vec<String>> {
+pub(super) async fn ledgers(target: &Target) -> Result<Vec<String>> {
     match target {
         Target::Local(root) => {
             let names = aside(root.join(RESERVED), |folder| {
@@ -58,14 +58,18 @@ async fn ledgers(target: &Target) -> Result<Vec<String>> {
 }
 
 impl FileCommitter {
-    /// Files listed in ledger entries, optionally only up to an epoch.
-    async fn named(&self, until: Option<Epoch>) -> Result<Vec<(Epoch, Published)>> {
-        let entries = self.ledger.entries(until).await?.into_iter();
-        Ok(entries.flat_map(|entry| entry.files.into_iter().map(move |file| (entry.epoch, file))).collect())
+    /// Files listed in ledger entries, optionally only up to an epoch, without those of replaced reports.
+    pub(super) async fn named(&self, until: Option<Epoch>) -> Result<Vec<(Epoch, Published)>> {
+        let entries = self.ledger.entries(until).await?;
+        let first = entries.iter().filter_map(|entry| entry.replaced_before).max();
+        let files = entries
+            .into_iter()
+            .flat_map(|entry| entry.files.into_iter().map(move |file| (entry.epoch, file)));
+        Ok(files.filter(|(_, file)| Layout::stager(&file.path) >= first).collect())
     }
 
     /// Files that replays of the pipeline's dead letters have added.
-    async fn replayed(&self) -> Result<Vec<Published>> {
+    pub(super) async fn replayed(&self) -> Result<Vec<Published>> {
         let mut files = Vec::new();
         for folder in ledgers(&self.target).await? {
             let Some(folder) = self.layout.manifests_of_replay(&folder) else { continue };
@@ -88,10 +92,16 @@ impl FileCommitter {
         let replaced = self.plan.config.existing == Existing::Replace;
         let mut held = Holdings { place: self.target.display(name), replaced, ..Holdings::default() };
         if self.plan.single.is_some() {
-            let (mut rows, mut made) = (0, false);
+            let (mut rows, mut made, mut first) = (0, false, None);
             for epoch in self.epochs().await? {
                 let entry = self.ledger.entry(epoch).await?;
-                rows += entry.rows;
+                first = first.max(entry.replaced_before);
+                rows += entry
+                    .files
+                    .iter()
+                    .filter(|file| Layout::stager(&file.path) >= first)
+                    .map(|file| file.rows)
+                    .sum::<u64>();
                 made |= entry.joined.as_deref() == Some(name);
             }
             match (made, self.target.exists(name).await?) {

@@ -1,4 +1,4 @@
-//! `existing: replace` for a folder: deletes files published before a reset once the new run's files exist.
+//! `existing: replace` for a folder: deletes files published before a reset, or an earlier report, once the new run's files exist.
 //!
 //! The list is recorded before the first new file appears, so that a retry after a crash deletes the same
 //! files and no new ones. Until then both sets exist: a reader may see duplicates, but never an empty folder.
@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::FileCommitter;
 use super::ledger::pretty;
 use crate::write::config::Existing;
+use crate::write::layout::Layout;
 
 /// Format version.
 const FORMAT: u32 = 1;
@@ -22,6 +23,46 @@ struct Earlier {
 }
 
 impl FileCommitter {
+    /// Whether a file or part belongs to a report that this commit replaces.
+    pub(super) fn is_replaced(&self, path: &str) -> bool {
+        Layout::stager(path).zip(self.replace_before).is_some_and(|(stager, first)| stager < first)
+    }
+
+    /// Whether the single file is a report, so that the next one may have other columns.
+    pub(super) async fn may_replace(&self) -> Result<bool> {
+        if self.plan.config.existing != Existing::Replace {
+            return Ok(false);
+        }
+        for epoch in self.epochs().await? {
+            let entry = self.ledger.entry(epoch).await?;
+            if entry.last {
+                return Ok(entry.replaced_before.is_some());
+            }
+        }
+        Ok(false)
+    }
+
+    /// Deletes the files of a folder's earlier report, with those that replays have added to it.
+    pub(super) async fn replace_report(&self) -> Result<()> {
+        if self.replace_before.is_none() || self.plan.single.is_some() {
+            return Ok(());
+        }
+        let mut files = self.replayed().await?;
+        files.extend(
+            self.named(None)
+                .await?
+                .into_iter()
+                .map(|(_, file)| file)
+                .filter(|file| self.is_replaced(&file.path)),
+        );
+        for file in files {
+            fail::fail_point!("file-clean-before-delete");
+            self.target.delete(&file.path).await?;
+            fail::fail_point!("file-clean-after-delete");
+        }
+        Ok(())
+    }
+
     /// The reset whose earlier files are to be deleted.
     fn replaces(&self) -> Option<Epoch> {
         let folder = self.plan.single.is_none() && self.plan.config.existing == Existing::Replace;

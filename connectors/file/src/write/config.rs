@@ -87,7 +87,7 @@ pub struct SinkConfig {
     #[setting(default = false)]
     pub(crate) spreadsheet: bool,
     /// What to do with existing output. For a single file: fail, append to it, or replace it. For a folder: after `--reset`, `replace`
-    /// deletes this pipeline's old files once the new ones are written.
+    /// deletes this pipeline's old files once the new ones are written. With `replace`, each run of a job replaces its report.
     #[setting(default = "error", operational)]
     pub(crate) existing: Existing,
     /// Rate limit for each subtask.

@@ -111,6 +111,16 @@ impl Layout {
         )
     }
 
+    /// The incarnation in a name that [`Layout::publish`] has made.
+    pub(crate) fn stager(path: &str) -> Option<Incarnation> {
+        let name = path.rsplit('/').next()?;
+        let number = match name.strip_suffix(".part") {
+            Some(part) => part.rsplit('-').next(),
+            None => name.split('-').nth(2),
+        };
+        number?.parse().ok().map(Incarnation)
+    }
+
     /// Folder of everything that this sink records.
     pub(crate) fn home(&self) -> &str {
         &self.home

@@ -45,6 +45,12 @@ pub(super) fn join(
     }
     let found = rows.iter().copied().zip(search.best);
     let mut found: Vec<_> = found.filter(|(_, best)| best.is_some() || output.keeps_left).collect();
+    let earlier = output.earlier;
+    for (_, best) in found.extract_if(.., |(row, _)| earlier.has_written(chunk, *row)) {
+        if best.is_some_and(|(of, version)| !earlier.has_written(&search.versions[of], version)) {
+            earlier.outdated()?;
+        }
+    }
     // An origin is compact only if the rows of a split are together.
     let identities = Identities::new(left.shape.identities(chunk));
     found.sort_by_cached_key(|&(row, _)| identities.get(row));

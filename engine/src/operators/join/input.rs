@@ -25,6 +25,8 @@ pub(super) struct Input {
     side: usize,
     mode: Mode,
     by_watermark: bool,
+    /// Its rows are stored as paired: under a watermark, all are paired before a checkpoint.
+    pub(super) is_paired: bool,
     /// Its rows are emitted even without a match.
     is_outer: bool,
     times: Option<EventTimes>,
@@ -63,6 +65,7 @@ impl Input {
             side,
             mode: Mode::of(join),
             by_watermark: join.retention.by_watermark && time.is_some(),
+            is_paired: (join.retention.by_watermark && time.is_some()) || Mode::of(join) == Mode::AsOf,
             is_outer: join.join_type == JoinType::Full || (join.join_type, side) == (JoinType::Left, LEFT),
             times: time.map(|time| EventTimes::new(step, schema, time, join.retention)).transpose()?,
             keys,
@@ -133,12 +136,10 @@ impl Input {
             (!nulls.inner()).set_indices().for_each(|row| hashes[row] ^= 1);
         }
 
-        // Under a watermark all rows are paired before a checkpoint.
-        let is_paired = self.by_watermark || self.mode == Mode::AsOf;
         let mut columns: Vec<ArrayRef> = vec![
             Arc::new(UInt64Array::from(hashes)),
             Arc::new(Int64Array::from_iter_values(times)),
-            Arc::new(BooleanArray::new(BooleanBuffer::collect_bool(count, |_| is_paired), None)),
+            Arc::new(BooleanArray::new(BooleanBuffer::collect_bool(count, |_| self.is_paired), None)),
         ];
         columns.extend(keys);
         let identities = identity::columns(batch.origin());

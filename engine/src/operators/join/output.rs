@@ -12,6 +12,7 @@ use conveyor_model::{Batch, Result};
 
 use super::LEFT;
 use super::chunk::Chunk;
+use super::later_runs::Earlier;
 use super::side::Side;
 use crate::operator::Emitter;
 use crate::operators::failed::Failed;
@@ -33,6 +34,7 @@ pub(super) struct Output {
     schema: SchemaRef,
     /// Left rows without a match are emitted.
     pub(super) keeps_left: bool,
+    pub(super) earlier: Earlier,
     left_keys: Vec<usize>,
     /// For each of `select`, its index among the stored values of the right input.
     select: Vec<usize>,
@@ -66,6 +68,7 @@ impl Output {
             name: step.name.as_str().into(),
             schema: step.output.clone(),
             keeps_left: join.join_type != JoinType::Inner,
+            earlier: Earlier::default(),
             left_keys: join.on.iter().map(|(left, _)| column_index(step, left)).collect::<Result<_>>()?,
             select,
             selected,

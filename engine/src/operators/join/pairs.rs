@@ -64,6 +64,7 @@ impl Pairing {
             self.candidates = candidates(&self.run.entries[self.entry], &probe, own.reach, other);
         }
         let Pairs { probes, matches, chunks, places } = self.find(&probe, other, store)?;
+        let mut is_outdated = false;
         if !probes.is_empty() {
             let columns = |side: &Side| side.shape.identity.start..side.shape.values.end;
             let mut both = [
@@ -78,9 +79,14 @@ impl Pairing {
             if other.has_flags {
                 for (chunk, row) in kept.set_indices().map(|pair| matches[pair]) {
                     let (run, entry) = places[chunk];
-                    other.runs[run].entries[entry].flags.close(row);
+                    let flags = &mut other.runs[run].entries[entry].flags;
+                    is_outdated |= output.earlier.has_written(&chunks[chunk], row) && flags.is_open(row);
+                    flags.close(row);
                 }
             }
+        }
+        if is_outdated {
+            output.earlier.outdated()?;
         }
         self.entry += usize::from(self.candidates.is_empty());
         Ok(self.entry < self.run.entries.len())

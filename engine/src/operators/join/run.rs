@@ -6,7 +6,7 @@ use super::chunk::{Chunk, SortKey};
 use crate::state::ChunkId;
 
 /// Which rows of a chunk are *open*: they must still be emitted if they find no match.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Flags {
     /// One bit for each row.
     open: Vec<u64>,

@@ -14,6 +14,7 @@ mod dlq;
 mod doctor;
 mod get;
 mod graph;
+mod instances;
 mod lineage;
 mod logs;
 mod new;

@@ -18,9 +18,10 @@ use serde::Deserialize as _;
 pub use conveyor_control::node::Known;
 pub use conveyor_router::manifests::{Failure, Loaded};
 
-use crate::args::{Files, NAMESPACE};
+use crate::args::{DataDir, Files, NAMESPACE};
 use crate::codes;
 use crate::machine::{self, Machine};
+use crate::node::Node;
 use crate::output::talk;
 
 /// Maximum manifest file size in bytes. The planner has a lower limit for each document in it.
@@ -45,6 +46,21 @@ pub async fn load_on(
     known: Known,
 ) -> Result<Loaded, Failure> {
     compile(&read_with_values(files, registry)?, files, registry, look_outside, known).await
+}
+
+/// Like [`load_on`], with the instances that a data directory has.
+pub(crate) async fn load_in(
+    data: &DataDir,
+    files: &Files,
+    registry: &Registry,
+    known: Known,
+) -> Result<Loaded, Failure> {
+    let mut documents = read_with_values(files, registry)?;
+    // Problems with the directory are reported when it is opened.
+    if let Ok(Some(node)) = Node::view(data).await {
+        conveyor_router::instances::resolve(&mut documents, registry, node.log.as_ref(), &node.store).await?;
+    }
+    compile(&documents, files, registry, true, known).await
 }
 
 /// Like [`load_on`], for documents that are already read.
@@ -206,7 +222,16 @@ pub(crate) type ObjectTexts = BTreeMap<ObjectKey, ManifestText>;
 
 /// Like [`checked`], but also returns the objects unless a pipeline is selected by name, and accepts manifests with only objects.
 pub(crate) fn with_objects(files: &Files, registry: &Registry) -> Result<(Checked, ObjectTexts), Failure> {
-    let mut parsed = conveyor_planner::parse_partial(&read_with_values(files, registry)?, registry);
+    objects_of(&read_with_values(files, registry)?, files, registry)
+}
+
+/// Like [`with_objects`], for documents that are already read.
+pub(crate) fn objects_of(
+    documents: &[Document],
+    files: &Files,
+    registry: &Registry,
+) -> Result<(Checked, ObjectTexts), Failure> {
+    let mut parsed = conveyor_planner::parse_partial(documents, registry);
     let selection = Selection {
         pipeline: files.pipeline.clone(),
         namespace: files.namespace.clone(),

@@ -131,6 +131,7 @@ pub fn refused(nodes: &[NodeSnapshot]) -> Vec<String> {
 /// per minute and above a minimum row count; here the whole run counts, however small.
 pub fn too_many_failed(summary: &Summary, max_ratio: f64) -> Option<Error> {
     let read: u64 = of_kind(summary, "source").map(|n| n.counters.rows_in).sum();
+    let read = summary.nodes.iter().map(|n| n.counters.produced).fold(read, u64::max);
     let failed = summary.failed_rows;
     if !summary.finished || failed as f64 <= max_ratio * read as f64 {
         return None;
@@ -146,6 +147,14 @@ pub fn too_many_failed(summary: &Summary, max_ratio: f64) -> Option<Error> {
         "the other rows were written. Inspect the dead letters (`conveyorctl dlq show`), fix the manifest and \
          replay them, or raise dlq.maxRatio",
     ))
+}
+
+/// [`too_many_failed`], or the same for the results of a step.
+pub(crate) fn ratio_error(plan: &Plan, summary: &Summary) -> Option<Error> {
+    let counters =
+        |name: &str| summary.nodes.iter().find(|n| n.name == name).map(|n| n.counters).unwrap_or_default();
+    too_many_failed(summary, plan.dlq.max_ratio)
+        .or_else(|| conveyor_router::failed_results::check(plan, counters).filter(|_| summary.finished))
 }
 
 fn finished_before(pipeline: &PipelineId, summary: &Summary) -> String {

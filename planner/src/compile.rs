@@ -139,7 +139,11 @@ pub fn compile_with(
     order::warn_of_overruled(&flow, &mut diags);
     let flow = optimize::optimize(flow, graph, catalog);
     match emit::emit(flow, known, options, &mut notes) {
-        Ok(plan) => Ok(Compiled { plan, warnings: diags.finish(), notes }),
+        Ok(plan) => {
+            let mut warnings = diags.finish();
+            warnings.extend(crate::later_runs::explain(&plan, objects, &catalog.registry, &mut notes));
+            Ok(Compiled { plan, warnings, notes })
+        }
         Err(error) => {
             // The pruned steps have already been type-checked, so this is a planner bug. Report it rather
             // than panic.

@@ -23,7 +23,7 @@ pub fn edits(old: &Plan, new: &Plan, registry: &Registry) -> Vec<String> {
 }
 
 /// Whether a step comes from the manifest, as opposed to being added by the planner.
-fn written(step: &Step) -> bool {
+pub(crate) fn written(step: &Step) -> bool {
     !step.id.ends_with(".columns") && !step.id.contains(".as-")
 }
 

@@ -33,6 +33,8 @@ pub(crate) struct Graph {
     pub(crate) mode: Mode,
     pub(crate) delivery: Delivery,
     pub(crate) checkpoint_ms: u64,
+    /// Empty if it is not set.
+    pub(crate) later_runs: String,
     pub(crate) parallelism: Option<u32>,
     pub(crate) dlq: DlqPlan,
     pub(crate) placement: Wishes,
@@ -158,6 +160,7 @@ pub(crate) fn resolve(def: &PipelineDef, objects: &Objects, diags: &mut Diagnost
         mode: def.mode,
         delivery: def.delivery,
         checkpoint_ms: def.checkpoint_ms,
+        later_runs: def.later_runs.clone(),
         parallelism: def.parallelism,
         dlq: def.dlq.clone(),
         placement: def.placement.clone(),

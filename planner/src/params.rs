@@ -5,6 +5,7 @@
 
 mod fill;
 mod given;
+mod instances;
 mod quote;
 mod value;
 
@@ -14,6 +15,8 @@ use conveyor_model::connector::Registry;
 use conveyor_model::{PipelineId, instance};
 
 pub use self::given::{bind, parse_tests, values_document};
+pub use self::instances::Instance;
+use self::instances::NAMED_BY;
 use self::value::Type;
 use crate::accesses::Accesses;
 use crate::diagnostic::{At, Diagnostics, did_you_mean};
@@ -58,12 +61,18 @@ pub(crate) struct Bound {
     /// The parameters that lack a value.
     missing: Vec<At>,
     selects_rows: bool,
+    instance: Option<Instance>,
 }
 
 impl Objects {
-    /// The pipeline that a name in the manifests stands for: for a job with values, its instance.
+    /// The pipeline that a name in the manifests stands for: for a job with values, its instance. A client
+    /// that does not know the existing instances gives the usual name of that one.
     pub fn instance(&self, written: &PipelineId) -> PipelineId {
-        let bound = self.bound.iter().find(|bound| bound.written == *written);
+        let is_usual = |one: &Instance| one.id(&one.given) == *written;
+        let bound = self
+            .bound
+            .iter()
+            .find(|bound| bound.written == *written || bound.instance.as_ref().is_some_and(is_usual));
         bound.and_then(|bound| bound.id.as_ref()).unwrap_or(written).clone()
     }
 
@@ -74,7 +83,8 @@ impl Objects {
 
     /// Whether `id` has parameters, and `other` is another instance of the same job.
     pub fn are_instances(&self, id: &PipelineId, other: &PipelineId) -> bool {
-        let is_related = id.name.split_once("--").is_some_and(|(job, _)| instance::is_of(job, &other.name));
+        let job = id.name.split_once("--").map_or(id.name.as_str(), |(job, _)| job);
+        let is_related = other.name == job || instance::is_of(job, &other.name);
         is_related && id != other && id.namespace == other.namespace && self.bound_of(id).is_some()
     }
 
@@ -178,19 +188,22 @@ pub(crate) fn expand(
         let of_test = test.and_then(|test| in_spec(test, VALUES.name));
         let layers = [in_spec(&root, VALUES.name), document.and_then(|root| root.get("spec")), of_test];
         for layer in layers.into_iter().flatten() {
-            entries(layer, diags).iter().for_each(|entry| assign(&mut params, entry, diags));
+            entries(layer, diags)
+                .iter()
+                .filter(|entry| entry.key != NAMED_BY)
+                .for_each(|entry| assign(&mut params, entry, diags));
         }
         let missing = if diags.errors() == before { require(&params, test, diags) } else { Vec::new() };
         let spec = child(&mut root, "spec").expect("it has `params`");
         take(spec, |key| key == PARAMS.name || key == VALUES.name);
         let uses = fill::fill(spec, &params, registry, diags);
-        if word(spec, "mode") == "job" && test.is_none() && diags.errors() == before {
-            name_instance(&mut root, &params, &uses, diags);
-        }
+        let named_by = document.and_then(|root| in_spec(root, NAMED_BY)?.scalar());
+        let instance = (word(spec, "mode") == "job" && test.is_none() && diags.errors() == before)
+            .then(|| name_instance(&mut root, (&params, &uses), named_by, diags));
         let id = (diags.errors() == before).then(|| id_of(&root));
         filled.extend(id.is_some().then_some(root));
         let values = document.map(|root| root.at.clone());
-        all.push(Bound { written, id, values, missing, selects_rows: uses.selects_rows });
+        all.push(Bound { written, id, values, missing, selects_rows: uses.selects_rows, instance });
     }
     (filled, all)
 }
@@ -266,14 +279,23 @@ fn require(params: &Params, test: Option<&Node>, diags: &mut Diagnostics) -> Vec
     missing
 }
 
-/// Renames a job after its values. Defaults are left out, so that a job keeps its state when it gets another parameter.
-fn name_instance(root: &mut Node, params: &Params, uses: &fill::Uses, diags: &mut Diagnostics) {
-    let mut values = BTreeMap::new();
-    for (name, param) in params {
-        if param.value == param.default || !param.identifies.unwrap_or(uses.affect_rows.contains(name)) {
+/// Renames a job after the parameters in `named_by`. Without it defaults are left out, so that a job keeps its name when it gets
+/// another parameter.
+fn name_instance(
+    root: &mut Node,
+    (params, uses): (&Params, &fill::Uses),
+    named_by: Option<&str>,
+    diags: &mut Diagnostics,
+) -> Instance {
+    let (mut values, mut given) = (BTreeMap::new(), BTreeSet::new());
+    for (name, param) in
+        params.iter().filter(|(name, param)| param.identifies.unwrap_or(uses.affect_rows.contains(*name)))
+    {
+        values.extend(param.value.clone().map(|value| (name.clone(), value)));
+        if param.value == param.default {
             continue;
         }
-        values.extend(param.value.as_deref().map(|value| (name.as_str(), value)));
+        given.insert(name.clone());
         if !uses.selects_rows
             && param.identifies.is_none()
             && matches!(param.of, Type::Date | Type::Timestamp)
@@ -285,9 +307,13 @@ fn name_instance(root: &mut Node, params: &Params, uses: &fill::Uses, diags: &mu
             diags.warning(codes::PARAM_SELECTS_NOTHING, &param.at, message, help.to_owned());
         }
     }
+    let named_by =
+        named_by.map_or_else(|| given.clone(), |names| names.split_whitespace().map(str::to_owned).collect());
+    let required = given.iter().filter(|name| params[*name].default.is_none()).cloned().collect();
+    let found = Instance { job: id_of(root), values, given, required, named_by };
     let name = child(root, "metadata").and_then(|metadata| child(metadata, "name"));
-    let Some(Node { at, value: Value::Text(name) }) = name else { return };
-    if name.len() > instance::MAX_JOB_NAME && !values.is_empty() {
+    let Some(Node { at, value: Value::Text(name) }) = name else { return found };
+    if name.len() > instance::MAX_JOB_NAME && !found.named_by.is_empty() {
         let help = format!("use at most {} characters", instance::MAX_JOB_NAME);
         diags.error_help(
             codes::BAD_NAME,
@@ -296,7 +322,8 @@ fn name_instance(root: &mut Node, params: &Params, uses: &fill::Uses, diags: &mu
             help,
         );
     }
-    *name = instance::name(name, &values);
+    *name = found.id(&found.named_by).name;
+    found
 }
 
 /// Refuses references in the objects that a pipeline with parameters uses: they would be taken literally.

@@ -25,7 +25,7 @@ impl PlanDiff {
         };
         let is_next_job = last.finished && old.mode == Mode::Job && new.mode == Mode::Job;
         for (node, step) in windowed(new) {
-            // Each run of a job covers only its own rows anyway.
+            // It covers only the rows of one run, or `require_earlier_input` decides.
             let starts_anew = is_next_job && step.grouping().is_none_or(|groups| groups.emit == Emit::Final);
             if starts_anew
                 || !PORTS.iter().any(|&port| Upstream::of(new, node, port).sources.iter().any(has_read))
@@ -86,11 +86,11 @@ fn add_note(state: &mut StateChange, note: &str) {
     }
 }
 
-fn windowed(plan: &Plan) -> impl Iterator<Item = (&Node, &Step)> {
+pub(crate) fn windowed(plan: &Plan) -> impl Iterator<Item = (&Node, &Step)> {
     plan.nodes.iter().filter_map(|node| Some((node, node.steps.first().filter(|step| step.folds_rows())?)))
 }
 
-fn find<'p>(plan: &'p Plan, id: &str) -> Option<(&'p Node, &'p Step)> {
+pub(crate) fn find<'p>(plan: &'p Plan, id: &str) -> Option<(&'p Node, &'p Step)> {
     windowed(plan).find(|(_, step)| step.id == id)
 }
 
@@ -101,19 +101,19 @@ fn source_name(node: &Node) -> Option<&str> {
     }
 }
 
-const PORTS: [Port; 2] = [Port::Main, Port::Right];
+pub(crate) const PORTS: [Port; 2] = [Port::Main, Port::Right];
 
 /// What rows pass on their way to one input of a node.
 #[derive(Default)]
-struct Upstream<'p> {
-    sources: BTreeSet<&'p str>,
+pub(crate) struct Upstream<'p> {
+    pub(crate) sources: BTreeSet<&'p str>,
     /// Of branches, and of filters that sources apply.
-    conditions: BTreeSet<String>,
-    steps: Vec<&'p Step>,
+    pub(crate) conditions: BTreeSet<String>,
+    pub(crate) steps: Vec<&'p Step>,
 }
 
 impl<'p> Upstream<'p> {
-    fn of(plan: &'p Plan, node: &Node, port: Port) -> Self {
+    pub(crate) fn of(plan: &'p Plan, node: &Node, port: Port) -> Self {
         let (mut all, mut seen) = (Self::default(), BTreeSet::new());
         let mut edges: Vec<_> = plan.inputs(node.id).filter(|edge| edge.port() == port).collect();
         while let Some(edge) = edges.pop() {

@@ -15,6 +15,7 @@ pub(crate) const CLUSTER_NOT_EMPTY: &str = "cluster-not-empty";
 pub(crate) const COMMAND_IN_CLUSTER: &str = "command-in-cluster";
 pub(crate) const CROSS_ORIGIN: &str = "cross-origin";
 pub(crate) const CSRF_TOKEN: &str = "csrf-token";
+pub(crate) const DEFAULT_CHANGED: &str = "default-changed";
 pub(crate) const DELETED_BEFORE: &str = "deleted-before";
 pub(crate) const GRAPHQL_FAILED: &str = "graphql-failed";
 pub(crate) const GRAPHQL_SUBSCRIPTION: &str = "graphql-subscription";

@@ -43,6 +43,7 @@ pub async fn diff(
                 diff.spare_empty_steps(old, new, |step| holds_nothing(&manifest, step));
             }
             diff.note_partial_results(old, new, &manifest);
+            diff.require_earlier_input(old, new, &manifest, registry);
         }
     }
     if old.is_none() || state.committed.is_none() || !diff.adds_source() {

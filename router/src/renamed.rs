@@ -1,23 +1,23 @@
-//! Warns when a new pipeline would repeat the output of another, as it does after a rename, or follows an unfinished instance.
+//! Finds new pipelines that would repeat the output of another, as after a rename, or that follow an unfinished instance.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use conveyor_model::PipelineId;
 use conveyor_model::connector::Registry;
 use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::log::{Log, Phase, PipelineState};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::{Delivery, Node, NodeInput, Plan, SinkPlan};
+use conveyor_model::runs::WriteMode;
 use conveyor_model::sink::SinkConnector;
-use conveyor_planner::{Diagnostic, Objects};
+use conveyor_model::{Error, PipelineId, Result};
+use conveyor_planner::{Diagnostic, Objects, Outline};
 use conveyor_store::Store;
 use futures::{StreamExt as _, stream};
-use serde_json::Value;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::codes;
 use crate::targets::{Targets, sinks};
+use crate::{codes, instances};
 
 /// Timeout for reading the other pipelines' plans, and again for asking the targets.
 const WITHIN: Duration = Duration::from_secs(5);
@@ -35,50 +35,138 @@ pub async fn warnings(
     objects: &Objects,
     plan: &Plan,
 ) -> Vec<Diagnostic> {
+    find(targets, known, (objects, plan), false).await.into_iter().map(|(warning, _)| warning).collect()
+}
+
+/// Like [`warnings`], before a plan is registered. It also asks remote targets for their ledgers.
+///
+/// # Errors
+/// `rows-again` if the pipeline is new and would add the same rows to a target a second time.
+pub async fn check(
+    targets: &Targets<'_>,
+    known: (&dyn Log, &Store),
+    objects: &Objects,
+    plan: &Plan,
+) -> Result<Vec<Diagnostic>> {
+    let is_new = known.0.read(&plan.pipeline).await?.is_none_or(|state| state.plan.is_none());
+    let found = find(targets, Some(known), (objects, plan), is_new).await;
+    if let Some((Diagnostic { message, help, .. }, _)) = found.iter().find(|(_, doubles)| is_new && *doubles)
+    {
+        let help = format!("{}; --accept-state-loss writes them again", help.as_deref().unwrap_or_default());
+        return Err(Error::bad_input(codes::ROWS_AGAIN, message.clone())
+            .in_pipeline(&plan.pipeline)
+            .help(help));
+    }
+    Ok(found.into_iter().map(|(warning, _)| warning).collect())
+}
+
+/// The warnings, each with whether rows would evidently be doubled.
+async fn find(
+    targets: &Targets<'_>,
+    known: Option<(&dyn Log, &Store)>,
+    (objects, plan): (&Objects, &Plan),
+    asks_targets: bool,
+) -> Vec<(Diagnostic, bool)> {
+    let outline = Outline::of(plan, targets.registry);
     let id = &plan.pipeline;
     let (mut earlier, mut found) = (Earlier::new(), Vec::new());
-    let has_other_rows =
-        |other: &PipelineId| objects.are_instances(id, other) && objects.selects_by_params(id);
+    let predecessors = match known {
+        Some(known) => instances::predecessors(known, objects, id).await,
+        None => Vec::new(),
+    };
+    let has_other_rows = |other: &PipelineId| {
+        objects.are_instances(id, other) && objects.selects_by_params(id) && !predecessors.contains(other)
+    };
     if let Some((log, store)) = known {
         if log.read(id).await.ok().flatten().is_some_and(|state| state.committed.is_some()) {
             return Vec::new();
         }
         let mut all = log.list().await.unwrap_or_default();
-        found.extend(timeout(WITHIN, unfinished(&all, store, objects, id)).await.ok().flatten());
+        found.extend(
+            timeout(WITHIN, unfinished(&all, store, objects, id))
+                .await
+                .ok()
+                .flatten()
+                .map(|warning| (warning, false)),
+        );
         // A job can have more instances than are read in time.
         all.sort_by_key(|(other, _)| has_other_rows(other));
         earlier = earlier_plans(all, store).await;
-        // After a change of a default, the same values have another name.
+        // Other values can select the same rows.
         earlier.retain(|other, theirs| {
-            !has_other_rows(other) || (&theirs.nodes, &theirs.lookups) == (&plan.nodes, &plan.lookups)
+            !has_other_rows(other) || Outline::of(theirs, targets.registry) == outline
         });
     }
     let end = Instant::now() + WITHIN;
     for (node, sink) in sinks(plan) {
         let Some(connector) = targets.registry.sinks.get(sink.connector.as_str()) else { continue };
         let Some(place) = destination(connector.as_ref(), sink) else { continue };
-        let mut others = same_route(targets.registry, plan, sink, &earlier);
-        for (other, name) in connector.writers(&sink.config).await {
+        let mut others = same_route(targets.registry, &outline, sink, &earlier);
+        let mut writers = connector.writers(&sink.config).await;
+        let product = connector.product(&sink.config, &node.schema, plan.mode);
+        if asks_targets && writers.is_empty() && product.is_some() {
+            let names = timeout_at(end, other_sinks(targets, plan, (node, sink))).await.unwrap_or_default();
+            writers.extend(names.into_iter().map(|name| (id.clone(), name)));
+        }
+        for (other, name) in writers {
             if !earlier.contains_key(&other) && !has_other_rows(&other) {
                 others.push((other, SinkPlan { name, delivery: Delivery::ExactlyOnce, ..sink.clone() }));
             }
         }
         // Under the same two names, the sink finds the ledger and refuses the target.
         others.retain(|(other, theirs)| other != id || sinks(plan).all(|(_, ours)| ours.name != theirs.name));
-        let product = connector.product(&sink.config, &node.schema, plan.mode);
+        let appends = connector.write_mode(&sink.config, sink.delivery) != WriteMode::Upsert;
         let is_one_object = product.is_some_and(|product| product.only);
         for (other, theirs) in others {
             let plan = Plan { pipeline: other.clone(), ..plan.clone() };
             let stays = timeout_at(end, keeps_rows(targets, &plan, (node, &theirs), is_one_object)).await;
-            found.extend(match stays.unwrap_or(true) {
+            let is_same = other == *id
+                || predecessors.contains(&other)
+                || earlier
+                    .get(&other)
+                    .is_some_and(|of| is_renamed(targets.registry, objects, (id, &outline), of));
+            let warning = match stays.unwrap_or(true) {
                 false => None,
                 true if other == *id => renamed_sink_warning(objects, id, &theirs.name, &place),
                 true => warning(objects, id, (&other, earlier.contains_key(&other)), &place),
-            });
+            };
+            found.extend(warning.map(|warning| (warning, is_same && appends && !outline.inputs.is_empty())));
         }
     }
     found.dedup();
     found
+}
+
+async fn other_sinks(targets: &Targets<'_>, plan: &Plan, sink: (&Node, &SinkPlan)) -> Vec<String> {
+    let Ok(mut committer) = targets.open(plan, sink, &PipelineState::default()).await else {
+        return Vec::new();
+    };
+    committer.other_sinks().await
+}
+
+/// Whether a new pipeline selects the same rows as another. Instances, and pipelines of the same manifests, may do so on purpose
+/// to compute something else.
+fn is_renamed(
+    registry: &Registry,
+    objects: &Objects,
+    (id, ours): (&PipelineId, &Outline),
+    other: &Plan,
+) -> bool {
+    let theirs = Outline::of(other, registry);
+    let is_sibling =
+        objects.are_instances(id, &other.pipeline) || objects.pipelines().contains(&other.pipeline);
+    let reads_again = other.nodes.iter().any(|node| match &node.input {
+        NodeInput::Source(source) => {
+            registry.sources.get(source.connector.as_str()).is_some_and(|c| c.can_read_again(&source.config))
+        }
+        NodeInput::Edges => false,
+    });
+    reads_again
+        && if is_sibling {
+            theirs == *ours
+        } else {
+            theirs.inputs.is_subset(&ours.inputs) && theirs.conditions == ours.conditions
+        }
 }
 
 /// A warning about other instances of the same job that have not finished: this one does not take over their rows.
@@ -142,13 +230,13 @@ fn destination(connector: &dyn SinkConnector, sink: &SinkPlan) -> Option<String>
 /// and guarantee that it had there.
 fn same_route(
     registry: &Registry,
-    plan: &Plan,
+    ours: &Outline,
     sink: &SinkPlan,
     earlier: &Earlier,
 ) -> Vec<(PipelineId, SinkPlan)> {
-    let (ours, mut found) = (inputs(registry, plan), Vec::new());
+    let mut found = Vec::new();
     for (id, other) in earlier {
-        if !inputs(registry, other).iter().any(|input| ours.contains(input)) {
+        if Outline::of(other, registry).inputs.is_disjoint(&ours.inputs) {
             continue;
         }
         for (_, theirs) in sinks(other).filter(|(_, theirs)| registry.same_target(theirs, sink)) {
@@ -157,16 +245,6 @@ fn same_route(
         }
     }
     found
-}
-
-/// The connector and the identity of each source that can be read a second time.
-fn inputs(registry: &Registry, plan: &Plan) -> Vec<(String, Value)> {
-    let input = |node: &Node| {
-        let NodeInput::Source(source) = &node.input else { return None };
-        let connector = registry.sources.get(source.connector.as_str()).filter(|c| !c.takes_stdin())?;
-        Some((source.connector.clone(), connector.place(&source.config)))
-    };
-    plan.nodes.iter().filter_map(input).collect()
 }
 
 /// Whether a sink's rows are still in its target, and will stay there. True if the target cannot tell.
@@ -208,7 +286,9 @@ fn warning(
         ),
     };
     let undo = match objects.are_instances(id, other) {
-        true => format!("if you changed the default of a parameter, change it back for {other}"),
+        true => format!(
+            "use the values and defaults of {other}, and make its value the default of a new parameter,"
+        ),
         false => format!("if you renamed it, keep the name {other}"),
     };
     let help = format!(

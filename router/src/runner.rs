@@ -180,11 +180,17 @@ impl Job {
 /// Checks an ended job's failure ratio, which members enforce only after many rows. One row may leave dead
 /// letters on several branches, so this uses the fewest rows that could have produced them.
 fn too_many_failed(plan: &Plan, counters: &BTreeMap<String, RowCounters>) -> Option<Error> {
+    if let Some(error) =
+        crate::failed_results::check(plan, |node| counters.get(node).copied().unwrap_or_default())
+    {
+        return Some(error);
+    }
     let of = |sources: bool| {
         let nodes = plan.nodes.iter().filter(move |n| matches!(n.input, NodeInput::Source(_)) == sources);
         nodes.filter_map(|node| counters.get(&node.name))
     };
     let read: u64 = of(true).map(|c| c.rows_in).sum();
+    let read = of(false).map(|c| c.produced).fold(read, u64::max);
     let letters =
         of(true).map(|c| c.dead_letters).sum::<u64>() + of(false).map(|c| c.dead_letters).max().unwrap_or(0);
     let failed = letters.saturating_sub(counters.values().map(|c| c.expanded).sum()).min(read);

@@ -10,6 +10,7 @@ mod codes;
 pub mod dlq;
 mod failures;
 mod holder;
+mod instances;
 mod newest;
 mod objects;
 mod paths;

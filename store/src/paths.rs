@@ -141,6 +141,11 @@ pub(crate) fn owner(id: &PipelineId) -> String {
     format!("{}/owner.json", pipeline(id))
 }
 
+/// The values of a job's instance.
+pub(crate) fn instance(id: &PipelineId) -> String {
+    format!("{}/instance.json", pipeline(id))
+}
+
 /// The newest starts of the pipeline.
 pub(crate) fn starts(id: &PipelineId) -> String {
     format!("{}/starts/", pipeline(id))

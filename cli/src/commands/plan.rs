@@ -55,7 +55,8 @@ async fn remote(client: &Client, args: &PlanArgs, registry: &Registry) -> Result
             .help("leave it out, or set `parallelism` in the manifest")
             .into());
     }
-    let (checked, objects) = manifests::with_objects(&args.files, registry)?;
+    let documents = super::instances::read(client, &args.files, registry).await?;
+    let (checked, objects) = manifests::objects_of(&documents, &args.files, registry)?;
     if checked.pipelines.is_empty() {
         return stored(client, args, &Bundle::of(objects.values())).await;
     }
@@ -172,7 +173,8 @@ async fn show(args: &PlanArgs, registry: &Registry) -> Result<bool, Failure> {
             .into());
     }
     let known = Node::continued(&args.data, registry).await;
-    let loaded = manifests::load_on(&args.files, registry, true, known).await.map_err(suggest_cluster)?;
+    let loaded =
+        manifests::load_in(&args.data, &args.files, registry, known).await.map_err(suggest_cluster)?;
     let node = Node::view(&args.data).await?;
     let (mut changes, mut documents) = (false, Vec::new());
     for compiled in &loaded.compiled {

@@ -62,7 +62,8 @@ pub(super) async fn delete(global: &Global, args: &DeleteArgs, registry: &Regist
                 values: args.values.clone(),
                 ..Files::default()
             };
-            let (found, mut objects) = manifests::with_objects(&files, registry)?;
+            let documents = super::instances::read(&super::client(&args.cluster)?, &files, registry).await?;
+            let (found, mut objects) = manifests::objects_of(&documents, &files, registry)?;
             objects.retain(|_, _| found.pipelines.is_empty());
             (found.pipelines.into_keys().collect(), objects.into_keys().collect())
         }

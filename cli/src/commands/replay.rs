@@ -30,7 +30,14 @@ pub(super) async fn run(
     wanted: &LetterChoice<'_>,
     registry: &Registry,
 ) -> Result<(), Failure> {
-    let loaded = manifests::load_on(files, registry, true, Node::continued(data, registry).await).await;
+    let known = Node::continued(data, registry).await;
+    let loaded = match cluster_of(cluster, data)? {
+        Some(target) => {
+            let documents = super::instances::read(&Client::new(&target)?, files, registry).await?;
+            manifests::compile(&documents, files, registry, true, known).await
+        }
+        None => manifests::load_in(data, files, registry, known).await,
+    };
     let loaded = loaded.map_err(|failure| match cluster_of(cluster, data) {
         Ok(Some(_)) => manifests::explain_missing(explain_unreachable(failure), how_to_fetch),
         _ => failure,

@@ -44,7 +44,7 @@ pub(super) async fn run(global: &Global, args: &RunArgs, registry: &Registry) ->
         return dry::run(global, args, registry).await;
     }
     let known = if args.reset { Known::default() } else { Node::continued(&args.data, registry).await };
-    let loaded = manifests::load_on(&args.files, registry, true, known).await?;
+    let loaded = manifests::load_in(&args.data, &args.files, registry, known).await?;
     if !global.quiet {
         loaded.warnings.iter().for_each(|w| talk(format_args!("{w}\n")));
     }
@@ -71,8 +71,9 @@ pub(super) async fn run(global: &Global, args: &RunArgs, registry: &Registry) ->
         }
         accepted.push(Accepted::check(&node, registry, compiled.plan.clone(), args).await?);
     }
+    let warnings = accept::check_identities(&node, &loaded, registry, args).await?;
     if !global.quiet {
-        manifests::show_warnings(&super::renamed(Some(&node), &loaded, registry).await);
+        manifests::show_warnings(&warnings);
     }
     let room = MemoryBudget::new(Machine::here().memory().bytes / 4, node.scratch());
     // Changes start here, so all checks must come before this.
@@ -194,7 +195,7 @@ fn conclude(
                 if !global.quiet {
                     left.iter().flatten().for_each(talk);
                 }
-                match summary::too_many_failed(&done, plan.dlq.max_ratio).or(left.err()) {
+                match summary::ratio_error(&plan, &done).or(left.err()) {
                     Some(error) => error,
                     None if done.finished || done.drained => continue,
                     None => Error::runtime(

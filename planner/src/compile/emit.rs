@@ -85,6 +85,7 @@ pub(crate) fn emit(
         placement: graph.placement.clone(),
         schemas: graph.schemas.numbers(),
     };
+    crate::later_runs::store(&mut plan, &graph.later_runs);
     plan.format = plan_format::format(&plan, &catalog.registry);
     Ok(plan)
 }

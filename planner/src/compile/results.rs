@@ -1,7 +1,6 @@
 //! Checks what comes before and after `aggregate`, `top` and `join`, whose results are never retracted.
 
 use conveyor_expr::Select;
-use conveyor_model::plan::Mode;
 use conveyor_model::step::{OnFail, OnMiss, Op};
 use conveyor_model::windows::Emit;
 
@@ -20,8 +19,6 @@ const LOG_POSITION: &str = "_lsn";
 struct Content<'a> {
     changes: Option<&'a str>,
     updates: Option<&'a str>,
-    /// Groups of the rows of one run of a job.
-    of_one_run: Option<&'a str>,
 }
 
 pub(super) fn check(
@@ -37,7 +34,6 @@ pub(super) fn check(
         let mut content = Content {
             changes: inputs().find_map(|input| input.changes),
             updates: inputs().find_map(|input| input.updates),
-            of_one_run: inputs().find_map(|input| input.of_one_run),
         };
         content.updates.into_iter().for_each(|step| after_updates(step, vertex, flow, diags));
         match &vertex.kind {
@@ -57,26 +53,16 @@ pub(super) fn check(
                         .for_each(|source| warn_of_changes(source, vertex, diags));
                     let emit = step.grouping().map(|grouping| grouping.emit);
                     content.updates = (emit == Some(Emit::Updates)).then_some(&vertex.id);
-                    if graph.mode == Mode::Job && content.updates.is_none() {
-                        notes.push(format!(
-                            "{}: a later run of the job uses only the rows that it reads itself",
-                            vertex.id
-                        ));
-                        content.of_one_run = emit.map(|_| vertex.id.as_str()).or(content.of_one_run);
-                    }
                 }
             }
             // A connector is only asked about settings that it has accepted.
             Kind::Sink(sink) if diags.errors() == 0 => {
-                match (order::keys(graph, catalog, *sink).is_empty(), content) {
-                    (true, Content { updates: Some(step), .. }) => notes.push(format!(
+                if let Some(step) = content.updates.filter(|_| order::keys(graph, catalog, *sink).is_empty())
+                {
+                    notes.push(format!(
                         "the sink `{}` has no keys, so it keeps every update of `{step}` as a row",
                         vertex.id
-                    )),
-                    (false, Content { of_one_run: Some(step), .. }) => {
-                        warn_of_later_runs(step, vertex, diags)
-                    }
-                    _ => {}
+                    ));
                 }
             }
             Kind::Sink(_) | Kind::Pass => {}
@@ -91,14 +77,6 @@ fn warn_of_changes(source: &str, step: &Vertex, diags: &mut Diagnostics) {
     let help = "for results over the table's current rows, read it with a `query` in a job; this does not matter if the \
                 table only gets inserts";
     diags.warning(codes::CHANGES_AS_ROWS, &step.at, message, help.to_owned());
-}
-
-fn warn_of_later_runs(step: &str, sink: &Vertex, diags: &mut Diagnostics) {
-    let message = format!(
-        "in a later run `{step}` sees only that run's rows, and its results replace those with the same key in this sink"
-    );
-    let help = "for totals that go on from run to run, use `aggregate` or `top` with `emit: updates`";
-    diags.warning(codes::RESULTS_REPLACED, &sink.at, message, help.to_owned());
 }
 
 fn after_updates(step: &str, vertex: &Vertex, flow: &[Vertex], diags: &mut Diagnostics) {

@@ -82,6 +82,8 @@ pub(crate) struct PipelineDef {
     pub(crate) mode: Mode,
     pub(crate) delivery: Delivery,
     pub(crate) checkpoint_ms: u64,
+    /// Empty if it is not set.
+    pub(crate) later_runs: String,
     pub(crate) parallelism: Option<u32>,
     pub(crate) sources: Vec<Named<SourceDef>>,
     pub(crate) merge: Option<Located<MergeDef>>,

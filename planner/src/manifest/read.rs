@@ -259,6 +259,7 @@ pub(crate) fn pipeline(
             _ => Delivery::ExactlyOnce,
         },
         checkpoint_ms: checkpoint(cx, node),
+        later_runs: word(node, crate::later_runs::KEY.name).to_owned(),
         parallelism: parallelism(node),
         sources,
         merge,

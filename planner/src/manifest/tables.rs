@@ -244,6 +244,7 @@ pub(crate) static PIPELINE: Table = Table {
             Shape::OneOf(&["exactly_once", "at_least_once"]),
             "Delivery guarantee; `exactly_once` by default.",
         ),
+        crate::later_runs::KEY,
         params::PARAMS,
         params::VALUES,
         key("checkpoint", Shape::Object(&CHECKPOINT), "Checkpoint settings."),

@@ -6,6 +6,7 @@ use conveyor_model::PipelineId;
 use conveyor_model::connector::Registry;
 use serde_json::Value as Json;
 
+use super::instances::NAMED_BY;
 use super::{
     KIND, VALUES, declared, entries, has_params, id_of, in_spec, is_test, is_values, last_values, unknown,
 };
@@ -44,10 +45,7 @@ pub fn bind(
     for root in roots.iter().filter(|root| has_params(root)) {
         let (id, params) = (id_of(root), declared(root, registry, &mut diags));
         // The new document replaces this one.
-        let earlier =
-            last_values(&roots, &id).and_then(|root| root.get("spec")).map_or(&[][..], Node::entries);
-        let mut values: BTreeMap<_, _> =
-            earlier.iter().map(|e| (e.key.clone(), Json::from(e.node.scalar()))).collect();
+        let mut values = earlier_values(&roots, &id);
         for (name, param) in params {
             if let Some(entry) = given.get(&name) {
                 values.insert(name.clone(), param.of.read(&name, &entry.node, &mut diags).into());
@@ -55,12 +53,7 @@ pub fn bind(
             known.insert(name);
         }
         if !values.is_empty() {
-            let spec = values_document("", &values).text.replace('\n', "\n  ");
-            let metadata =
-                format!("{{namespace: {}, name: {}}}", Json::from(id.namespace), Json::from(id.name));
-            texts.push(format!(
-                "apiVersion: {API_VERSION}\nkind: {KIND}\nmetadata: {metadata}\nspec:\n  {spec}\n"
-            ));
+            texts.push(values_text(&id, &values));
         }
     }
     for entry in given.values().filter(|entry| !known.contains(&entry.key)) {
@@ -71,6 +64,23 @@ pub fn bind(
     }
     documents.push(Document { name: "the given values".to_owned(), text: texts.join("---\n") });
     Ok(())
+}
+
+/// The values in a pipeline's last document of the kind Values.
+pub(super) fn earlier_values(roots: &[Node], id: &PipelineId) -> BTreeMap<String, Json> {
+    let entries = last_values(roots, id).and_then(|root| root.get("spec")).map_or(&[][..], Node::entries);
+    entries
+        .iter()
+        .filter(|e| e.key != NAMED_BY)
+        .map(|e| (e.key.clone(), Json::from(e.node.scalar())))
+        .collect()
+}
+
+/// A document of the kind Values.
+pub(super) fn values_text(id: &PipelineId, values: &BTreeMap<String, Json>) -> String {
+    let spec = values_document("", values).text.replace('\n', "\n  ");
+    let metadata = format!("{{namespace: {}, name: {}}}", Json::from(&*id.namespace), Json::from(&*id.name));
+    format!("apiVersion: {API_VERSION}\nkind: {KIND}\nmetadata: {metadata}\nspec:\n  {spec}\n")
 }
 
 /// Like [`parse`](crate::parse), for running Tests. The first result has all that does not depend on parameters; each further one has

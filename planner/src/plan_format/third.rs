@@ -2,6 +2,7 @@
 
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
+use conveyor_model::runs::{LaterRuns, SETTING};
 
 use super::Newer;
 use super::settings::{THIRD, added};
@@ -23,6 +24,9 @@ pub(super) fn unsupported(plan: &Plan, registry: &Registry) -> Vec<Newer> {
         {
             add("sink", &sink.name, added(THIRD, "sink", connector.spec(), &sink.config));
         }
+    }
+    if LaterRuns::of(plan).is_some() {
+        add("pipeline", &plan.pipeline.name, vec![SETTING.to_owned()]);
     }
     for (name, lookup) in &plan.lookups {
         if let Some(connector) = registry.lookups.get(lookup.connector.as_str()) {

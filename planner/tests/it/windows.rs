@@ -181,7 +181,6 @@ fn mistakes_say_what_to_write() {
         stream(&format!("drop: [time_hour]; {NEXT}")),
         pipeline(&format!("    - {HOURLY}")),
         job(HOURLY).replace("column: time_hour", "column: time_hour, maxLag: 1m"),
-        keyed(&job(HOURLY)),
         edited(HOURLY, "key:", "eventTime: day, key:"),
         edited(HOURLY, "max(distance)", "distance, origin: count(*)"),
         edited(TOTALS, "updates", "final"),

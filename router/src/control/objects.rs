@@ -333,6 +333,9 @@ impl Control {
             Planned::Ready(proposal) if seen.is_some_and(|seen| *seen != proposal.sha256) => {
                 Err(plan_mismatch(id))
             }
+            Planned::Ready(proposal) if !apply.validate_only => {
+                self.check_identity(&target.documents, proposal, apply.accept).await
+            }
             // Consent is for the plan at hand, not for one that is made later.
             Planned::Waits(waits) if seen.is_some() || (acts_once && has_plan) => {
                 let why = format!(

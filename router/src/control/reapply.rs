@@ -1,4 +1,4 @@
-//! Warnings about re-applying a pipeline: the effect on rows that it has already read or published.
+//! Checks and warnings about re-applying a pipeline: the effect on rows that it has already read or published.
 
 use std::time::Duration;
 
@@ -6,17 +6,37 @@ use conveyor_model::Result;
 use conveyor_model::log::PipelineState;
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::{Mode, NodeInput};
-use conveyor_planner::{Diagnostic, Objects};
+use conveyor_planner::{Diagnostic, Document, Objects};
 use tokio::time::timeout;
 
 use super::Control;
 use super::plans::{Accept, PlanProposal};
-use crate::{codes, targets};
+use crate::{codes, instances, renamed, targets};
 
 /// Timeout for querying targets while planning.
 const TARGETS_WITHIN: Duration = Duration::from_secs(5);
 
 impl Control {
+    /// See [`instances::resolve`].
+    pub(crate) async fn resolve_instances(&self, documents: &mut Vec<Document>) -> Result<()> {
+        instances::resolve(documents, &self.0.registry, self.log(), &self.0.store).await
+    }
+
+    /// Refuses a plan that would repeat the rows of another pipeline, and records the values of its instance.
+    pub(super) async fn check_identity(
+        &self,
+        documents: &[Document],
+        planned: &PlanProposal,
+        accept: Accept,
+    ) -> Result<()> {
+        let objects = conveyor_planner::parse_partial(documents, &self.0.registry).objects;
+        let (known, is_accepted) = ((self.log(), self.0.store.as_ref()), accept.state_loss || accept.reset);
+        if planned.version == 0 && !is_accepted {
+            renamed::check(&self.targets(), known, &objects, &planned.plan).await?;
+        }
+        instances::record(known, &self.0.registry, (&objects, &planned.plan), is_accepted).await
+    }
+
     /// Warnings about an existing pipeline. Best effort: read errors never block the apply.
     pub(super) async fn reapply_warnings(
         &self,

@@ -104,7 +104,7 @@ async fn plan(
     _: QueryParams<NoQuery>,
     JsonBody(body): JsonBody<PlanBody>,
 ) -> Result<Json<DryRun>, Problem> {
-    let documents = documents(&control, body.manifest, &body.values)?;
+    let documents = documents(&control, body.manifest, &body.values).await?;
     let selection = Selection { look_outside: true, ..Selection::default() };
     let planned = control.preview(&Apply { documents, selection, ..Apply::default() }).await?;
     Ok(Json(DryRun { pipelines: planned.iter().map(affected).collect() }))

@@ -84,7 +84,7 @@ async fn put(
     MustExist(must_exist): MustExist,
     JsonBody(body): JsonBody<ApplyBody>,
 ) -> Result<Response, Problem> {
-    let documents = documents(&control, body.manifest, &body.values)?;
+    let documents = documents(&control, body.manifest, &body.values).await?;
     let id = conveyor_planner::parse_partial(&documents, control.connectors()).objects.instance(&id);
     if must_exist {
         control.get(&id).await.map_err(missing)?;

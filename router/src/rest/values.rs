@@ -51,7 +51,7 @@ pub(super) struct ApplyBody {
 }
 
 /// The documents of a request.
-pub(super) fn documents(
+pub(super) async fn documents(
     control: &Control,
     text: String,
     values: &BTreeMap<String, Value>,
@@ -65,5 +65,6 @@ pub(super) fn documents(
         }
         Failure::Diagnostics(all)
     })?;
+    control.resolve_instances(&mut documents).await?;
     Ok(documents)
 }

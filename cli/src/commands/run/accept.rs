@@ -7,17 +7,19 @@ use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Outcome, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{Mode, NodeInput, NodeOutput, Plan, SinkPlan};
+use conveyor_model::runs::{FULL_RESULT, Roles, WriteMode};
 use conveyor_model::sink::Holdings;
 use conveyor_model::{Clock, Error, PipelineId, Result};
-use conveyor_planner::{ObjectKind, StateVerdict};
+use conveyor_planner::{Diagnostic, ObjectKind, StateVerdict};
 use conveyor_router::control::Accept;
-use conveyor_router::migration;
 use conveyor_router::targets::{self, Targets};
+use conveyor_router::{instances, migration, renamed};
 use futures::future::join_all;
 
 use super::stale_targets;
 use crate::args::RunArgs;
 use crate::codes;
+use crate::manifests::Loaded;
 use crate::node::Node;
 use crate::output::talk;
 
@@ -80,9 +82,12 @@ impl Accepted {
                 };
                 if let Some(before) = before {
                     accepted.warn_of_edits(&before, &manifest, registry);
+                    let stale =
+                        stale_targets::find(node, &targets, (&before, &accepted.plan), &manifest, &state)
+                            .await;
                     accepted.warnings.extend(
-                        stale_targets::warnings(node, &targets, (&before, &accepted.plan), &manifest, &state)
-                            .await,
+                        stale_targets::judge(&stale, args.accept_state_loss)
+                            .map_err(|e| e.in_pipeline(&id))?,
                     );
                     accepted.find_missing_outputs(node, &targets, &before, &manifest, &state).await;
                 }
@@ -94,6 +99,14 @@ impl Accepted {
 
     /// Explains what an edit means for rows that were read before it.
     fn warn_of_edits(&mut self, before: &Plan, manifest: &Manifest, registry: &Registry) {
+        let roles = Roles::of(&self.plan, registry);
+        let sinks = self.plan.nodes.iter().filter(|node| node.output != NodeOutput::Edges);
+        if sinks
+            .map(|node| roles.get(node.id))
+            .all(|role| role.full_output && role.write_mode != WriteMode::Append)
+        {
+            return;
+        }
         let edits = conveyor_planner::edits(before, &self.plan, registry);
         let sources = before.nodes.iter().filter(|node| matches!(node.input, NodeInput::Source(_)));
         let rows: u64 = sources.filter_map(|node| manifest.totals.get(&node.name)).map(|c| c.rows_in).sum();
@@ -115,6 +128,11 @@ impl Accepted {
             return;
         }
         for (node, mut held) in targets.holdings(before, state).await {
+            // The run writes a report again.
+            if manifest.tasks.iter().any(|task| task.node == node && task.ack.state.contains_key(FULL_RESULT))
+            {
+                continue;
+            }
             let sink = |plan: &Plan| {
                 plan.nodes.iter().find(|n| n.name == node).and_then(|n| match &n.output {
                     NodeOutput::Sink(sink) => Some(sink.clone()),
@@ -155,6 +173,26 @@ impl Accepted {
         let version = node.put_plan(&self.plan, self.version).await?;
         Ok((self.plan, version, self.outputs))
     }
+}
+
+/// Refuses new pipelines that would repeat the rows of others, records the values of instances, and returns warnings.
+pub(super) async fn check_identities(
+    node: &Node,
+    loaded: &Loaded,
+    registry: &Registry,
+    args: &RunArgs,
+) -> Result<Vec<Diagnostic>> {
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let (targets, known) = (Targets { registry, clock: &clock }, (node.log.as_ref(), node.store.as_ref()));
+    let (is_accepted, mut warnings) = (args.accept_state_loss || args.reset, Vec::new());
+    for plan in loaded.compiled.iter().map(|compiled| &compiled.plan) {
+        warnings.extend(match is_accepted {
+            true => renamed::warnings(&targets, Some(known), &loaded.objects, plan).await,
+            false => renamed::check(&targets, known, &loaded.objects, plan).await?,
+        });
+        instances::record(known, registry, (&loaded.objects, plan), is_accepted).await?;
+    }
+    Ok(warnings)
 }
 
 async fn reset(node: &Node, id: &PipelineId) -> Result<()> {

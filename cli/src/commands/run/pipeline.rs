@@ -6,6 +6,7 @@ use conveyor_engine::state::MemoryBudget;
 use conveyor_engine::{Config, Metrics, Shutdown, Summary, run_final};
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::Plan;
+use conveyor_model::runs::Roles;
 use conveyor_model::{PipelineId, Result};
 use conveyor_sidecar::Clients;
 use parking_lot::Mutex;
@@ -91,7 +92,8 @@ impl PipelineRun {
         if (done.finished || done.drained)
             && let Some(epoch) = last_epoch(node, &plan).await?
         {
-            self.current.lock().windows = Windows::new(&plan, &done, &epoch, had_finished);
+            let roles = Roles::of(&plan, resources.registry);
+            self.current.lock().windows = Windows::new((&plan, &roles), &done, &epoch, had_finished);
         }
         Ok(done)
     }

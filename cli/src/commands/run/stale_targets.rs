@@ -2,17 +2,29 @@
 
 use std::collections::BTreeMap;
 
-use conveyor_model::Epoch;
 use conveyor_model::log::PipelineState;
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{NodeOutput, Plan};
+use conveyor_model::{Epoch, Error, Result};
 use conveyor_router::targets::Targets;
 
+use crate::codes;
 use crate::node::Node;
 
-/// Warns about each target whose ledger ends before the newest epoch published there, among the epochs that
+/// Refuses to continue after what [`find`] has found, or warns of it if that `is_accepted`.
+pub(super) fn judge(found: &[String], is_accepted: bool) -> Result<Vec<String>> {
+    match found.first().filter(|_| !is_accepted) {
+        Some(why) => Err(Error::runtime(codes::OUTPUT_GONE, why.clone()).help(
+            "restore the newest copy; or `--reset` writes all rows again, and replaces the old ones if the sink has \
+             `existing: replace`; or --accept-state-loss continues without them",
+        )),
+        None => Ok(found.iter().map(|why| format!("warning: {why}")).collect()),
+    }
+}
+
+/// Describes each target whose ledger ends before the newest epoch published there, among the epochs that
 /// the store retains. Takes the committed epoch's plan and the one that is to run.
-pub(super) async fn warnings(
+pub(super) async fn find(
     node: &Node,
     targets: &Targets<'_>,
     (before, now): (&Plan, &Plan),
@@ -37,7 +49,7 @@ pub(super) async fn warnings(
         let rows: u64 = missing.iter().map(|(_, rows)| rows).sum();
         let place = place.map_or(String::new(), |place| format!(" ({place})"));
         said.push(format!(
-            "warning: the output of {name} is an older copy: its ledger{place} ends with epoch {newest}, but epoch {last} was published there. At least {rows} rows are missing\n  this run continues without them; `--reset` writes all rows again, and replaces the old ones if the sink has `existing: replace`"
+            "the output of {name} is an older copy: its ledger{place} ends with epoch {newest}, but epoch {last} was published there. At least {rows} rows are missing"
         ));
     }
     said

@@ -5,6 +5,7 @@ use conveyor_engine::Summary;
 use conveyor_model::Result;
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::Plan;
+use conveyor_model::runs::Roles;
 use conveyor_model::windows::Emit;
 use serde_json::{Value, json};
 
@@ -32,10 +33,16 @@ pub(super) async fn last_epoch(node: &Node, plan: &Plan) -> Result<Option<Manife
 
 impl Windows {
     /// For a run that has committed `epoch`. `had_finished` says that an earlier one had read its input to the end.
-    pub(super) fn new(plan: &Plan, run: &Summary, epoch: &Manifest, had_finished: bool) -> Self {
+    pub(super) fn new(
+        (plan, roles): (&Plan, &Roles),
+        run: &Summary,
+        epoch: &Manifest,
+        had_finished: bool,
+    ) -> Self {
         let nodes =
             plan.nodes.iter().zip(&run.nodes).filter(|(_, ran)| had_finished && ran.counters.folded > 0);
         let own_rows_only = nodes
+            .filter(|(node, _)| !roles.get(node.id).full_output && !roles.get(node.id).keeps.contains(&true))
             .filter_map(|(node, _)| node.steps.first())
             .filter(|step| step.grouping().is_none_or(|grouping| grouping.emit == Emit::Final))
             .map(|step| step.name.clone());

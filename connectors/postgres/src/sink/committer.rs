@@ -233,6 +233,11 @@ impl Committer for Publisher {
         Some(format!("{}, table {}", self.settings.server.place, self.ledger.table))
     }
 
+    async fn other_sinks(&mut self) -> Vec<String> {
+        let Ok(connection) = self.take_connection().await else { return Vec::new() };
+        self.ledger.other_sinks(&connection, &self.settings.table).await.unwrap_or_default()
+    }
+
     async fn owner(&mut self) -> Result<Option<String>> {
         let connection = self.take_connection().await?;
         let life = self.ledger.read(&connection).await?.life;

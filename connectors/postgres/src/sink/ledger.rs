@@ -64,6 +64,24 @@ impl Ledger {
             .unwrap_or_default())
     }
 
+    /// The other sinks of the pipeline that have written to `target`, if that has rows.
+    pub(super) async fn other_sinks(
+        &self,
+        connection: &Connection,
+        target: &TableName,
+    ) -> Result<Vec<String>> {
+        let (ledger, key) = (self.table.sql(), &self.key);
+        if !connection.is(&format!("{} AND {}", self.table.exists(), target.exists())).await? {
+            return Ok(Vec::new());
+        }
+        let query = format!(
+            "SELECT sink FROM {ledger}, (VALUES ({key})) AS ours (t, p, s) \
+             WHERE target = t AND pipeline = p AND sink <> s AND epoch IS NOT NULL AND EXISTS (SELECT FROM {})",
+            target.sql()
+        );
+        Ok(connection.rows(&query).await?.iter().filter_map(|row| row.get(0).map(str::to_owned)).collect())
+    }
+
     /// Creates the two tables if missing. Only then is the permission to create required.
     pub(super) async fn create(&self, connection: &Connection) -> Result<()> {
         if connection.is(&format!("{} AND {}", self.table.exists(), self.refused.exists())).await? {

@@ -1,0 +1,125 @@
+//! The later runs of a job: their setting, what `plan` says of them, and the edits that would make their results wrong.
+
+use conveyor_model::connector::Registry;
+use conveyor_model::manifest::Manifest;
+use conveyor_model::plan::{Mode, Node, Plan, Port};
+use conveyor_model::runs::{LaterRuns, Role, Roles, SETTING};
+use conveyor_model::step::{Op, Step};
+use conveyor_model::windows::Emit;
+
+use crate::diagnostic::Diagnostic;
+use crate::diff::{ObjectKind, PlanDiff, StateChange, StateVerdict};
+use crate::explain::describe;
+use crate::manifest::shape::{Key, Shape, key};
+use crate::objects::Objects;
+use crate::steps::operation;
+use crate::window_edits::{PORTS, Upstream, find, windowed};
+use crate::{codes, edits};
+
+pub(crate) const KEY: Key = key(
+    SETTING,
+    Shape::OneOf(&["combined", "lenient", "separate"]),
+    "Whether a job's joins and reports also cover the input of earlier runs. By default they do, and the job stops where that is in doubt.",
+);
+
+/// Stores the setting of a job, if it is not empty, with the steps that it applies to.
+pub(crate) fn store(plan: &mut Plan, setting: &str) {
+    if setting.is_empty() || plan.mode != Mode::Job {
+        return;
+    }
+    for step in plan.nodes.iter_mut().flat_map(|node| &mut node.steps).filter(|step| step.folds_rows()) {
+        if let Op::Extension(extension) = &mut step.op {
+            extension.settings[SETTING] = setting.into();
+        }
+    }
+}
+
+/// Notes what each step of a job covers, and warns if the job can run only once.
+pub(crate) fn explain(
+    plan: &Plan,
+    objects: &Objects,
+    registry: &Registry,
+    notes: &mut Vec<String>,
+) -> Option<Diagnostic> {
+    let roles = Roles::of(plan, registry);
+    if let Some(why) = &roles.conflict {
+        let message = format!("a later run of this job will refuse new rows: {why}");
+        let help = "give each kind of result its own steps and sink, or set `laterRuns: separate`";
+        return objects.warning(&plan.pipeline, codes::RESULTS_REPLACED, message, help.to_owned());
+    }
+    for (node, step) in windowed(plan).filter(|_| plan.mode == Mode::Job) {
+        let role = roles.get(node.id);
+        if role.keeps.contains(&true) {
+            notes.push(format!(
+                "{}: it keeps its input, so that a later run of the job covers that too",
+                step.id
+            ));
+        } else if !role.full_output && step.grouping().is_none_or(|groups| groups.emit == Emit::Final) {
+            notes
+                .push(format!("{}: a later run of the job uses only the rows that it reads itself", step.id));
+        }
+    }
+    None
+}
+
+impl PlanDiff {
+    /// Counts it as a loss if a step of a job needs earlier input that it does not have in the form of the `new` plan.
+    pub fn require_earlier_input(&mut self, old: &Plan, new: &Plan, last: &Manifest, registry: &Registry) {
+        let roles = Roles::of(new, registry);
+        let has_read = |source: &&str| last.totals.get(*source).is_some_and(|counted| counted.rows_in > 0);
+        for (node, step) in windowed(new) {
+            let role = roles.get(node.id);
+            if !kept_ports(role).any(|port| Upstream::of(new, node, port).sources.iter().any(has_read)) {
+                continue;
+            }
+            let known = self.states.iter().position(|s| s.of == ObjectKind::Step && s.name == step.id);
+            let is_dropped = known.is_some_and(|index| self.states[index].verdict == StateVerdict::Drop);
+            let why = match find(old, &step.id).filter(|_| !is_dropped) {
+                None => Some("it starts without the rows read so far, so its results would leave them out"),
+                Some(before) => difference((old, before), (new, (node, step)), role),
+            };
+            let Some(why) = why else { continue };
+            let state = StateChange {
+                of: ObjectKind::Step,
+                name: step.id.clone(),
+                what: format!("earlier input of the step {}", step.id),
+                verdict: if is_dropped { StateVerdict::Drop } else { StateVerdict::Rebuild },
+                reason: format!("{why}; a reset reads them again"),
+            };
+            match known {
+                Some(index) => self.states[index] = state,
+                None => self.states.push(state),
+            }
+        }
+        let has_full_result = new.nodes.iter().any(|node| roles.get(node.id).full_output);
+        for state in self.states.iter_mut().filter(|s| has_full_result && s.of == ObjectKind::Sink) {
+            if matches!(state.verdict, StateVerdict::Drop | StateVerdict::Rebuild) {
+                state.reason +=
+                    "; a report is written in full, next to any files that a sink of another name has left";
+            }
+        }
+    }
+}
+
+fn kept_ports(role: Role) -> impl Iterator<Item = Port> {
+    PORTS.into_iter().zip(role.keeps).filter_map(|(port, keeps)| keeps.then_some(port))
+}
+
+type Placed<'p> = (&'p Plan, (&'p Node, &'p Step));
+
+/// Why the rows that a step holds are not those that it would hold under the new plan.
+fn difference((old, before): Placed<'_>, (new, after): Placed<'_>, role: Role) -> Option<&'static str> {
+    if operation(&before.1.op).state_after_edit(before.1, Some(after.1)).0 != StateVerdict::Keep {
+        return Some("it has not kept all that it now needs of the rows read so far");
+    }
+    let path = |plan: &Plan, node: &Node, port| {
+        let Upstream { conditions, steps, .. } = Upstream::of(plan, node, port);
+        let steps: Vec<_> =
+            steps.into_iter().filter(|step| edits::written(step)).map(|step| describe(&step.op)).collect();
+        (conditions, steps)
+    };
+    let differs = kept_ports(role).any(|port| path(old, before.0, port) != path(new, after.0, port));
+    (differs && LaterRuns::of(new) != Some(LaterRuns::Lenient)).then_some(
+        "the steps before it change, but it holds the rows read so far as the previous steps made them",
+    )
+}

@@ -15,6 +15,7 @@ use object_store::http::HttpBuilder;
 use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
 use url::Url;
 
+use crate::aws::Role;
 use crate::environment::{Cloud, Environment};
 use crate::settings::{StoreOptions, certificates, keys};
 use crate::transport::Connector;
@@ -55,6 +56,8 @@ pub(crate) struct Client<'a> {
     pub(crate) options: &'a StoreOptions,
     pub(crate) environment: &'a Environment,
     pub(crate) connector: Arc<dyn HttpConnector>,
+    /// AWS roles to assume with the credentials that are found.
+    pub(crate) roles: Vec<Role>,
     key: Option<String>,
     secret: Option<String>,
 }
@@ -72,7 +75,7 @@ impl<'a> Client<'a> {
     ) -> Result<Self> {
         let (key, secret) = keys(options, secrets)?;
         let connector = Arc::new(ReqwestConnector::default());
-        Ok(Self { url, options, environment, connector, key, secret })
+        Ok(Self { url, options, environment, connector, roles: Vec::new(), key, secret })
     }
 
     /// Makes the client.
@@ -129,8 +132,9 @@ impl<'a> Client<'a> {
             !self.options.anonymous && said(AmazonS3ConfigKey::SkipSignature).is_none_or(|s| s != "true");
         let keys = [AmazonS3ConfigKey::AccessKeyId, AmazonS3ConfigKey::SecretAccessKey];
         let has_region = self.options.region.is_some() || said(AmazonS3ConfigKey::Region).is_some();
+        let mut roles = self.roles.clone();
         if signs && keys.into_iter().all(|key| said(key).is_none()) {
-            builder = self.with_profile(builder, has_region)?;
+            builder = self.with_profile(builder, has_region, &mut roles)?;
         }
         if let Some(region) = &self.options.region {
             builder = builder.with_region(region);
@@ -142,13 +146,19 @@ impl<'a> Client<'a> {
         let endpoint = endpoint.or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Endpoint));
         let network = self.network("AWS_", endpoint.as_deref())?;
         let builder = builder.with_http_connector(self.transport(Some(Cloud::Aws)));
-        let built = builder.with_client_options(network).with_retry(self.retry()).build();
-        built.map_err(|e| self.refused(e))
+        let builder = builder.with_client_options(network).with_retry(self.retry());
+        let builder = if signs { self.with_temporary_credentials(builder, roles)? } else { builder };
+        builder.build().map_err(|e| self.refused(e))
     }
 
     /// Uses a profile's keys if neither settings nor variables have any. An orchestrator-provided identity
     /// takes precedence over the default profile.
-    fn with_profile(&self, mut builder: AmazonS3Builder, has_region: bool) -> Result<AmazonS3Builder> {
+    fn with_profile(
+        &self,
+        mut builder: AmazonS3Builder,
+        has_region: bool,
+        roles: &mut Vec<Role>,
+    ) -> Result<AmazonS3Builder> {
         const GIVEN: [&str; 3] = [
             "AWS_WEB_IDENTITY_TOKEN_FILE",
             "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
@@ -162,6 +172,12 @@ impl<'a> Client<'a> {
         if let (Some(key), Some(secret)) = (profile.key, profile.secret) {
             builder = builder.with_access_key_id(key).with_secret_access_key(secret);
         }
+        if let Some((file, role)) = profile.web_identity {
+            builder = builder
+                .with_config(AmazonS3ConfigKey::WebIdentityTokenFile, file)
+                .with_config(AmazonS3ConfigKey::RoleArn, role);
+        }
+        roles.splice(..0, profile.roles);
         if let Some(token) = profile.token {
             builder = builder.with_token(token);
         }
@@ -249,7 +265,7 @@ impl<'a> Client<'a> {
         }
     }
 
-    fn transport(&self, cloud: Option<Cloud>) -> Connector {
+    pub(crate) fn transport(&self, cloud: Option<Cloud>) -> Connector {
         let may_be_asked =
             |cloud| identity::may_query(self.options.machine_identity, self.environment, cloud);
         let identity = cloud.is_some_and(may_be_asked);
@@ -257,7 +273,7 @@ impl<'a> Client<'a> {
     }
 
     /// Network options from the environment (`AWS_PROXY_URL`, `AZURE_TIMEOUT`), overridden by the settings.
-    fn network(&self, prefix: &'static str, endpoint: Option<&str>) -> Result<ClientOptions> {
+    pub(crate) fn network(&self, prefix: &'static str, endpoint: Option<&str>) -> Result<ClientOptions> {
         // Our HTTP layer applies its own timeouts, scaled by request size.
         let mut options = ClientOptions::new().with_timeout_disabled();
         let mut allowed = self.options.allow_http;
@@ -299,7 +315,7 @@ impl<'a> Client<'a> {
     }
 
     /// The client's own message may quote a key: only its settings are named.
-    fn refused(&self, _: object_store::Error) -> Error {
+    pub(crate) fn refused(&self, _: object_store::Error) -> Error {
         let store = format!("{}://{}", self.url.scheme(), self.host());
         Error::bad_input(codes::STORE_SETTINGS, format!("a client for `{store}` cannot be created from the settings")).help(
             "check `endpoint`, `region`, `accessKeyId` and `secretAccessKey`, or the corresponding environment variables",

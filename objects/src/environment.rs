@@ -52,9 +52,10 @@ impl Environment {
         self.get(name).is_some_and(|value| value.eq_ignore_ascii_case("true") || value == "1")
     }
 
-    /// The variables with this prefix, under the names that object store clients use.
+    /// The variables with this prefix that are not empty, under the names that object store clients use.
     pub(crate) fn of_cloud(&self, prefix: &'static str) -> impl Iterator<Item = (String, &str)> {
-        let of = self.variables.iter().filter(move |(name, _)| name.starts_with(prefix));
+        let of =
+            self.variables.iter().filter(move |(name, value)| name.starts_with(prefix) && !value.is_empty());
         of.map(|(name, value)| (name.to_ascii_lowercase(), value.as_str()))
     }
 

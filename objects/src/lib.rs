@@ -28,7 +28,7 @@ mod transport;
 mod upload;
 mod writer;
 
-pub use aws::aws_credentials;
+pub use aws::{aws_credentials, aws_role_credentials};
 pub use environment::Environment;
 pub use errors::{file_changed, io_error, not_found, store_error};
 pub use folder::Folder;

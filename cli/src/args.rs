@@ -2,6 +2,7 @@
 
 mod backup;
 mod cluster;
+pub(crate) mod copies;
 mod dlq;
 mod files;
 mod flags;
@@ -123,7 +124,7 @@ pub enum Command {
     /// Tests the connection of every source, lookup and sink, and leaves nothing behind.
     #[command(override_usage = "conveyorctl doctor -f <FILE|DIR|->... [OPTIONS]")]
     Doctor(DoctorArgs),
-    /// Prepares a copied database for writes: brings its sequences up to date.
+    /// Verifies a copied database, and prepares it for writes.
     #[command(override_usage = "conveyorctl cutover -f <FILE|DIR|->... [OPTIONS]")]
     Cutover(Files),
     /// Checks that a running service keeps the contract with Conveyor.

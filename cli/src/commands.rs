@@ -34,6 +34,7 @@ mod test_service;
 mod testing;
 mod top;
 mod validate;
+mod verify;
 mod wait;
 
 use std::path::Path;
@@ -47,6 +48,7 @@ use conveyor_planner::Diagnostic;
 use conveyor_router::targets::Targets;
 use conveyor_telemetry::Telemetry;
 
+use crate::args::copies::{CopyCommand, CutoverArgs};
 use crate::args::{Args, ClusterArgs, Command, Global};
 use crate::cluster::{Client, context as contexts};
 use crate::manifests::{Failure, Loaded};
@@ -64,7 +66,7 @@ pub async fn execute(args: Args, registry: &Registry) -> u8 {
         Command::Test(args) => test::run(global, args, registry).await,
         Command::Plan(args) => return plan::run(global, &args, registry).await,
         Command::Doctor(args) => doctor::run(&args, registry).await,
-        Command::Cutover(files) => cutover::run(&files, registry).await,
+        Command::Cutover(files) => cutover::run(&files, &CutoverArgs::default(), registry).await,
         Command::TestService(args) => test_service::run(args).await.map_err(Failure::from),
         Command::Graph(args) => graph::run(&args, registry).await,
         Command::Lineage(args) => lineage::run(&args, registry).await,
@@ -102,6 +104,15 @@ pub async fn execute(args: Args, registry: &Registry) -> u8 {
         Ok(()) => exit::OK,
         Err(failure) => report(global, failure),
     }
+}
+
+/// Like [`execute`].
+pub(crate) async fn execute_copy(global: Global, command: CopyCommand, registry: &Registry) -> u8 {
+    let done = match command {
+        CopyCommand::Verify(args) => verify::run(&args, registry).await,
+        CopyCommand::Cutover(files, args) => cutover::run(&files, &args, registry).await,
+    };
+    done.map_or_else(|failure| report(&global, failure), |()| exit::OK)
 }
 
 /// Starts the export over OTLP, for the commands that have metrics.

@@ -3,7 +3,9 @@
 use std::process::ExitCode;
 
 use conveyor_model::connector::Registry;
+use futures::FutureExt as _;
 
+use crate::args::copies::CopyCommand;
 use crate::args::objects::join_kind_and_name;
 use crate::machine::{self, Machine};
 use crate::output::talk;
@@ -24,11 +26,17 @@ pub fn main(registry: Registry) -> ExitCode {
             usual(panic);
         }
     }));
-    let args = match settings::parse(join_kind_and_name(std::env::args_os())) {
-        Ok(args) => args,
-        Err(code) => return ExitCode::from(code),
+    let line = Vec::from_iter(join_kind_and_name(std::env::args_os()));
+    let (global, command) = match CopyCommand::parse(&line) {
+        Some((global, command)) => {
+            (global.clone(), commands::execute_copy(global, command, &registry).boxed_local())
+        }
+        None => match settings::parse(line) {
+            Ok(args) => (args.global.clone(), commands::execute(args, &registry).boxed_local()),
+            Err(code) => return ExitCode::from(code),
+        },
     };
-    logging::init(&args.global);
+    logging::init(&global);
     crash::arm_from_environment();
     machine::watch(&Machine::here());
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -40,7 +48,7 @@ pub fn main(registry: Registry) -> ExitCode {
             return ExitCode::from(1);
         }
     };
-    let code = runtime.block_on(commands::execute(args, &registry));
+    let code = runtime.block_on(command);
     // Readers of standard input and other blocking calls must not hold up the exit.
     conveyor_engine::shut_down(runtime);
     ExitCode::from(code)

@@ -21,6 +21,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "test",
             "plan",
             "doctor",
+            "verify",
             "cutover",
             "graph",
             "lineage",
@@ -74,7 +75,7 @@ const SYNONYMS: [(&str, &[&str]); 17] = [
     ("resume", &["restart", "unpause", "continue"]),
     ("delete", &["rm", "remove", "destroy", "uninstall"]),
     ("apply", &["create", "deploy", "submit", "install", "update"]),
-    ("validate", &["check", "lint", "verify"]),
+    ("validate", &["check", "lint"]),
     ("plan", &["diff", "explain", "preview"]),
     ("history", &["versions", "revisions", "rollout"]),
     ("tap", &["watch", "peek", "follow"]),
@@ -90,6 +91,7 @@ pub fn command() -> Command {
     let named = SchemaCommand::augment_subcommands(Command::new("schema"));
     let command =
         Args::command().mut_subcommand("schema", |verb| verb.subcommands(named.get_subcommands().cloned()));
+    let command = super::copies::CopyCommand::add_to(command);
     let command = with_usage(command.term_width(WIDTH), "conveyorctl").mut_args(under_heading);
     let header = command.get_styles().get_header();
     let mut verbs = String::new();

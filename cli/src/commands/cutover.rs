@@ -2,15 +2,24 @@
 
 use conveyor_model::Error;
 use conveyor_model::connector::Registry;
+use conveyor_model::hash::fnv1a;
 
+use super::verify::compare::Strictness;
+use super::verify::{self, Replica};
 use crate::args::Files;
+use crate::args::copies::CutoverArgs;
 use crate::manifests::{self, Failure};
 use crate::{codes, output, probes};
 
-/// Asks each sink in turn, and prints what it did.
-pub(super) async fn run(files: &Files, registry: &Registry) -> Result<(), Failure> {
+/// Verifies all copies. Then asks each sink in turn, and prints what it did.
+pub(super) async fn run(files: &Files, args: &CutoverArgs, registry: &Registry) -> Result<(), Failure> {
     let loaded = manifests::load(files, registry, true).await?;
     manifests::show_warnings(&loaded.skipped());
+    let replicas = if args.no_verify { Vec::new() } else { verify::replicas(&loaded, registry).await? };
+    let mut digests = Vec::new();
+    for replica in &replicas {
+        digests.push(check(replica, args).await?);
+    }
     for plan in loaded.compiled.iter().map(|compiled| &compiled.plan) {
         let sources = loaded.objects.discoveries(&plan.pipeline).sources.into_iter();
         let sources: Vec<_> = sources.map(|(connector, request)| (connector, request.config)).collect();
@@ -26,5 +35,30 @@ pub(super) async fn run(files: &Files, registry: &Registry) -> Result<(), Failur
             done.iter().try_for_each(|line| output::line(&format!("  {line}")))?;
         }
     }
+    for (replica, digest) in replicas.iter().zip(digests) {
+        replica.sink.cutover_digest(&replica.request, Some(&digest)).await?;
+    }
     Ok(())
+}
+
+/// Fails unless the copy is equal, or was when the source had its current content. Returns a digest of that content.
+async fn check(replica: &Replica<'_>, args: &CutoverArgs) -> Result<String, Error> {
+    let strictness = if args.ignore_definitions { Strictness::Rows } else { Strictness::Properties };
+    let reports = replica.compare(strictness, 20).await?;
+    let digest = fnv1a(reports.iter().map(|report| format!("{:016x}", report.digest)).collect::<String>());
+    let (digest, differing) =
+        (format!("{digest:016x}"), reports.iter().filter(|report| !report.equal).count());
+    if differing > 0 && replica.sink.cutover_digest(&replica.request, None).await?.as_ref() == Some(&digest) {
+        output::line(&format!("{replica}: only the copy has changed since its cutover"))?;
+        return Ok(digest);
+    }
+    verify::show(replica, &reports, usize::MAX)?;
+    if differing == 0 {
+        return Ok(digest);
+    }
+    Err(verify::differs(differing).in_pipeline(&replica.request.pipeline).help(format!(
+        "{}. Take definitions from `pg_dump --schema-only`, and large objects from `pg_dump --data-only --blobs \
+         --exclude-table='*.*'`. `--ignore-definitions` accepts both as they are, and `--no-verify` any difference",
+        verify::REPAIR
+    )))
 }

@@ -4,6 +4,7 @@
 
 mod catalog;
 mod changes;
+mod checksums;
 mod codes;
 mod connection;
 mod datasets;

@@ -6,6 +6,7 @@ mod binary;
 mod bounds;
 mod checks;
 mod committer;
+mod cutover;
 mod direct;
 mod dry_run;
 mod key_range;
@@ -16,6 +17,7 @@ mod merge;
 mod sequences;
 mod target;
 mod truncations;
+mod unchanged;
 mod validation;
 mod writer;
 
@@ -169,6 +171,10 @@ pub struct PostgresSink;
 impl TypedSink for PostgresSink {
     type Settings = Config;
 
+    fn replica_support(&self) -> Option<&dyn conveyor_model::replica::ReplicaSink> {
+        Some(self)
+    }
+
     fn capabilities(&self) -> SinkCapabilities {
         SinkCapabilities { exactly_once: true, ..SinkCapabilities::default() }
     }
@@ -288,7 +294,8 @@ impl TypedSink for PostgresSink {
             )
             .help("write those rows to their tables, delete them from that table, and repeat this command"));
         }
-        sequences::update(&connection, &settings, sources).await
+        let sequences = sequences::update(&connection, &settings, sources).await?;
+        Ok([sequences, cutover::refresh_views(&connection, &settings).await?].concat())
     }
 
     async fn open(

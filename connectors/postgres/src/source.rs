@@ -2,6 +2,7 @@
 
 mod feed;
 mod reader;
+mod replica;
 
 use std::sync::Arc;
 
@@ -108,6 +109,10 @@ pub struct PostgresSource;
 #[async_trait]
 impl TypedSource for PostgresSource {
     type Settings = Config;
+
+    fn replica_support(&self) -> Option<&dyn conveyor_model::replica::ReplicaSource> {
+        Some(self)
+    }
 
     async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         let server = Server::new(&config.server, READER)?;

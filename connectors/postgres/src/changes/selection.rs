@@ -118,6 +118,14 @@ impl Settings {
         Many::load(connection, self, listing, purpose).await.map(|(tables, many)| (tables, Some(many)))
     }
 
+    /// All selected tables, also those that cannot be read.
+    pub(crate) async fn selected(&self, connection: &Connection) -> Result<Vec<Table>> {
+        let Some(listing) = self.listing(connection).await? else { return self.tables(connection).await };
+        let mut tables = Table::load(connection, &listing.condition()).await?;
+        self.complete(connection, &mut tables).await?;
+        Ok(tables)
+    }
+
     /// The tables whose columns are merged.
     pub(super) async fn tables(&self, connection: &Connection) -> Result<Vec<Table>> {
         let (mut tables, mut seen) = (Vec::new(), BTreeSet::new());

@@ -10,6 +10,7 @@ use conveyor_model::dead_letter::RowError;
 use conveyor_model::sink::Refused;
 
 use super::target::Target;
+use super::unchanged::listed;
 use crate::catalog::Column;
 use crate::changes::TABLE;
 use crate::codes;
@@ -41,6 +42,11 @@ impl Action {
                 Self::Skip
             }
             Some("insert" | "update") => Self::Write,
+            Some("delete")
+                if listed(missing, row).is_some_and(|same| target.key.iter().all(|of| same.contains(of))) =>
+            {
+                Self::Skip
+            }
             Some("delete") => Self::Delete,
             Some("truncate") => Self::Truncate,
             _ => Self::Unknown,

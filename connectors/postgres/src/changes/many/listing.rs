@@ -163,6 +163,11 @@ impl Listing {
         Ok((Table::load(connection, &format!("c.oid = {}", any_of(oids))).await?, warnings))
     }
 
+    /// Selects its tables from `pg_class c`.
+    pub(in crate::changes) fn condition(&self) -> String {
+        format!("c.oid = {}", any_of(self.tables.keys().copied()))
+    }
+
     /// Fails for a table that `tables` names and that does not exist, and warns of patterns without a table.
     pub(in crate::changes) async fn check_names(
         &self,

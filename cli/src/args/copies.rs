@@ -1,0 +1,66 @@
+//! `verify`, and the options of `cutover`. They are parsed apart, so that [`Command`](super::Command) stays as released.
+
+use std::ffi::OsString;
+
+use clap::{Args as ClapArgs, Command, FromArgMatches as _};
+
+use super::{Files, Format, Global, help};
+
+pub(crate) enum CopyCommand {
+    Verify(VerifyArgs),
+    Cutover(Files, CutoverArgs),
+}
+
+#[derive(ClapArgs)]
+pub(crate) struct VerifyArgs {
+    #[command(flatten)]
+    pub(crate) files: Files,
+    /// Only this table of the source, as `schema.table` or `table`. May be repeated.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) table: Vec<String>,
+    /// Makes the pipeline copy this table again, instead of comparing. May be repeated.
+    #[arg(long, value_name = "TABLE", conflicts_with = "table")]
+    pub(crate) recopy: Vec<String>,
+    /// Most keys to name for each table.
+    #[arg(long, value_name = "N", default_value_t = 20)]
+    pub(crate) max_keys: usize,
+    /// Accepts other types and keys in the copy.
+    #[arg(long)]
+    pub(crate) ignore_definitions: bool,
+    /// Output format.
+    #[arg(short, long, value_enum, default_value_t = Format::Text)]
+    pub(crate) output: Format,
+}
+
+#[derive(Default, ClapArgs)]
+pub(crate) struct CutoverArgs {
+    /// Accepts other types, defaults, constraints and large objects in the copy, if its rows are equal.
+    #[arg(long)]
+    pub(crate) ignore_definitions: bool,
+    /// Does not compare the copy with its source.
+    #[arg(long)]
+    pub(crate) no_verify: bool,
+}
+
+impl CopyCommand {
+    pub(super) fn add_to(command: Command) -> Command {
+        let verify = VerifyArgs::augment_args(Command::new("verify"))
+            .about("Compares copied tables with their source, and names the keys that differ")
+            .override_usage("conveyorctl verify -f <FILE|DIR|->... [OPTIONS]");
+        command.subcommand(verify).mut_subcommand("cutover", CutoverArgs::augment_args)
+    }
+
+    /// `None` for any other command, and for a line with a mistake.
+    pub(crate) fn parse(line: &[OsString]) -> Option<(Global, Self)> {
+        line.iter().find(|word| *word == "verify" || *word == "cutover")?;
+        let matches = help::command().try_get_matches_from(line).ok()?;
+        let command = match matches.subcommand()? {
+            ("verify", of) => Self::Verify(VerifyArgs::from_arg_matches(of).ok()?),
+            ("cutover", of) => {
+                Self::Cutover(Files::from_arg_matches(of).ok()?, CutoverArgs::from_arg_matches(of).ok()?)
+            }
+            _ => return None,
+        };
+        Some((Global::from_arg_matches(&matches).ok()?, command))
+    }
+}

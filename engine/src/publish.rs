@@ -98,16 +98,26 @@ pub(crate) fn connector<'a>(registry: &'a Registry, sink: &SinkPlan) -> Result<&
 
 /// What a subtask of a sink, or its committer, is opened with.
 pub(crate) fn context(
+    connector: &dyn SinkConnector,
     plan: &Plan,
     (node, sink): (&Node, &SinkPlan),
     incarnation: Incarnation,
     subtask: u32,
     clock: Arc<dyn Clock>,
 ) -> SinkContext {
+    let (mut config, copied) = (sink.config.clone(), conveyor_model::replica::copied_source(plan, node));
+    let mut sources = plan.nodes.iter().filter_map(|node| match &node.input {
+        conveyor_model::plan::NodeInput::Source(source) => Some(&**source),
+        conveyor_model::plan::NodeInput::Edges => None,
+    });
+    let source = copied.or(sources.next().filter(|_| sources.next().is_none()));
+    if let Some((replica, source)) = connector.replica().zip(source) {
+        replica.add_source(&mut config, source, copied.is_some());
+    }
     SinkContext {
         pipeline: plan.pipeline.clone(),
         name: sink.name.as_str().into(),
-        config: sink.config.clone(),
+        config,
         schema: node.schema.clone(),
         incarnation,
         mode: plan.mode,
@@ -140,7 +150,8 @@ impl Publisher {
             let waits = metrics.waits(&node.name);
             let mut backoff = Backoff::new(sink.retry).told(waits.place());
             let mut committer = loop {
-                let mut context = context(plan, (node, sink), part.incarnation, 0, clock.clone());
+                let mut context =
+                    context(&**connector, plan, (node, sink), part.incarnation, 0, clock.clone());
                 context.forgotten = part.forgotten;
                 let staging = Rows {
                     store: components.state.clone(),

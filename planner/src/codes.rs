@@ -10,7 +10,6 @@ pub(crate) const BAD_PARAM: &str = "bad-param";
 pub(crate) const BAD_PATTERN: &str = "bad-pattern";
 pub(crate) const BAD_WINDOW: &str = "bad-window";
 pub(crate) const CHANGED_BY_KUBECTL: &str = "changed-by-kubectl";
-pub(crate) const CHANGES_AS_ROWS: &str = "changes-as-rows";
 pub(crate) const COLUMN_REPLACED: &str = "column-replaced";
 pub(crate) const CONFLICTING_KEYS: &str = "conflicting-keys";
 pub(crate) const DATA_UNCLEAR: &str = "data-unclear";

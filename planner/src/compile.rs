@@ -1,5 +1,6 @@
 //! Compiles parsed objects and discovery results into a plan.
 
+mod changes;
 mod data_warnings;
 pub(crate) mod dlq_sink;
 pub(crate) mod emit;
@@ -137,6 +138,7 @@ pub fn compile_with(
     order::read_folders_in_order(&mut flow, graph, catalog, &mut diags);
     order::preserve(&mut flow, graph, catalog);
     order::warn_of_overruled(&flow, &mut diags);
+    changes::guard(&mut flow, graph, catalog);
     let flow = optimize::optimize(flow, graph, catalog);
     match emit::emit(flow, known, options, &mut notes) {
         Ok(plan) => {

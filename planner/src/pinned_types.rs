@@ -46,7 +46,7 @@ pub fn without_input(
     request: &DiscoverRequest,
 ) -> Option<DiscoverRequest> {
     let before = same_source(plan, connector, request)?;
-    let (config, declared) = (before.config.clone(), before.full_schema.fields().to_vec());
+    let (config, declared) = (before.config.clone(), discovered(before).cloned().collect());
     Some(DiscoverRequest { name: request.name.clone(), config, declared, mode: Mode::Streaming })
 }
 
@@ -86,6 +86,12 @@ fn same_source<'a>(
         .filter(|before| is_same(before, request, connector.inferred_settings()))
 }
 
+/// A source's columns, without the one that the planner adds.
+fn discovered(source: &SourcePlan) -> impl Iterator<Item = &FieldRef> {
+    let added = conveyor_model::replica::unchanged_columns();
+    source.full_schema.fields().iter().filter(move |field| ***field != added)
+}
+
 fn pin_types(before: &SourcePlan, found: &mut Examined) {
     let now = found.discovered.schema.clone();
     let (had, has) = (Columns::of(&before.full_schema), Columns::of(&now));
@@ -111,7 +117,7 @@ fn pin_types(before: &SourcePlan, found: &mut Examined) {
         }
     }
     let new = now.fields().iter().filter(|field| !had.has(field.name()));
-    let fields: Vec<FieldRef> = before.full_schema.fields().iter().chain(new).cloned().collect();
+    let fields: Vec<FieldRef> = discovered(before).chain(new).cloned().collect();
     found.discovered.schema = Arc::new(Schema::new(fields));
     found.config.clone_from(&before.config);
 }

@@ -5,6 +5,7 @@ use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::SchemaRef;
 use conveyor_expr::Expr;
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::replica::INSERTS_ONLY;
 use conveyor_model::step::{OnFail, Rule, Step};
 use conveyor_model::{Batch, Error, Result};
 
@@ -66,14 +67,20 @@ impl Validate {
     fn stop(&self, rule: &Rule, batch: &Batch, row: usize) -> Error {
         let at = batch.origin().get(row);
         let text = describe(batch.rows(), row);
-        Error::runtime(
-            codes::VALIDATE_FAILED,
-            format!("a row violates rule `{}` ({}): {text}", rule.name, rule.expr),
-        )
-        .at(&self.name)
-        .in_split(&at.split)
-        .at_position(at.position)
-        .help("fix the data, or set `onFail` to `dlq` or `drop`")
+        let error = if rule.name == INSERTS_ONLY {
+            let message = format!(
+                "an `aggregate`, `top` or `join` would take an update, delete or truncate as one more row: {text}"
+            );
+            Error::bad_input(codes::CHANGES_AS_ROWS, message).help(
+                "for results over the table's current rows, read it with a `query` in a job. To go on with the inserts \
+                 alone, begin the steps with `filter: _change = 'insert'`; to count every change, with `filter: _change <> ''`",
+            )
+        } else {
+            let message = format!("a row violates rule `{}` ({}): {text}", rule.name, rule.expr);
+            Error::runtime(codes::VALIDATE_FAILED, message)
+                .help("fix the data, or set `onFail` to `dlq` or `drop`")
+        };
+        error.at(&self.name).in_split(&at.split).at_position(at.position)
     }
 }
 

@@ -17,7 +17,7 @@ use super::flow::{Kind, Port, Vertex, consumers};
 use super::needs::{before, everything, needed};
 use super::omitted::omitted;
 use super::optimize::Optimized;
-use super::order::keys;
+use super::order::partitioning;
 use super::output::{TypeError, output};
 use super::typing::Known;
 use super::{Catalog, Options};
@@ -86,6 +86,7 @@ pub(crate) fn emit(
         schemas: graph.schemas.numbers(),
     };
     crate::later_runs::store(&mut plan, &graph.later_runs);
+    super::changes::pass_unchanged(&mut plan, &catalog.registry);
     plan.format = plan_format::format(&plan, &catalog.registry);
     Ok(plan)
 }
@@ -236,7 +237,8 @@ impl Emitter<'_> {
                 Partitioning::Any => None,
             },
             Kind::Sink(sink) if vertex.parallelism > 1 => {
-                Some(keys(self.graph, self.catalog, *sink)).filter(|keys| !keys.is_empty())
+                Some(partitioning(self.graph, self.catalog, *sink, &vertex.schema))
+                    .filter(|keys| !keys.is_empty())
             }
             Kind::Source(_) | Kind::Sink(_) | Kind::Pass => None,
         };

@@ -16,6 +16,20 @@ pub(crate) fn keys(graph: &Graph, catalog: &Catalog, sink: usize) -> Vec<String>
     connector.map(|connector| connector.keeps_together(&def.config)).unwrap_or_default()
 }
 
+/// Like [`keys`], for rows with this schema.
+pub(crate) fn partitioning(
+    graph: &Graph,
+    catalog: &Catalog,
+    sink: usize,
+    schema: &arrow_schema::Schema,
+) -> Vec<String> {
+    let def = graph.sinks[sink].def.connector.as_ref();
+    def.and_then(|def| {
+        catalog.registry.sinks.get(def.name.as_str())?.replica()?.ordered_by(&def.config, schema)
+    })
+    .unwrap_or_else(|| keys(graph, catalog, sink))
+}
+
 fn is_serial(graph: &Graph, catalog: &Catalog, sink: usize) -> bool {
     let Some(def) = &graph.sinks[sink].def.connector else { return false };
     catalog.registry.sinks.get(def.name.as_str()).is_some_and(|connector| connector.is_serial(&def.config))

@@ -11,9 +11,6 @@ use crate::diagnostic::Diagnostics;
 use crate::graph::Graph;
 use crate::steps::windowed::Windowed;
 
-/// The column with the place of a change in a database's log.
-const LOG_POSITION: &str = "_lsn";
-
 /// What some of a vertex's rows are, with the source or step that made them so.
 #[derive(Clone, Copy, Default)]
 struct Content<'a> {
@@ -37,12 +34,8 @@ pub(super) fn check(
         };
         content.updates.into_iter().for_each(|step| after_updates(step, vertex, flow, diags));
         match &vertex.kind {
-            Kind::Source(source) => {
-                let def = graph.sources[*source].connector.as_ref();
-                let connector = def.and_then(|def| catalog.registry.sources.get(def.name.as_str()));
-                let is_database = connector.is_some_and(|connector| connector.states_columns());
-                content.changes =
-                    (is_database && vertex.schema.index_of(LOG_POSITION).is_ok()).then_some(&vertex.id);
+            Kind::Source(_) => {
+                content.changes = super::changes::is_stream(vertex, graph, catalog).then_some(&vertex.id);
             }
             Kind::Op(op) => {
                 if let Some(step) = Windowed::of(op) {
@@ -72,8 +65,9 @@ pub(super) fn check(
 }
 
 fn warn_of_changes(source: &str, step: &Vertex, diags: &mut Diagnostics) {
-    let message =
-        format!("`{source}` reads a table's changes: here each update and delete counts as one more row");
+    let message = format!(
+        "`{source}` reads a table's changes: an update or delete stops the run, unless the steps use `_change`"
+    );
     let help = "for results over the table's current rows, read it with a `query` in a job; this does not matter if the \
                 table only gets inserts";
     diags.warning(codes::CHANGES_AS_ROWS, &step.at, message, help.to_owned());

@@ -18,6 +18,10 @@ pub(super) fn unsupported(plan: &Plan, registry: &Registry) -> Vec<Newer> {
             && let Some(connector) = registry.sources.get(source.connector.as_str())
         {
             add("source", &source.name, added(THIRD, "source", connector.spec(), &source.config));
+            let unchanged = conveyor_model::replica::unchanged_columns();
+            if node.schema.fields().last().is_some_and(|field| **field == unchanged) {
+                add("source", &source.name, vec!["envelope".to_owned()]);
+            }
         }
         if let NodeOutput::Sink(sink) = &node.output
             && let Some(connector) = registry.sinks.get(sink.connector.as_str())

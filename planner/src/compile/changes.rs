@@ -1,0 +1,189 @@
+//! Change streams: stops updates and deletes before steps that can only add rows, and passes unchanged values on to sinks.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use arrow_schema::{Schema, SchemaRef};
+use conveyor_expr::Expr;
+use conveyor_model::connector::Registry;
+use conveyor_model::plan::{DEAD_LETTERS, Edge, Node, NodeInput, NodeOutput, Plan};
+use conveyor_model::predicate::{Comparison, Condition, Literal};
+use conveyor_model::replica::{INSERTS_ONLY, unchanged_columns};
+use conveyor_model::step::{OnFail, Op, Rule};
+use conveyor_model::windows::TimeCondition;
+
+use super::Catalog;
+use super::flow::{Kind, Port, Vertex};
+use super::needs::before;
+use crate::graph::Graph;
+use crate::steps::windowed::Windowed;
+
+const CHANGE: &str = "_change";
+const TABLE: &str = "_table";
+
+/// A step that computes with one of these treats changes as events on purpose.
+const EVENT_COLUMNS: [&str; 3] = [CHANGE, "_seq", "_lsn"];
+
+/// Conditions on `_table` that must all hold, in SQL.
+type Tables = BTreeSet<String>;
+
+/// Whether a vertex is a source of changes.
+pub(super) fn is_stream(vertex: &Vertex, graph: &Graph, catalog: &Catalog) -> bool {
+    let Kind::Source(source) = vertex.kind else { return false };
+    let Some(def) = &graph.sources[source].connector else { return false };
+    catalog.registry.sources.get(def.name.as_str()).is_some_and(|connector| match connector.replica() {
+        Some(replica) => replica.reads_changes(&def.config),
+        None => connector.states_columns() && vertex.schema.index_of("_lsn").is_ok(),
+    })
+}
+
+/// Adds a `validate` step after each source whose changes would count as rows. It comes before all filters, because an
+/// update that a filter drops still replaces a row that has passed.
+pub(super) fn guard(flow: &mut Vec<Vertex>, graph: &Graph, catalog: &Catalog) {
+    let is_guarded = |vertex: &Vertex| {
+        is_stream(vertex, graph, catalog)
+            && vertex.schema.field_with_name(CHANGE).is_ok_and(|of| of.data_type().is_string())
+    };
+    if !flow.iter().any(is_guarded) {
+        return;
+    }
+    for (v, paths) in counted(flow).into_iter().enumerate().rev() {
+        if paths.is_empty() || !is_guarded(&flow[v]) {
+            continue;
+        }
+        let mut expr = format!("{CHANGE} IN ('insert', 'create')");
+        if !paths.contains(&Tables::new()) && flow[v].schema.index_of(TABLE).is_ok() {
+            let paths: Vec<_> = paths.into_iter().map(|all| Vec::from_iter(all).join(" AND ")).collect();
+            expr += &format!(" OR NOT ({})", paths.join(" OR "));
+        }
+        let rules = vec![Rule { name: INSERTS_ONLY.to_owned(), expr }];
+        let guard = Vertex {
+            id: format!("{}.inserts-only", flow[v].id),
+            kind: Kind::Op(Op::Validate { rules, on_fail: OnFail::Fail }),
+            inputs: vec![Port::of(v)],
+            asked: None,
+            ..flow[v].clone()
+        };
+        flow.iter_mut()
+            .flat_map(|vertex| &mut vertex.inputs)
+            .for_each(|port| port.from += usize::from(port.from >= v));
+        flow.insert(v + 1, guard);
+    }
+}
+
+/// For each vertex, the tables whose changes would count as rows on some path from it.
+fn counted(flow: &[Vertex]) -> Vec<BTreeSet<Tables>> {
+    let mut all = vec![BTreeSet::<Tables>::new(); flow.len()];
+    for (v, vertex) in flow.iter().enumerate().rev() {
+        for port in &vertex.inputs {
+            let input = &flow[port.from].schema;
+            let uses_events = || {
+                let used = before(&vertex.kind, &BTreeSet::new(), input);
+                // A step that needs no column takes the first.
+                input
+                    .fields()
+                    .iter()
+                    .skip(1)
+                    .any(|of| used.contains(of.name()) && EVENT_COLUMNS.contains(&of.name().as_str()))
+            };
+            let (paths, filter) = match (&vertex.kind, vertex.windowed()) {
+                (_, Some(Windowed::Join(join))) if port.right => {
+                    let are_versions =
+                        join.times.is_some_and(|of| matches!(of.condition, TimeCondition::AsOf { .. }));
+                    if are_versions || join.select.iter().any(|(_, column)| column == CHANGE) {
+                        continue;
+                    }
+                    (BTreeSet::from([Tables::new()]), None)
+                }
+                (Kind::Op(Op::Filter { expr }), _) => (all[v].clone(), Some(expr)),
+                (Kind::Op(Op::Project { .. }), _) => (all[v].clone(), None),
+                _ if uses_events() => continue,
+                (_, Some(Windowed::Aggregate(_) | Windowed::Top(_))) => {
+                    (BTreeSet::from([Tables::new()]), None)
+                }
+                _ => (all[v].clone(), None),
+            };
+            let limits: Option<Vec<_>> =
+                filter.into_iter().chain(&port.when).map(|sql| tables(sql, input)).collect();
+            let Some(limits) = limits.map(|limits| Tables::from_iter(limits.into_iter().flatten())) else {
+                continue;
+            };
+            all[port.from].extend(paths.iter().map(|path| path | &limits));
+        }
+    }
+    all
+}
+
+/// The tables that a filter lets pass; `None` if it chooses kinds of changes. Dropping only the deletes is no such
+/// choice: it aims at the table's current rows, and misses them.
+fn tables(sql: &str, input: &SchemaRef) -> Option<Tables> {
+    let expr = Expr::compile_boolean(sql, input).ok()?;
+    if expr.columns().iter().all(|column| column == TABLE) {
+        return Some([format!("({sql}\n)")].into());
+    }
+    let (mut tables, mut kinds) = (Tables::new(), vec!["insert", "update", "delete"]);
+    for condition in expr.pushdown().0.all {
+        let (column, values, is_among) = match condition {
+            Condition::In { column, values } => (column, values, true),
+            Condition::Compare { column, op: op @ (Comparison::Eq | Comparison::NotEq), value } => {
+                (column, vec![value], op == Comparison::Eq)
+            }
+            _ => continue,
+        };
+        if column == CHANGE {
+            kinds.retain(|kind| values.contains(&Literal::Text((*kind).to_owned())) == is_among);
+        } else if column == TABLE {
+            let values: Vec<_> = values.iter().map(Literal::to_string).collect();
+            tables.insert(format!(
+                "{TABLE} {}IN ({})",
+                if is_among { "" } else { "NOT " },
+                values.join(", ")
+            ));
+        }
+    }
+    (!expr.columns().contains(CHANGE) || kinds == ["insert", "update"]).then_some(tables)
+}
+
+/// Adds [`unchanged_columns`] where a source and its sinks support it. A step would take such a value for null.
+pub(super) fn pass_unchanged(plan: &mut Plan, registry: &Registry) {
+    let applies = |node: &Node| {
+        let NodeOutput::Sink(sink) = &node.output else { return false };
+        let replica = registry.sinks.get(sink.connector.as_str()).and_then(|connector| connector.replica());
+        replica.is_some_and(|replica| replica.keeps_unchanged_values(&sink.config))
+    };
+    let column = Arc::new(unchanged_columns());
+    let add = |schema: &mut SchemaRef| {
+        let fields: Vec<_> = schema.fields().iter().chain([&column]).cloned().collect();
+        *schema = Arc::new(Schema::new_with_metadata(fields, schema.metadata().clone()));
+    };
+    let is_applied = plan.nodes.iter().any(applies);
+    for at in (0..plan.nodes.len()).filter(|_| is_applied) {
+        let id = plan.nodes[at].id;
+        let leaves = |edge: &Edge| edge.from == id && !edge.name.ends_with(DEAD_LETTERS);
+        let is_direct = plan.nodes[at].steps.is_empty()
+            && plan.edges.iter().filter(|edge| leaves(edge)).all(|edge| {
+                let by_table = |sql: &String| {
+                    super::needs::columns_of(sql, &edge.schema).iter().all(|name| name == TABLE)
+                };
+                let is_whole = edge.projection.is_none() && edge.when.iter().all(by_table);
+                is_whole && applies(plan.node(edge.to)) && plan.inputs(edge.to).count() == 1
+            });
+        let NodeInput::Source(source) = &mut plan.nodes[at].input else { continue };
+        let replica =
+            registry.sources.get(source.connector.as_str()).and_then(|connector| connector.replica());
+        if !replica.is_some_and(|of| of.omits_unchanged_values(&source.config))
+            || source.full_schema.index_of(column.name()).is_ok()
+        {
+            continue;
+        }
+        add(&mut source.full_schema);
+        if is_direct {
+            source.projection.push(column.name().clone());
+            add(&mut plan.nodes[at].schema);
+            for edge in plan.edges.iter_mut().filter(|edge| leaves(edge)) {
+                add(&mut edge.schema);
+                add(&mut plan.nodes[edge.to.0 as usize].schema);
+            }
+        }
+    }
+}

@@ -50,6 +50,8 @@ pub(super) struct Sasl {
     pub(super) extensions: BTreeMap<String, String>,
     /// `AWS_MSK_IAM`: the region, if the brokers' names lack it.
     region: Option<String>,
+    /// `AWS_MSK_IAM`: a role to assume with the process's credentials.
+    pub(super) role_arn: Option<String>,
 }
 
 impl Sasl {
@@ -70,6 +72,9 @@ impl Sasl {
         let (why, help) = match self.mechanism {
             other if other != Mechanism::MskIam && self.region.is_some() => {
                 ("has `region`", "remove it, or set `mechanism: AWS_MSK_IAM`")
+            }
+            other if self.role_arn.is_some() && (other != Mechanism::MskIam || has_user) => {
+                ("has `roleArn`", "remove it, or set `mechanism: AWS_MSK_IAM` without `username`")
             }
             Mechanism::Bearer if has_password == self.oauth.is_some() => {
                 ("needs one source of tokens", "set either `oauth` or `password`")

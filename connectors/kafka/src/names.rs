@@ -49,6 +49,11 @@ impl Template {
         [&self.prefix, value, &self.suffix].concat()
     }
 
+    /// The value from which [`Template::fill`] makes this name.
+    pub(crate) fn value_of<'a>(&self, name: &'a str) -> Option<&'a str> {
+        name.strip_prefix(&self.prefix)?.strip_suffix(&self.suffix)
+    }
+
     /// A table's topic. Bytes that a topic cannot have, and `-`, become `-` and two hex digits, so no two tables share one.
     pub(crate) fn of_table(&self, table: &str) -> String {
         let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"._".contains(&byte) {

@@ -2,6 +2,7 @@
 
 mod commit;
 mod config;
+mod copies;
 mod history;
 mod layout;
 mod ledger;
@@ -38,6 +39,10 @@ pub struct KafkaSink;
 #[async_trait]
 impl TypedSink for KafkaSink {
     type Settings = SinkConfig;
+
+    fn replica_support(&self) -> Option<&dyn conveyor_model::replica::ReplicaSink> {
+        Some(self)
+    }
 
     fn templates(&self) -> &'static [&'static str] {
         &["topic"]
@@ -106,7 +111,7 @@ impl TypedSink for KafkaSink {
     async fn test_connection(&self, mut config: SinkConfig, request: &SinkRequest) -> Result<Probe> {
         config.connection.shorten_timeout();
         let target = Target::new(config);
-        let Target { config, client } = &target;
+        let Target { config, client, .. } = &target;
         let mut seen = Vec::new();
         retry_until_ready(|| target.ensure(true)).await?;
         if let Some(name) = &config.topic {
@@ -182,7 +187,7 @@ impl TypedSink for KafkaSink {
     }
 }
 
-fn ledger(Target { config, client }: &Target, pipeline: &PipelineId, sink: &str) -> Ledger {
+fn ledger(Target { config, client, .. }: &Target, pipeline: &PipelineId, sink: &str) -> Ledger {
     Ledger {
         client: client.clone(),
         topic: config.ledger_topic.as_str().into(),

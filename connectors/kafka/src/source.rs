@@ -27,7 +27,7 @@ use conveyor_model::{Positions, Result};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use self::config::SourceConfig;
+pub(crate) use self::config::SourceConfig;
 use self::rows::Rows;
 use super::config::topic_missing;
 use super::retry::retry_until_ready;
@@ -40,9 +40,23 @@ pub struct KafkaSource {
     replayed: Mutex<Option<(SourceContext, Arc<Mutex<Rows>>)>>,
 }
 
+impl conveyor_model::replica::ReplicaSource for KafkaSource {
+    fn reads_changes(&self, config: &Value) -> bool {
+        !config["envelope"].is_null()
+    }
+
+    fn omits_unchanged_values(&self, config: &Value) -> bool {
+        self.reads_changes(config)
+    }
+}
+
 #[async_trait]
 impl TypedSource for KafkaSource {
     type Settings = SourceConfig;
+
+    fn replica_support(&self) -> Option<&dyn conveyor_model::replica::ReplicaSource> {
+        Some(self)
+    }
 
     async fn discover(
         &self,

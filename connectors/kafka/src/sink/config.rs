@@ -22,6 +22,9 @@ pub struct SinkConfig {
     /// Replaces a `topic` with a column in it when the settings are read.
     #[setting(skip)]
     pub(super) template: Option<Template>,
+    /// The source of a copy, as the engine adds it.
+    #[setting(skip)]
+    pub(super) source: Value,
     /// The column for the record key: its bytes if it is binary, otherwise its text. It selects the partition as the Java producer does.
     pub(super) key: Option<String>,
     /// Or a key that is a record of these columns, in `format`.
@@ -64,7 +67,7 @@ pub struct SinkConfig {
     /// Creates `topic` if it does not exist.
     #[setting(default = true, operational)]
     pub(super) create_topic: bool,
-    /// Number of partitions of a created topic. By default the brokers decide.
+    /// Number of partitions of a created topic. By default as in the copied topic, or else the brokers decide.
     #[setting(min = 1, max = 100_000, operational)]
     pub(super) partitions: Option<i32>,
     /// The compacted topic that records which checkpoints are written. It is created if it does not exist, and sinks may share it.
@@ -78,7 +81,8 @@ pub struct SinkConfig {
 }
 
 impl SinkConfig {
-    fn validate(&mut self, _written: &Value) -> Result<()> {
+    fn validate(&mut self, written: &Value) -> Result<()> {
+        self.source = written[super::copies::SOURCE].clone();
         self.connection.check()?;
         self.format.check(self.registry.as_ref(), self.envelope)?;
         self.template = Template::parse(self.topic.as_deref().unwrap_or_default())?;
@@ -143,6 +147,13 @@ impl SinkConfig {
     /// The version of an existing schema to write with.
     pub(super) fn version(&self) -> Option<&str> {
         self.registry.as_ref()?.version.as_deref()
+    }
+
+    /// Whether records keep their key, and no other column chooses their partition.
+    pub(super) fn may_keep_partitions(&self) -> bool {
+        self.format == Format::Record
+            && self.key.as_deref() == Some(columns::KEY)
+            && self.partition_column.as_ref().is_none_or(|name| name == columns::PARTITION)
     }
 
     pub(super) fn is_by_table(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BinaryViewArray, RecordBatch, StringViewArray};
+use arrow::array::{Array, ArrayRef, AsArray, BinaryViewArray, Int32Array, RecordBatch, StringViewArray};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Int64Type, SchemaRef, TimeUnit};
 use conveyor_connector_sdk::tables::CHANGE;
@@ -236,11 +236,17 @@ impl Layout {
             missing,
             headers,
             partition,
+            source_partition: source_partitions(rows).cloned(),
             tombstone: self.tombstone.map(|at| rows.column(at).as_boolean().clone()),
             raw,
             unfit,
         })
     }
+}
+
+/// The partitions that records were read from.
+pub(super) fn source_partitions(rows: &RecordBatch) -> Option<&Int32Array> {
+    rows.column_by_name(columns::PARTITION)?.as_primitive_opt()
 }
 
 fn is_header_list(kind: &DataType) -> bool {

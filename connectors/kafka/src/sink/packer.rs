@@ -4,6 +4,7 @@ use conveyor_model::dead_letter::RowError;
 
 use super::config::SinkConfig;
 use crate::codes;
+use crate::config::Format;
 use crate::wire::batch::{Builder, Content, RawBatch};
 use crate::wire::codec::Codec;
 use crate::wire::{PartitionBatch, Topic, TopicConfig, partition_of};
@@ -21,7 +22,11 @@ pub(super) struct Packer {
     pub(super) ids: SchemaIds,
     /// The partition for keyless records. It advances after each of their batches.
     pub(super) turn: usize,
+    /// Whether records go to the partition that they were read from.
+    pub(super) keeps_partitions: bool,
     codec: Codec,
+    /// For a record that is too large without compression.
+    large_codec: Option<Codec>,
     batch_bytes: usize,
     /// Maximum size of a record before compression.
     record_bytes: usize,
@@ -33,11 +38,20 @@ pub(super) struct Packer {
 
 impl Packer {
     pub(super) fn new(config: &SinkConfig, topic: Topic, rules: TopicConfig) -> Self {
+        let keeps_partitions =
+            config.may_keep_partitions() && rules.time_limits[0] == Some(super::copies::MARK);
+        // A copied record may have fitted its original only because it was compressed.
+        let others = [Codec::Zstd, Codec::Gzip, Codec::Lz4, Codec::Snappy];
+        let mut codecs = [config.compression]
+            .into_iter()
+            .chain(others.into_iter().filter(|_| config.format == Format::Record));
         Self {
+            keeps_partitions,
+            large_codec: codecs.find(|codec| *codec != Codec::None && rules.keeps(*codec)),
             codec: config.compression,
             batch_bytes: config.connection.properties.batch_bytes.min(rules.max_bytes),
             record_bytes: config.connection.properties.request_bytes,
-            among: if config.partition_column.is_some() { 0 } else { topic.partitions() },
+            among: if config.partition_column.is_some() || keeps_partitions { 0 } else { topic.partitions() },
             open: topic.leaders.iter().map(|_| None).collect(),
             topic,
             rules,
@@ -128,10 +142,10 @@ impl Packer {
             return Err(RowError::new(codes::KAFKA_TOO_LARGE, why));
         }
         let mut taken = format!("{size} bytes");
-        if self.codec != Codec::None && self.rules.keeps(self.codec) {
+        if let Some(codec) = self.large_codec {
             let mut builder = Builder::with_capacity(size);
             builder.push(record);
-            let batch = builder.finish(self.codec);
+            let batch = builder.finish(codec);
             if batch.bytes().len() <= limit {
                 return Ok(batch);
             }

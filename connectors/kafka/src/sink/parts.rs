@@ -4,7 +4,8 @@ use std::io::Write as _;
 use std::sync::Arc;
 
 use arrow::array::{
-    Array, ArrayAccessor, AsArray, BinaryViewArray, BooleanArray, Int64Array, ListArray, StringViewArray,
+    Array, ArrayAccessor, AsArray, BinaryViewArray, BooleanArray, Int32Array, Int64Array, ListArray,
+    StringViewArray,
 };
 use conveyor_model::RowRef;
 use conveyor_model::dead_letter::RowError;
@@ -24,6 +25,7 @@ pub(super) struct Parts {
     pub(super) headers: Vec<(Arc<str>, BinaryViewArray)>,
     pub(super) header_lists: Option<ListArray>,
     pub(super) partition: Option<Int64Array>,
+    pub(super) source_partition: Option<Int32Array>,
     pub(super) tombstone: Option<BooleanArray>,
     pub(super) time_ms: Option<Int64Array>,
     pub(super) now_ms: i64,
@@ -80,8 +82,10 @@ impl Parts {
         let time_ms = cell(self.time_ms.as_ref(), row)
             .map_or(Ok(self.now_ms), |time| packer.check_time(time, self.now_ms))?;
         // Changes without a key stay in order only within one partition.
+        let kept =
+            cell(self.source_partition.as_ref().filter(|_| packer.keeps_partitions), row).map(i64::from);
         let partition =
-            cell(self.partition.as_ref(), row).or((change.is_some() && key.is_none()).then_some(0));
+            cell(self.partition.as_ref(), row).or(kept).or((change.is_some() && key.is_none()).then_some(0));
         let record = Content { time_ms, key, value, headers };
         packer.push(record, partition, out)?;
         if self.are_events && change == Some("delete") && key.is_some() {

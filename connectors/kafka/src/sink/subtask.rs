@@ -19,7 +19,7 @@ use conveyor_model::{Batch, Clock, Epoch, Origin, Result};
 use tokio::time::Instant;
 
 use super::config::SinkConfig;
-use super::layout::Layout;
+use super::layout::{Layout, source_partitions};
 use super::packer::{Packer, SchemaIds};
 use super::parts::{Buffers, Parts, cell};
 use super::stored;
@@ -98,6 +98,9 @@ impl Subtask {
             sent: 0,
         };
         retry_over_failover(&this.target.client, || this.target.ensure(false)).await?;
+        if this.number == 0 {
+            this.target.prepare_copies(this.clock.wall_us() / 1000).await?;
+        }
         if let Some(name) = this.target.config.topic.clone() {
             let target = &this.target;
             let packer = retry_over_failover(&target.client, || async {
@@ -167,6 +170,29 @@ impl Subtask {
         Ok(())
     }
 
+    /// Adds the partitions that the originals of these rows have gained.
+    async fn grow_copies(&mut self, rows: &RecordBatch, topics: Option<&StringViewArray>) -> Result<()> {
+        let Some(partitions) = source_partitions(rows) else { return Ok(()) };
+        let fixed = self.target.config.topic.clone();
+        let place = |row| Some((cell(topics, row).or(fixed.as_deref())?, cell(Some(partitions), row)?));
+        let mut places: Vec<(&str, i32)> = (0..rows.num_rows()).filter_map(place).collect();
+        places.dedup();
+        for (name, partition) in places {
+            while self
+                .packers
+                .get(name)
+                .is_some_and(|of| of.keeps_partitions && of.topic.partitions() <= partition)
+            {
+                while let Err(error) = self.target.client.grow(name, partition.saturating_add(1)).await {
+                    self.retry.pause(error).await?;
+                }
+                self.retry.done();
+                self.look_up(name).await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn write_rows(&mut self, batch: &Batch) -> Result<Refused> {
         const SET: &str = "only rows of many tables have no layout";
         let mut topics = self.layout.as_ref().expect(SET).topics(batch.rows())?;
@@ -174,6 +200,7 @@ impl Subtask {
             *values = values.iter().map(|value| Some(template.fill(value?))).collect();
         }
         self.refresh_metadata(topics.as_ref()).await?;
+        self.grow_copies(batch.rows(), topics.as_ref()).await?;
         self.send_batches().await?;
         let mut refused = Refused::new();
         for (first, rows) in slices(batch.rows()) {

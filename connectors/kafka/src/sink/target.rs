@@ -7,6 +7,7 @@ use std::sync::Arc;
 use conveyor_model::{Error, Kind, Result};
 
 use super::config::SinkConfig;
+use super::copies::Originals;
 use super::packer::Packer;
 use crate::codes;
 use crate::config::topic_missing;
@@ -18,11 +19,12 @@ pub(super) type Packers = BTreeMap<Arc<str>, Packer>;
 pub(super) struct Target {
     pub(super) config: SinkConfig,
     pub(super) client: Arc<Client>,
+    pub(super) originals: Option<Originals>,
 }
 
 impl Target {
     pub(super) fn new(config: SinkConfig) -> Self {
-        Self { client: Client::new(&config.connection), config }
+        Self { client: Client::new(&config.connection), originals: Originals::of(&config), config }
     }
 
     /// Makes sure that `topic` exists, or with `validate_only` that it could be made. "Not there" until brokers know it.
@@ -37,7 +39,10 @@ impl Target {
         match self.client.topic(name).await? {
             Some(_) => return Ok(()),
             None if !self.config.create_topic => return Err(topic_missing(name)),
-            None => self.client.create(name, shape, &[], validate_only).await?,
+            None => {}
+        }
+        if validate_only || !self.create_copy(name).await? {
+            self.client.create(name, shape, &[], validate_only).await?;
         }
         if validate_only { Ok(()) } else { Err(topic_unavailable(name)) }
     }

@@ -48,6 +48,9 @@ pub struct SourceConfig {
     /// Debezium's placeholder for a value that it lacks. `''` reads it as data.
     #[setting(default = "__debezium_unavailable_value")]
     pub(super) unavailable_value: String,
+    /// What happens to an insert with that placeholder, if a sink applies the changes. It follows the delete of a row whose key has changed.
+    #[setting(default = "fail", operational)]
+    pub(super) on_incomplete_insert: OnIncompleteInsert,
     /// A schema registry with Confluent's API and wire format.
     #[setting(operational)]
     pub(super) registry: Option<RegistryConfig>,
@@ -61,7 +64,7 @@ pub struct SourceConfig {
     /// Adds a column with all headers, as a list of `key` and `value`.
     headers_column: Option<String>,
     /// Adds a column with the topic.
-    pub(super) topic_column: Option<String>,
+    pub(crate) topic_column: Option<String>,
     /// Adds a column with the partition.
     partition_column: Option<String>,
     /// Adds a column with the offset.
@@ -77,13 +80,19 @@ pub struct SourceConfig {
     #[setting(default = "fail", operational)]
     on_data_loss: OnDataLoss,
     #[setting(flatten)]
-    pub(super) connection: Connection,
+    pub(crate) connection: Connection,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 enum OnDataLoss {
     Fail,
     Continue,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
+pub(super) enum OnIncompleteInsert {
+    Fail,
+    Dlq,
 }
 
 impl SourceConfig {

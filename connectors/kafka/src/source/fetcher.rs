@@ -149,7 +149,8 @@ impl Fetcher {
                 _ if (one.id, one.leader_epoch, one.place.offset)
                     != (wanted.id, wanted.leader_epoch, wanted.offset) => {}
                 Some(Ok(Fetched::Batches(_, next, _))) if next == wanted.offset => {}
-                Some(Ok(Fetched::Batches(batches, next, _))) => {
+                Some(Ok(Fetched::Batches(batches, next, end))) => {
+                    one.known_end = end.unwrap_or(next);
                     one.place.offset = next.min(one.place.end.unwrap_or(next));
                     one.mark_verified();
                     (one.served, one.from_oldest) = (self.answers, false);
@@ -220,6 +221,13 @@ impl Fetcher {
         {
             if *job {
                 return Err(topic_unavailable(&one.topic));
+            }
+            if std::mem::take(&mut one.known_end) > one.place.offset {
+                let what = format!(
+                    "the topic was deleted, or may no longer be read, at offset {}",
+                    one.place.offset
+                );
+                super::partitions::lost(config, split, what)?;
             }
             if one.leader.take().is_some() | std::mem::take(&mut one.failing) {
                 tracing::warn!(%split, offset = one.place.offset, "the topic was deleted, or may no longer be read; continuing without it");

@@ -29,6 +29,8 @@ pub(super) struct Partition {
     pub(super) from_oldest: bool,
     /// It is not fetched until its position is compared with the leader's log: the leader has changed, or has refused the offset.
     pub(super) unverified: bool,
+    /// The end of its records, as of the last fetch.
+    pub(super) known_end: i64,
     pub(super) fetching: bool,
     pub(super) failing: bool,
     /// Number of the last fetch that returned data for it.
@@ -321,7 +323,7 @@ fn pick<'a>(
     picked.map(|(split, one)| (one.number, (split, one))).unzip()
 }
 
-fn lost(config: &SourceConfig, split: &str, what: String) -> Result<()> {
+pub(super) fn lost(config: &SourceConfig, split: &str, what: String) -> Result<()> {
     if config.accepts_loss() {
         tracing::warn!(split, "{what}; continuing, as `onDataLoss` allows");
         return Ok(());

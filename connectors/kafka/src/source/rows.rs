@@ -12,7 +12,7 @@ use conveyor_model::Result;
 use conveyor_model::origin::RowIds;
 use conveyor_model::source::SourceContext;
 
-use super::config::SourceConfig;
+use super::config::{OnIncompleteInsert, SourceConfig};
 use super::extras::Extra;
 use super::keys::{self, Keys};
 use super::letter;
@@ -66,6 +66,7 @@ impl Rows {
                 &config.encodings,
                 &config.unavailable_value,
                 config.keeps_tombstones(),
+                config.on_incomplete_insert == OnIncompleteInsert::Fail,
             )?)),
             (Format::Json, _) => Values::Json(JsonReader::new(options)?),
             (Format::Raw | Format::Record, _) | (_, None) => Values::Raw,
@@ -110,7 +111,7 @@ impl Rows {
 
     /// Each record becomes a row, is rejected, or is counted as filtered.
     pub(super) fn decode(&mut self, split: &str, records: &[Record]) -> Result<Piece> {
-        let mut decoded = self.values(parts(split).0, records)?;
+        let mut decoded = self.values(parts(split).0, records).map_err(|error| error.in_split(split))?;
         let unplanned = std::mem::take(&mut decoded.unplanned);
         let (values, from, mut bad) = decoded.merged(&self.of_values)?;
         let mut kept: Vec<&Record> = from.iter().map(|at| &records[*at]).collect();
@@ -130,18 +131,28 @@ impl Rows {
             columns.push(column);
         }
         let mut rows = batch(&self.schema, columns, kept.len()).map_err(internal)?;
+        bad.sort_by_key(|(at, _)| *at);
+        // An event can have two rows, and is rejected as a whole.
+        let are_events = matches!(self.values, Values::Events(_));
+        if are_events {
+            bad.dedup_by_key(|(at, _)| *at);
+            keep =
+                from.iter().map(|record| bad.binary_search_by_key(record, |(at, _)| *at).is_err()).collect();
+        }
         if keep.contains(&false) {
             kept = kept.into_iter().zip(&keep).filter_map(|(record, keep)| keep.then_some(record)).collect();
             rows = filter_record_batch(&rows, &BooleanArray::from(keep)).map_err(internal)?;
         }
-        bad.sort_by_key(|(at, _)| *at);
-        let pruned = (records.len() - kept.len() - bad.len()) as u64;
+        let is_second = |row: usize| row > 0 && kept[row - 1].offset == kept[row].offset;
+        let seconds = if are_events { (0..kept.len()).filter(|row| is_second(*row)).count() } else { 0 };
+        let sub = (seconds > 0).then(|| (0..kept.len()).map(|row| u32::from(is_second(row))).collect());
+        let pruned = (records.len() + seconds - kept.len() - bad.len()) as u64;
         let rejected = bad.into_iter().map(|(at, error)| RejectedRecord {
             offset: records[at].offset as u64,
             error,
             bytes: letter::write(&records[at], self.whole_letters),
         });
-        let ids = RowIds::Listed { at: kept.iter().map(|record| record.offset as u64).collect(), sub: None };
+        let ids = RowIds::Listed { at: kept.iter().map(|record| record.offset as u64).collect(), sub };
         Ok(Piece { rows, ids, rejected: rejected.collect(), pruned, unplanned, bytes: 0 })
     }
 

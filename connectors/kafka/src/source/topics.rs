@@ -23,7 +23,7 @@ impl SourceConfig {
         self.exclude.iter().any(|pattern| fits(pattern, topic))
     }
 
-    pub(super) fn reads(&self, topic: &str) -> bool {
+    pub(crate) fn reads(&self, topic: &str) -> bool {
         self.topics.contains(topic) || self.selecting(topic).next().is_some()
     }
 
@@ -42,12 +42,17 @@ impl SourceConfig {
     }
 
     /// All topics. Those that are named must exist.
-    pub(super) async fn all_topics(&self, client: &Client) -> Result<Vec<Topic>> {
+    pub(crate) async fn all_topics(&self, client: &Client) -> Result<Vec<Topic>> {
         let mut all = self.matched(client).await?;
         for name in &self.topics {
             all.push(client.topic(name).await?.ok_or_else(|| topic_missing(name))?);
         }
         Ok(all)
+    }
+
+    /// Its topic, if it has only one.
+    pub(crate) fn only_topic(&self) -> Option<&str> {
+        self.topics.first().filter(|_| self.topics.len() == 1 && self.patterns.is_empty()).map(String::as_str)
     }
 
     /// Names and patterns, as they were written.

@@ -27,6 +27,9 @@ use crate::config::Connection;
 /// How long a broker may be unresponsive before the status reports it.
 const SILENCE: Duration = Duration::from_secs(5);
 
+/// The shortest pause after a broker has refused a login because of its rate limit.
+const LOGIN_PAUSE: Duration = Duration::from_millis(500);
+
 /// How long a request that any broker can serve waits for one, before another is asked too.
 pub(super) const SLOW_ANSWER: Duration = Duration::from_secs(1);
 
@@ -284,6 +287,19 @@ impl Client {
     }
 
     async fn connection(&self, name: &(String, Channel)) -> Result<Arc<BrokerConnection>> {
+        let mut retry = None;
+        loop {
+            match self.try_connection(name).await {
+                Err(error) if error.code() == codes::KAFKA_LOGIN_THROTTLED => {
+                    let pause = retry.get_or_insert_with(|| self.settings.retry()).after(error)?;
+                    tokio::time::sleep(LOGIN_PAUSE + pause).await;
+                }
+                other => return other,
+            }
+        }
+    }
+
+    async fn try_connection(&self, name: &(String, Channel)) -> Result<Arc<BrokerConnection>> {
         let (open, worked) = {
             let known = self.known.lock();
             (known.connections.get(name).cloned(), known.preferred.is_some())

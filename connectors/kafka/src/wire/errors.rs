@@ -32,6 +32,12 @@ pub(crate) fn topic_unavailable(topic: &str) -> Error {
 pub(super) fn broken(address: &str, error: KrafkaError, worked: bool) -> Error {
     let cause = error.to_string();
     match error {
+        // Amazon MSK limits the rate of IAM logins, and tells that only in this text.
+        _ if cause.contains("Too many connects") => {
+            Error::new(Kind::Unavailable, codes::KAFKA_LOGIN_THROTTLED, format!("the broker {address} takes no more logins now"))
+                .because(cause)
+                .help("if this persists, lower `parallelism` or use larger brokers")
+        }
         KrafkaError::Auth { .. } | KrafkaError::Config { .. } if worked => {
             Error::new(Kind::Unavailable, codes::KAFKA_LOGIN_EXPIRED, format!("the login at the broker {address} no longer works"))
                 .because(cause)

@@ -43,7 +43,9 @@ impl Logins {
                 Mechanism::Bearer => bearer(sasl, secret),
                 Mechanism::MskIam => {
                     tls.get_or_insert_default();
-                    iam(user, secret, sasl.region(&settings.brokers)?).await.map_err(expired)?
+                    iam(user, secret, sasl.region(&settings.brokers)?, sasl.role_arn.as_deref())
+                        .await
+                        .map_err(expired)?
                 }
             };
         }
@@ -83,14 +85,16 @@ fn bearer(sasl: &Sasl, token: String) -> AuthConfig {
 }
 
 /// Without a `key`, the process's own credentials.
-async fn iam(key: &str, secret: String, region: &str) -> Result<AuthConfig> {
+async fn iam(key: &str, secret: String, region: &str, role: Option<&str>) -> Result<AuthConfig> {
     if !key.is_empty() {
         return Ok(AuthConfig::aws_msk_iam(key, secret, region));
     }
-    let found = conveyor_objects::aws_credentials(region).await.map_err(|error| {
+    let found = conveyor_objects::aws_role_credentials(region, role).await.map_err(|error| {
         Error::new(error.kind(), codes::KAFKA_LOGIN, "there are no AWS credentials for `AWS_MSK_IAM`")
             .because(error.cause_text().unwrap_or_else(|| error.message().to_owned()))
-            .help("give the process a role, a profile or `AWS_*` variables, or set an access key as `username` and `password`")
+            .help(error.help_text().filter(|_| error.cause_text().is_none()).unwrap_or(
+                "give the process a role, a profile or `AWS_*` variables, or set an access key as `username` and `password`",
+            ))
     })?;
     let keys = AwsMskIamCredentials::new(&found.key_id, &found.secret_key, region);
     Ok(AuthConfig::aws_msk_iam_with_credentials(

@@ -1,13 +1,15 @@
 //! Topic metadata (partitions, leaders and limits) and topic creation.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use conveyor_model::Result;
 use futures::future::join_all;
 use krafka::__private::protocol::{
-    ApiKey, ConfigResourceType, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-    CreateTopicsResponse, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
-    MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataTopicResponse, validate_topic_name,
+    ApiKey, ConfigResourceType, CreatableTopic, CreatableTopicConfig, CreatePartitionsRequest,
+    CreatePartitionsResponse, CreatePartitionsTopic, CreateTopicsRequest, CreateTopicsResponse,
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, MetadataRequest,
+    MetadataRequestTopic, MetadataResponse, MetadataTopicResponse, validate_topic_name,
 };
 use krafka::error::ErrorCode;
 
@@ -102,6 +104,13 @@ pub(crate) struct TopicConfig {
     pub(crate) compression: Option<String>,
     /// How many milliseconds a record's timestamp may be before and after the broker's clock, if known.
     pub(crate) time_limits: [Option<i64>; 2],
+}
+
+/// The value of a topic's setting.
+pub(crate) struct TopicSetting {
+    pub(crate) value: String,
+    /// It was set for this topic, and is not the brokers' default.
+    pub(crate) is_own: bool,
 }
 
 impl TopicConfig {
@@ -205,8 +214,8 @@ impl Client {
         Topic::read(name, &answer)
     }
 
-    /// A topic's settings, or Kafka's defaults if this user may not read them.
-    pub(crate) async fn topic_config(&self, topic: &str) -> Result<TopicConfig> {
+    /// All settings of a topic; none if this user may not read them.
+    pub(crate) async fn topic_settings(&self, topic: &str) -> Result<BTreeMap<String, TopicSetting>> {
         let resources = vec![DescribeConfigsResource {
             resource_type: ConfigResourceType::Topic,
             resource_name: topic.to_owned(),
@@ -221,11 +230,23 @@ impl Client {
         if found.error_code != ErrorCode::TopicAuthorizationFailed {
             self.check_routed(found.error_code, &action)?;
         }
-        let value = |name| found.configs.iter().find(|c| c.name == name).and_then(|c| c.value.as_deref());
+        let all = found.configs.iter().filter_map(|entry| {
+            Some((
+                entry.name.clone(),
+                TopicSetting { value: entry.value.clone()?, is_own: entry.config_source == 1 },
+            ))
+        });
+        Ok(all.collect())
+    }
+
+    /// A topic's settings, or Kafka's defaults if this user may not read them.
+    pub(crate) async fn topic_config(&self, topic: &str) -> Result<TopicConfig> {
+        let settings = self.topic_settings(topic).await?;
+        let value = |name: &str| settings.get(name).map(|setting| setting.value.as_str());
         let policy = value("cleanup.policy").unwrap_or_default();
-        let limited = ["retention.ms", "retention.bytes"].iter().any(|name| value(*name) != Some("-1"));
+        let limited = ["retention.ms", "retention.bytes"].iter().any(|name| value(name) != Some("-1"));
         let of_topic = value("max.message.bytes").and_then(|bytes| bytes.parse().ok()).unwrap_or(1_048_588);
-        let time_limit = |name| {
+        let time_limit = |name: &str| {
             let limit = value(name).or(value("message.timestamp.difference.max.ms"))?.parse().ok();
             limit.filter(|_| value("message.timestamp.type") != Some("LogAppendTime"))
         };
@@ -238,6 +259,33 @@ impl Client {
             min_in_sync: value("min.insync.replicas").map(str::to_owned),
             compression: value("compression.type").map(str::to_owned),
         })
+    }
+
+    async fn controller(&self, topic: &str) -> Result<String> {
+        let none = MetadataRequest { topics: Some(Vec::new()), allow_auto_topic_creation: false };
+        let cluster: MetadataResponse = self.request_any(METADATA, &none).await?;
+        self.update_brokers(&cluster.brokers);
+        self.leader(cluster.controller_id, topic)
+    }
+
+    /// Gives a topic at least `count` partitions. Fails with a retryable error until the brokers know them.
+    pub(crate) async fn grow(&self, name: &str, count: i32) -> Result<()> {
+        if self.topic(name).await?.is_some_and(|topic| topic.partitions() >= count) {
+            return Ok(());
+        }
+        let request = CreatePartitionsRequest {
+            topics: vec![CreatePartitionsTopic { name: name.to_owned(), count, assignments: None }],
+            timeout_ms: self.settings.properties.request_ms as i32,
+            validate_only: false,
+        };
+        let action = format!("give the topic `{name}` {count} partitions");
+        let answer: CreatePartitionsResponse =
+            self.request(&self.controller(name).await?, (ApiKey::CreatePartitions, 0, 3), &request).await?;
+        let mut codes = answer.results.iter().map(|result| result.error_code);
+        codes
+            .find(|code| *code != ErrorCode::InvalidPartitions)
+            .map_or(Ok(()), |code| check(code, &action))?;
+        Err(not_ready(action))
     }
 
     /// Makes a topic unless it exists. With `validate_only` it only asks whether that would work.
@@ -264,10 +312,7 @@ impl Client {
             validate_only,
         };
         let action = format!("create the topic `{name}`");
-        let none = MetadataRequest { topics: Some(Vec::new()), allow_auto_topic_creation: false };
-        let cluster: MetadataResponse = self.request_any(METADATA, &none).await?;
-        self.update_brokers(&cluster.brokers);
-        let controller = self.leader(cluster.controller_id, name)?;
+        let controller = self.controller(name).await?;
         let answer: CreateTopicsResponse =
             self.request(&controller, (ApiKey::CreateTopics, 4, 7), &request).await?;
         let made = answer.topics.first().ok_or_else(|| not_ready(&action))?;

@@ -16,7 +16,7 @@ pub(super) fn to_connect(kind: &Value) -> Value {
     }
     let field = |field: &Value| {
         let mut schema = to_connect(&field["type"]);
-        schema["field"] = field["name"].clone();
+        (schema["field"], schema["default"]) = (field["name"].clone(), field["default"].clone());
         schema
     };
     let plain = match word(kind) {

@@ -8,8 +8,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use conveyor_connector_sdk::tables::{CHANGE, Definition, TABLE};
 use conveyor_formats::DecodeOptions;
-use conveyor_model::Result;
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::replica::unchanged_columns;
+use conveyor_model::{Error, Result};
+use md5::{Digest as _, Md5};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -17,7 +19,7 @@ use serde_json::{Value, json};
 use super::logical::{Encoding, Logical};
 use super::{avro, fields};
 use crate::codes;
-use crate::columns::TIME;
+use crate::columns::{MISSING, TIME};
 use crate::config::invalid;
 use crate::registry::{Registered, Registry};
 use crate::values::avro::AvroSchema;
@@ -25,11 +27,13 @@ use crate::values::registered::{MAX_SCHEMAS, id_missing, id_unknown, unusable};
 use crate::values::{Decoded, JsonReader, framed};
 use crate::wire::batch::Record;
 
-/// Debezium's default placeholder in an array of UUIDs.
-const UNAVAILABLE_UUID: &str = "b68a35a7-17ad-35b3-af2a-ae46edb4545a";
+/// What Debezium puts into `before` for a column outside the replica identity, unless that has a default.
+const FILLERS: [&str; 5] = ["null", r#""""#, "[]", "{}", r#""{}""#];
+/// A value in `before` with this many bytes is not a column's default.
+const LARGE: usize = 1024;
 
-/// By column.
-type Types = Arc<BTreeMap<String, Logical>>;
+/// By column: its type, and its default as JSON.
+type Types = Arc<BTreeMap<String, (Logical, Option<String>)>>;
 /// Values stay text, so that numbers keep their digits.
 type Row<'a> = BTreeMap<String, &'a RawValue>;
 
@@ -51,7 +55,7 @@ struct Event<'a> {
     source: Option<Origin>,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 struct Origin {
     db: Option<String>,
     schema: Option<String>,
@@ -73,6 +77,30 @@ pub(crate) struct EventReader {
     /// The placeholder for a value that the database did not send, as each type writes it.
     unavailable: Vec<String>,
     keeps_tombstones: bool,
+    /// A sink applies the changes to a table.
+    is_applied: bool,
+    /// Rows have the column of [`unchanged_columns`].
+    lists_unchanged: bool,
+    stops_at_incomplete_insert: bool,
+}
+
+/// A change as flat objects.
+struct Flat {
+    /// The delete of an update's old row.
+    old: Option<String>,
+    new: String,
+}
+
+/// Why an event gives no row.
+enum Unread {
+    Rejected(RowError),
+    IncompleteInsert(RowError),
+}
+
+impl From<RowError> for Unread {
+    fn from(error: RowError) -> Self {
+        Self::Rejected(error)
+    }
 }
 
 impl EventReader {
@@ -82,19 +110,25 @@ impl EventReader {
         encodings: &BTreeMap<String, Encoding>,
         placeholder: &str,
         keeps_tombstones: bool,
+        stops_at_incomplete_insert: bool,
     ) -> Result<Self> {
         let declared = options.full_schema.fields().iter().filter_map(|field| {
             Some((
                 field.name().clone(),
-                Logical::declared(field.data_type(), encodings.get(field.name()).copied())?,
+                (Logical::declared(field.data_type(), encodings.get(field.name()).copied())?, None),
             ))
         });
         let (text, bytes) = (placeholder, STANDARD.encode(placeholder));
+        let uuid = uuid::Builder::from_md5_bytes(Md5::digest(text).into()).into_uuid().to_string();
         let map = json!({text: text});
-        let forms =
-            json!([text, bytes, [text], [bytes], text.as_bytes(), [UNAVAILABLE_UUID], map.to_string(), map]);
+        let forms = json!([text, bytes, [text], [bytes], text.as_bytes(), [uuid], map.to_string(), map]);
         let forms = forms.as_array().into_iter().flatten().filter(|_| !text.is_empty());
+        let is_applied =
+            options.full_schema.field_with_name(MISSING).is_ok_and(|field| *field == unchanged_columns());
         Ok(Self {
+            is_applied,
+            lists_unchanged: is_applied && options.projection.iter().any(|name| name == MISSING),
+            stops_at_incomplete_insert: is_applied && stops_at_incomplete_insert,
             declared: Arc::new(declared.collect()),
             used: options.projection.iter().cloned().collect(),
             rows: JsonReader::new(options)?,
@@ -142,14 +176,31 @@ impl EventReader {
     }
 
     pub(crate) fn decode(&mut self, records: &[Record], out: &mut Decoded) -> Result<()> {
-        let mut flat = vec![Record::default(); records.len()];
+        let (mut flat, mut owners, mut rejected) = (Vec::new(), Vec::new(), Vec::new());
         for (at, record) in records.iter().enumerate() {
             match self.flatten(record) {
-                Ok(line) => flat[at].value = line.map(Into::into),
-                Err(error) => out.bad.push((at, error)),
+                Ok(change) => {
+                    let lines = change.into_iter().flat_map(|Flat { old, new }| old.into_iter().chain([new]));
+                    flat.extend(lines.map(|line| Record { value: Some(line.into()), ..Record::default() }));
+                    owners.resize(flat.len(), at);
+                }
+                Err(Unread::IncompleteInsert(error)) if self.stops_at_incomplete_insert => {
+                    let message =
+                        "a row whose key has changed would be deleted, and cannot be inserted again";
+                    return Err(Error::bad_input(codes::DEBEZIUM_UNAVAILABLE, message)
+                        .because(error.message)
+                        .at_position(record.offset)
+                        .help("set `onIncompleteInsert: dlq` to go on without the row, and have Debezium take a snapshot of it"));
+                }
+                Err(Unread::Rejected(error) | Unread::IncompleteInsert(error)) => rejected.push((at, error)),
             }
         }
-        self.rows.decode(&flat, out)
+        self.rows.decode(&flat, out)?;
+        let indices =
+            out.parts.iter_mut().flat_map(|(_, from)| from).chain(out.bad.iter_mut().map(|(at, _)| at));
+        indices.for_each(|at| *at = owners[*at]);
+        out.bad.extend(rejected);
+        Ok(())
     }
 
     /// The value, or the key of a tombstone that is read.
@@ -158,7 +209,7 @@ impl EventReader {
     }
 
     /// `None` for a record that is no change.
-    fn flatten(&mut self, record: &Record) -> Result<Option<String>, RowError> {
+    fn flatten(&mut self, record: &Record) -> Result<Option<Flat>, Unread> {
         let Some(bytes) = self.content(record) else { return Ok(None) };
         let (json, types) = if self.registry.is_some() { self.avro(bytes)? } else { self.json(bytes)? };
         let event = match record.value {
@@ -173,36 +224,77 @@ impl EventReader {
             "d" => ("delete", before.as_ref()),
             "t" => ("truncate", Some(&Row::new())),
             "m" => return Ok(None),
-            other => return Err(no_event(format!("`op` is `{other:.20}`"))),
+            other => return Err(no_event(format!("`op` is `{other:.20}`")).into()),
         };
-        let mut line = source.unwrap_or_default().head(change, op == "r");
-        for (name, value) in row.ok_or_else(|| no_event(format!("the {change} has no row")))? {
-            if [CHANGE, TABLE, TIME].contains(&name.as_str()) {
+        let (row, source) =
+            (row.ok_or_else(|| no_event(format!("the {change} has no row")))?, source.unwrap_or_default());
+        let mut old = None;
+        if let Some(before) =
+            before.as_ref().filter(|of| self.is_applied && op == "u" && may_change_key(record, of, row))
+        {
+            let mut line = source.clone().head("delete", false);
+            self.write_values(&mut line, before, None, &types)?;
+            let same =
+                before.iter().filter(|(name, old)| row.get(*name).is_some_and(|new| new.get() == old.get()));
+            old = Some(self.close(line, &Vec::from_iter(same.map(|(name, _)| name.as_str()))));
+        }
+        let mut line = source.head(change, op == "r");
+        let may_omit = self.lists_unchanged && op == "u" && old.is_none();
+        let least_bytes = if may_omit { LARGE } else { 0 };
+        let lacking =
+            self.write_values(&mut line, row, before.as_ref().map(|row| (row, least_bytes)), &types)?;
+        match (change, lacking.first()) {
+            ("insert", Some(name)) => Err(Unread::IncompleteInsert(unavailable(name))),
+            ("update", Some(name)) if !may_omit => Err(unavailable(name).into()),
+            ("update", _) => Ok(Some(Flat { old, new: self.close(line, &lacking) })),
+            _ => Ok(Some(Flat { old, new: line + "}" })),
+        }
+    }
+
+    /// Appends a row's values, and returns the used columns that have none. A placeholder is replaced by the value in
+    /// `before`, if that has at least the given bytes and is not made up by Debezium.
+    fn write_values<'a>(
+        &self,
+        line: &mut String,
+        row: &'a Row<'_>,
+        before: Option<(&Row<'_>, usize)>,
+        types: &Types,
+    ) -> Result<Vec<&'a str>, RowError> {
+        let (mut lacking, plain) = (Vec::new(), (Logical::Plain, None));
+        for (name, value) in row {
+            if [CHANGE, TABLE, TIME].contains(&name.as_str()) || self.lists_unchanged && name == MISSING {
                 return Err(no_event(format!(
                     "its table has a column `{name}`, which the change stream adds"
                 )));
             }
-            let candidates = [
-                Some(value),
-                before.as_ref().and_then(|row| row.get(name)).filter(|old| old.get() != "null"),
-            ];
-            let known = candidates
-                .into_iter()
-                .flatten()
-                .find(|one| self.unavailable.iter().all(|form| form != one.get()));
-            let value = match known {
+            let (logical, default) = types.get(name).unwrap_or(&plain);
+            let old = || {
+                let (old, least_bytes) = (before?.0.get(name)?.get(), before?.1);
+                (old.len() >= least_bytes && !FILLERS.contains(&old) && default.as_deref() != Some(old))
+                    .then_some(old)
+            };
+            let is_known = |text: &&str| self.unavailable.iter().all(|form| form != text);
+            let value = match Some(value.get()).filter(is_known).or_else(|| old().filter(is_known)) {
                 _ if !self.used.contains(name) => value.get().into(),
-                Some(value) => {
-                    types.get(name).unwrap_or(&Logical::Plain).plain(value.get()).map_err(|why| {
-                        RowError::new(codes::CAST_FAILED, format!("column `{name}`: {why}")).column(name)
-                    })?
+                Some(value) => logical.plain(value).map_err(|why| {
+                    RowError::new(codes::CAST_FAILED, format!("column `{name}`: {why}")).column(name)
+                })?,
+                None => {
+                    lacking.push(name.as_str());
+                    continue;
                 }
-                None if op == "d" => continue,
-                None => return Err(unavailable(name)),
             };
             line.extend([",", &json!(name).to_string(), ":", &value]);
         }
-        Ok(Some(line + "}"))
+        Ok(lacking)
+    }
+
+    /// Ends a flat object.
+    fn close(&self, line: String, unchanged: &[&str]) -> String {
+        match self.lists_unchanged && !unchanged.is_empty() {
+            true => format!(r#"{line},"{MISSING}":{}}}"#, json!(json!(unchanged).to_string())),
+            false => line + "}",
+        }
     }
 
     fn json(&mut self, bytes: &[u8]) -> Result<(String, Types), RowError> {
@@ -294,8 +386,24 @@ fn columns(row: &Value) -> Vec<FieldRef> {
 
 /// From the schema of an event or of a key.
 fn types(schema: &Value) -> Types {
-    let all = fields(after(schema).unwrap_or(schema)).iter().map(Logical::of);
-    Arc::new(all.map(|(field, logical)| (field.name().clone(), logical)).collect())
+    let all = fields(after(schema).unwrap_or(schema)).iter().map(|schema| {
+        let (field, logical) = Logical::of(schema);
+        (field.name().clone(), (logical, schema.get("default").map(Value::to_string)))
+    });
+    Arc::new(all.collect())
+}
+
+/// Whether an update may have changed the row's key. Debezium splits such an update itself only if it knows the key.
+fn may_change_key(record: &Record, before: &Row<'_>, after: &Row<'_>) -> bool {
+    let differs = |name: &String| {
+        before.get(name).zip(after.get(name)).is_some_and(|(old, new)| old.get() != new.get())
+    };
+    let Some(key) = record.key.as_deref() else { return before.keys().any(differs) };
+    let key = serde_json::from_slice(key).map_or(key, |key: Embedded<'_>| key.payload.get().as_bytes());
+    match serde_json::from_slice::<Option<Row<'_>>>(key) {
+        Ok(key) => key.as_ref().unwrap_or(before).keys().any(differs),
+        Err(_) => false,
+    }
 }
 
 fn no_event(why: impl std::fmt::Display) -> RowError {

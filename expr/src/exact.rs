@@ -55,6 +55,34 @@ impl Number {
         Number { negative: !self.negative, float: -self.float, ..self.clone() }
     }
 
+    /// `self op other`; `None` if that is no arithmetic, or if no decimal holds the result.
+    pub(crate) fn combined(&self, op: Operator, other: &Number) -> Option<Number> {
+        let scale = i8::try_from(self.scale().max(other.scale())).ok()?;
+        let ((left, _), (right, _)) = (self.below(scale)?, other.below(scale)?);
+        let scale = i32::from(scale);
+        let (value, scale) = match op {
+            Operator::Plus => (left.checked_add(right)?, scale),
+            Operator::Minus => (left.checked_sub(right)?, scale),
+            Operator::Multiply => (left.checked_mul(right)?, 2 * scale),
+            Operator::Modulo => (left.checked_rem(right)?, scale),
+            Operator::Divide => {
+                let shifted = std::iter::successors(Some(left), |left| left.checked_mul(i256::from_i128(10)));
+                let (left, scale) = shifted
+                    .zip(0..i32::from(MAX_DIGITS))
+                    .find(|(left, _)| left.checked_rem(right) == Some(i256::ZERO))?;
+                (left.checked_div(right)?, scale)
+            }
+            _ => return None,
+        };
+        let number = Number::parse(&format!("{}e-{scale}", value.checked_abs()?))?;
+        Some(if value < i256::ZERO { number.negated() } else { number })
+    }
+
+    /// The number of digits after the point.
+    fn scale(&self) -> i64 {
+        (self.digits.len() as i64 - self.point).clamp(0, 1000)
+    }
+
     /// The nearest float.
     pub(crate) fn float(&self) -> Logical {
         lit(self.float)
@@ -73,7 +101,7 @@ impl Number {
 
     /// A decimal with as many digits as it has, or a float if no decimal has so many.
     pub(crate) fn decimal(&self) -> Logical {
-        let scale = (self.digits.len() as i64 - self.point).clamp(0, 1000);
+        let scale = self.scale();
         let precision = (self.point.max(0) + scale).max(1);
         let (Ok(precision), Ok(scale)) = (u8::try_from(precision), i8::try_from(scale)) else {
             return self.float();

@@ -6,6 +6,8 @@
 //! non-constant float becomes a float. Result types are unchanged, because stored data and its readers depend
 //! on them.
 
+mod arithmetic;
+
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -96,6 +98,7 @@ impl Numbers {
         let context = SimplifyContext::builder().with_schema(Arc::clone(schema)).build();
         let settling = Settling { numbers: self, schema, simplifier: ExprSimplifier::new(context) };
         let logical = logical.transform_up(|node| Ok(settling.by_members(node))).data()?;
+        let logical = logical.transform_down(|node| Ok(settling.in_decimals(node))).data()?;
         let settled = logical.transform_up(|node| settling.node(node)).data()?;
         Ok(settling.float(settled))
     }
@@ -187,18 +190,6 @@ impl Settling<'_> {
         match others.iter().map(equal).collect::<Option<Vec<_>>>().and_then(disjunction) {
             Some(any) => Transformed::yes(if negated { Logical::Not(Box::new(any)) } else { any }),
             None => Transformed::no(node),
-        }
-    }
-
-    /// The number that an expression is, if it is nothing else.
-    fn number(&self, expr: &Logical) -> Option<Number> {
-        match expr {
-            Logical::Placeholder(placeholder) => {
-                let place: usize = placeholder.id.strip_prefix('$')?.parse().ok()?;
-                self.numbers.all.get(place.checked_sub(1)?).cloned()
-            }
-            Logical::Negative(inner) => self.number(inner).map(|number| number.negated()),
-            _ => None,
         }
     }
 

@@ -16,7 +16,7 @@ use crate::error::ExprError;
 use crate::expr::Expr;
 use crate::functions::OVER_ROWS;
 
-/// An aggregate function. All skip null arguments.
+/// An aggregate function. All skip null arguments, unless the call [respects them](AggregateCall::respects_nulls).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AggregateFunction {
     /// `count(*)` or `count(x)`.
@@ -60,6 +60,9 @@ const FUNCTIONS: [(&str, AggregateFunction); 10] = [
     ("last_value", LastValue),
 ];
 
+/// Ends the id of such a call. Any other id ends with a parenthesis.
+const RESPECT_NULLS: &str = " RESPECT NULLS";
+
 /// A call of an aggregate function, with expressions over the input.
 #[derive(Clone)]
 pub struct AggregateCall {
@@ -82,6 +85,11 @@ impl AggregateCall {
     pub fn state_name(&self) -> String {
         let types: Vec<_> = self.operands().map(|operand| type_name(operand.data_type())).collect();
         format!("{} [{}]", self.id, types.join(", "))
+    }
+
+    /// Whether rows with a null argument count.
+    pub fn respects_nulls(&self) -> bool {
+        self.id.ends_with(RESPECT_NULLS)
     }
 
     /// The terms of the order, then the argument.
@@ -120,6 +128,7 @@ impl AggregateCall {
         if let Some(filter) = &call.filter {
             id += &format!(" FILTER (WHERE {})", normalised(filter));
         }
+        id += if respects_nulls(call) { RESPECT_NULLS } else { "" };
         let filter = call.filter.as_ref().map(|tree| compile(tree, true)).transpose()?;
         let data_type = match &argument {
             Some(argument) => value_type(function, &name, argument.data_type()).map_err(located)?,
@@ -144,6 +153,13 @@ fn name_of(call: &ast::Function) -> Option<&ast::Ident> {
         [ObjectNamePart::Identifier(name)] => Some(name),
         _ => None,
     }
+}
+
+/// The clause can be inside the parentheses or after them.
+fn respects_nulls(call: &ast::Function) -> bool {
+    let inside = FunctionArgumentClause::IgnoreOrRespectNulls(NullTreatment::RespectNulls);
+    call.null_treatment == Some(NullTreatment::RespectNulls)
+        || matches!(&call.args, FunctionArguments::List(list) if list.clauses.contains(&inside))
 }
 
 /// The function, argument and order of a call.
@@ -181,14 +197,17 @@ fn parts<'a>(
         [] | [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] if function == Count => None,
         _ => return Err(wrong("takes one argument")),
     };
-    if call.null_treatment == Some(NullTreatment::RespectNulls) || !call.within_group.is_empty() {
-        return Err(wrong("takes neither RESPECT NULLS nor WITHIN GROUP"));
+    if respects_nulls(call) && !ordered {
+        return Err(wrong("does not take RESPECT NULLS"));
+    }
+    if !call.within_group.is_empty() {
+        return Err(wrong("does not take WITHIN GROUP"));
     }
     let mut order: &[_] = &[];
     for clause in &list.clauses {
         match clause {
             FunctionArgumentClause::OrderBy(terms) if ordered => order = terms,
-            FunctionArgumentClause::IgnoreOrRespectNulls(NullTreatment::IgnoreNulls) => {}
+            FunctionArgumentClause::IgnoreOrRespectNulls(_) => {}
             other => return Err(wrong(&format!("does not take {other}"))),
         }
     }

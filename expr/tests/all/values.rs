@@ -105,6 +105,23 @@ fn a_decimal_is_equal_to_the_number_that_it_holds() {
 }
 
 #[test]
+fn arithmetic_of_literals_is_exact() {
+    check(&[
+        ("d BETWEEN 17.67 + 0.01 AND 17.67 + 0.02", "true true false null"),
+        ("d IN (0.01 - 0.06, 1769 / 100.0)", "true false true null"),
+        ("g = -(0.06 - 0.01)", "false false true null"),
+        ("k = (1 + 2) * 0.1 / 0.3", "true false false null"),
+        ("1 / 2 + 0.1 * 3", "0.3 0.3 0.3 0.3"),
+        ("1 / 3.0 > 0.33", "true true true true"),
+        ("d + 0.06 = 0.01", "false false true null"),
+        ("d * 1.1 - 0.4", "19.059 19.048 -0.455 null"),
+        ("d % 0.01 = 0", "true true true null"),
+        ("round(d - 16.685, 2)", "1.01 1.0 -16.74 null"),
+        ("CAST(d - 16.685 AS DECIMAL(9, 2))", "1.01 1.00 -16.74 null"),
+    ]);
+}
+
+#[test]
 fn a_decimal_beside_a_float_is_compared_as_one() {
     check(&[
         ("d = g", "true true true null"),

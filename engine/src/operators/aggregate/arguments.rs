@@ -12,7 +12,7 @@ use crate::operators::layout::kernel;
 
 /// What a batch adds to one call.
 pub(super) struct Operands {
-    /// The rows that pass the filter and whose argument is not null; `None` for all.
+    /// The rows that pass the filter and are not skipped for a null argument; `None` for all.
     pub(super) rows: Option<UInt32Array>,
     /// The operands of these rows.
     pub(super) columns: Vec<ArrayRef>,
@@ -74,7 +74,9 @@ fn operands(call: &AggregateCall, batch: &RecordBatch, failed: &mut Failed) -> R
     }
     let columns = call.operands().map(|operand| values(operand, batch, rows.as_ref(), failed));
     let Some(mut columns) = columns.collect::<Result<Option<Vec<_>>>>()? else { return Ok(None) };
-    if let Some(valid) = columns.last().and_then(Array::logical_nulls).filter(|valid| valid.null_count() > 0)
+    if !call.respects_nulls()
+        && let Some(valid) =
+            columns.last().and_then(Array::logical_nulls).filter(|valid| valid.null_count() > 0)
     {
         let valid = BooleanArray::new(valid.into_inner(), None);
         columns =

@@ -64,8 +64,8 @@ pub fn notices(counters: &RowCounters) -> impl Iterator<Item = String> + use<> {
                 compare by key alone, or raise `allowedLateness` in the source's `eventTime`";
     let dropped = "values were dropped because their keys or columns are not in the plan; the log \
                    names them. Add them to the `schema` of the source or step";
-    let missed = "rows came too late, and are in no result; `allowedLateness` in the source's `eventTime` says how \
-                  long to wait for them, but a window that `--final` has closed takes no more rows";
+    let missed = "rows came too late for their results. In the source's `eventTime`, `allowedLateness` says how long to \
+                  wait for them, and `maxAhead` recovers from a row dated in the future";
     let all = [(counters.unchecked, late), (counters.late, missed), (counters.dropped_values, dropped)];
     all.into_iter().filter(|(count, _)| *count > 0).map(|(count, text)| format!("{count} {text}"))
 }

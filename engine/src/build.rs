@@ -22,12 +22,14 @@ use crate::dead_letter_rows::carries_dead_letters;
 use crate::edge::combine::Combining;
 use crate::edge::fan_out::{FanOut, OutChannel, OutEdge};
 use crate::edge::inlet_set::InletSet;
+use crate::edge::labels::Labels;
 use crate::edge::local::channel;
 use crate::event_time::{Downstream, EventTimes, first_time};
 use crate::lookups::LookupTables;
 use crate::member::Portion;
 use crate::metrics::{ChannelMetrics, Metrics, StageMeter};
 use crate::operator::{BuildContext, StepInfo};
+use crate::operators::time_reader::TimeReader;
 use crate::publish;
 use crate::remote::Remote;
 use crate::restore::{Run, StartState};
@@ -67,6 +69,7 @@ type NamedInlet = (String, Box<dyn Inlet>);
 struct Channels {
     outlets: BTreeMap<(usize, u32), Vec<OutChannel>>,
     inlets: BTreeMap<TaskId, Vec<NamedInlet>>,
+    labels: Labels,
 }
 
 impl Builder<'_> {
@@ -92,7 +95,8 @@ impl Builder<'_> {
     /// All channels that begin or end here.
     async fn channels(&self) -> Result<Channels> {
         let plan = self.plan();
-        let mut all = Channels { outlets: BTreeMap::new(), inlets: BTreeMap::new() };
+        let mut all =
+            Channels { outlets: BTreeMap::new(), inlets: BTreeMap::new(), labels: Labels::of(plan) };
         for (index, edge) in plan.edges.iter().enumerate() {
             let mut number = 0;
             for from in 0..plan.node(edge.from).parallelism {
@@ -159,7 +163,7 @@ impl Builder<'_> {
         }
         if let Some(inlet) = inlet {
             let name = format!("{} {from}->{to}", edge.name);
-            all.inlets.entry(receiver).or_default().push((name, inlet));
+            all.inlets.entry(receiver).or_default().push((name, all.labels.apply(index, inlet)));
         }
         Ok(())
     }
@@ -222,6 +226,7 @@ impl Builder<'_> {
                     info: named(&source.name),
                     meter,
                     events: source.event_time.clone().map(|settings| self.event_times(settings, node, id)),
+                    time_reader: TimeReader::new(self.plan(), node)?,
                     omitted: source.omitted.clone(),
                     retry: source.retry,
                     positions: VecDeque::new(),
@@ -238,10 +243,16 @@ impl Builder<'_> {
         let restored = (&self.restored.positions(&node.name), &marks.idle_splits(&node.name));
         let downstream = Downstream {
             windows: topology::reaches(plan, node.id, topology::has_windows),
-            join: topology::reaches(plan, node.id, topology::joins_by_time),
+            other_input: topology::reaches(plan, node.id, |node| {
+                topology::has_windows_over_inputs(plan, node)
+            }),
         };
-        EventTimes::new(settings, restored, marks.task(id), (plan.mode, self.shared.now_us()))
-            .before(downstream)
+        let mut times =
+            EventTimes::new(settings, restored, marks.task(id), (plan.mode, self.shared.now_us()));
+        if node.parallelism > 1 && restored.0.values().any(|split| !split.done) {
+            times.note_open_split();
+        }
+        times.before(downstream)
     }
 
     async fn output(
@@ -452,7 +463,12 @@ impl Builder<'_> {
                 Ok(mut opened) => {
                     opened.set_waiting(waits.place());
                     if let Some(event_time) = &source.event_time {
-                        opened.set_first_event_time(first_time(event_time, self.shared.clock.clone()));
+                        let reader = Arc::new(TimeReader::new(self.plan(), node)?);
+                        opened.set_first_event_time(first_time(
+                            event_time,
+                            reader,
+                            self.shared.clock.clone(),
+                        ));
                     }
                     return Ok(opened);
                 }

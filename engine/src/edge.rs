@@ -3,6 +3,7 @@
 pub(crate) mod combine;
 pub(crate) mod fan_out;
 pub(crate) mod inlet_set;
+pub(crate) mod labels;
 pub(crate) mod local;
 mod route;
 pub(crate) mod watermarks;

@@ -53,7 +53,7 @@ pub(crate) fn records(origin: &Origin) -> impl Iterator<Item = Record> + '_ {
 }
 
 fn split(source: &str, split: &str) -> u64 {
-    HASH.hash_one((source, split))
+    HASH.hash_one((source, crate::edge::labels::plain(split)))
 }
 
 fn of_split(split: u64, rows: &RowIds) -> impl Iterator<Item = Record> + '_ {

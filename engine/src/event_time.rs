@@ -9,13 +9,14 @@ use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::cast;
-use arrow::datatypes::{DataType, TimeUnit, TimestampMicrosecondType};
+use arrow::datatypes::{DataType, TimeUnit, TimestampMicrosecondType, TimestampNanosecondType};
 use conveyor_model::origin::NO_MARK;
 use conveyor_model::plan::{EventTime, Mode};
 use conveyor_model::source::{FirstEventTime, RECORDS_POSITION};
 use conveyor_model::{Clock, Error, Positions, Result, SplitState, Watermark, planted};
 
 use crate::codes;
+use crate::operators::time_reader::TimeReader;
 
 /// Event times of a column, in microseconds since 1970; null where there is none.
 ///
@@ -28,6 +29,9 @@ pub(crate) fn times(rows: &RecordBatch, column: &str) -> Result<arrow::array::Ti
     match values.data_type() {
         DataType::Timestamp(TimeUnit::Microsecond, _) => {
             Ok(values.as_primitive::<TimestampMicrosecondType>().clone().with_timezone_opt(None::<Arc<str>>))
+        }
+        DataType::Timestamp(TimeUnit::Nanosecond, _) => {
+            Ok(values.as_primitive::<TimestampNanosecondType>().unary(|time| time.div_euclid(1000)))
         }
         DataType::Timestamp(..) | DataType::Date32 | DataType::Date64 => {
             let cast = cast(values, &DataType::Timestamp(TimeUnit::Microsecond, None)).map_err(|e| {
@@ -47,11 +51,15 @@ pub(crate) fn times(rows: &RecordBatch, column: &str) -> Result<arrow::array::Ti
 }
 
 /// Finds the first event time that `maxAhead` allows.
-pub(crate) fn first_time(settings: &EventTime, clock: Arc<dyn Clock>) -> FirstEventTime {
+pub(crate) fn first_time(
+    settings: &EventTime,
+    reader: Arc<TimeReader>,
+    clock: Arc<dyn Clock>,
+) -> FirstEventTime {
     let settings = settings.clone();
     Arc::new(move |rows: &RecordBatch| {
         let latest = latest_allowed(&settings, clock.as_ref()).unwrap_or(i64::MAX);
-        times(rows, &settings.column).ok()?.iter().flatten().find(|&time| time <= latest)
+        times(&reader.read(rows).ok()?, &settings.column).ok()?.iter().flatten().find(|&time| time <= latest)
     })
 }
 
@@ -60,7 +68,7 @@ pub(crate) fn latest_allowed(settings: &EventTime, clock: &dyn Clock) -> Option<
     settings.max_ahead_ms.map(|ms| clock.wall_us().saturating_add(micros(ms)))
 }
 
-fn micros(ms: u64) -> i64 {
+pub(crate) fn micros(ms: u64) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX).saturating_mul(1000)
 }
 
@@ -69,8 +77,8 @@ fn micros(ms: u64) -> i64 {
 pub(crate) struct Downstream {
     /// There are some. Rows need marks, and input that only waits to be read is not idle.
     pub(crate) windows: bool,
-    /// One is a join, for which a subtask without splits is idle only after `idleTimeout`.
-    pub(crate) join: bool,
+    /// One has another input too, so a source without open splits is idle only after `idleTimeout`.
+    pub(crate) other_input: bool,
 }
 
 /// Running maxima of the splits of one source subtask.
@@ -87,6 +95,8 @@ pub(crate) struct EventTimes {
     last_rows_us: u64,
     /// The source has reported no data at least once in this run, so previously idle splits are still idle.
     looked: bool,
+    /// The source has several subtasks, and one of them has had an open split.
+    has_split_elsewhere: bool,
     /// The greatest event time of this run, including splits that the positions no longer list.
     newest_us: Option<i64>,
     /// See [`Source::unopened_event_time_us`](conveyor_model::source::Source::unopened_event_time_us).
@@ -132,6 +142,7 @@ impl EventTimes {
             endless: mode == Mode::Streaming,
             last_rows_us: now_us,
             looked: false,
+            has_split_elsewhere: false,
             newest_us: None,
             unopened_us: None,
             watermark: floor,
@@ -141,6 +152,12 @@ impl EventTimes {
     /// Sets what depends on the watermark.
     pub(crate) fn before(self, downstream: Downstream) -> Self {
         Self { downstream, ..self }
+    }
+
+    /// Notes that one of the source's several subtasks has an open split. That one waits for `idleTimeout`, so those
+    /// without rows need not.
+    pub(crate) fn note_open_split(&mut self) {
+        self.has_split_elsewhere = true;
     }
 
     /// Counts time spent in a read.
@@ -292,7 +309,8 @@ impl EventTimes {
         let limit = self.unopened_us.map_or(Watermark::MAX, behind);
         self.watermark = Watermark::of_all(marks.chain(finished)).min(limit).max(self.watermark);
         holds |= self.downstream.windows && self.unopened_us.is_some();
-        let at_once = self.endless && !(self.downstream.join && idle_after.is_some());
+        let is_spare = self.has_split_elsewhere && self.newest_us.is_none();
+        let at_once = self.endless && (is_spare || !self.downstream.other_input || idle_after.is_none());
         (self.watermark, quiet && !holds && (open || at_once || idle(self.last_rows_us)))
     }
 

@@ -27,6 +27,7 @@ mod publish;
 mod remote;
 mod replayed;
 mod restore;
+mod rewind;
 mod run;
 mod runtime;
 mod service_wait;

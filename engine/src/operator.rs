@@ -191,6 +191,10 @@ pub trait Operator: Send {
         Ok(())
     }
 
+    /// Called after [`Operator::on_restored`] if a row from the future has moved the watermark of a source past `limit`.
+    /// A step whose own has followed lowers it, as far as it can without writing a result twice.
+    fn rewind(&mut self, _limit: Watermark) {}
+
     /// The former name of [`Operator::mark_clean`].
     #[deprecated(note = "use `mark_clean`")]
     fn is_saved(&mut self) {}

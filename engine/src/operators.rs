@@ -25,14 +25,16 @@ mod sql;
 pub(crate) mod state;
 #[cfg(test)]
 mod tests;
+pub(crate) mod time_reader;
 mod top;
 mod validate;
 pub(crate) mod window;
 
 use arrow::datatypes::SchemaRef;
-use conveyor_expr::{ExprError, with_released_zones};
+use conveyor_expr::{ExprError, Select, with_released_zones};
 use conveyor_model::mask::Masks;
 use conveyor_model::step::{Extension, Flatten, Op, Step};
+use conveyor_model::transform::RemoteStep;
 use conveyor_model::{Error, Result};
 
 use crate::codes;
@@ -117,6 +119,16 @@ pub fn build_chain(steps: &[Step], context: &BuildContext<'_>) -> Result<Vec<(St
         chain.push((StepInfo { id: step.id.as_str().into(), name: step.name.as_str().into() }, operator));
     }
     Ok(chain)
+}
+
+/// Whether a step can make several rows of one, which it then numbers within their record.
+pub(crate) fn expands(step: &Step) -> bool {
+    match &step.op {
+        Op::Flatten(Flatten::Explode { .. }) => true,
+        Op::Sql { query } => Select::compile(query, &step.input).is_ok_and(|select| sql::unnests(&select)),
+        Op::Extension(extension) => ["lookup", RemoteStep::KEYWORD].contains(&extension.keyword.as_str()),
+        _ => false,
+    }
 }
 
 /// Compiles a step's SQL so that its result has the planned types, if it can: in a plan of 0.2.0, `AT TIME ZONE` always

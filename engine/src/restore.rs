@@ -8,12 +8,13 @@ use conveyor_model::plan::{Forget, Node};
 use conveyor_model::source::SavedRecords;
 use conveyor_model::state::{StateRef, StateStore};
 use conveyor_model::step::Step;
-use conveyor_model::{Positions, Result, planted};
+use conveyor_model::{Positions, Result, Watermark, planted};
 
 use crate::chain::Chain;
 use crate::config::EngineComponents;
 use crate::later_runs::{Continuation, WRITTEN, is_marker};
 use crate::member::Portion;
+use crate::rewind::Rewind;
 use crate::source_records;
 use crate::staging::is_rows;
 use crate::start_watermarks::StartWatermarks;
@@ -91,6 +92,8 @@ pub(crate) struct StartState {
     records: BTreeMap<String, (SavedRecords, BTreeMap<u32, Vec<Run>>)>,
     /// One list for all subtasks of sources that have none.
     no_records: SavedRecords,
+    /// See [`Rewind::steps`].
+    rewound: BTreeMap<String, Watermark>,
     /// Watermarks, and what was idle.
     pub(crate) marks: StartWatermarks,
     pub(crate) continuation: Continuation,
@@ -121,7 +124,13 @@ impl StartState {
         };
         let nothing = Forget::default();
         let forget = if manifest.plan_version < part.plan_version { &plan.forget } else { &nothing };
+        let rewind = Rewind::of(manifest, plan);
+        let manifest = &*rewind.apply(manifest);
+        all.rewound = rewind.steps(plan);
         all.marks = StartWatermarks::of(manifest, plan, &forget.sources);
+        if let Some(before) = &components.before {
+            all.marks.inherit(manifest, (&before.plan, plan), &forget.sources, &all.rewound);
+        }
         for task in manifest.tasks.iter().filter(|t| !forget.sources.contains(&t.node)) {
             let positions = all.positions.entry(task.node.clone()).or_default();
             positions.extend(task.ack.positions.iter().map(|(id, state)| (id.clone(), state.clone())));
@@ -244,6 +253,9 @@ impl StartState {
                 operator.mark_clean();
             }
             operator.on_restored().map_err(|e| e.at(&step.name))?;
+            if let Some(&limit) = self.rewound.get(step.id.as_ref()) {
+                operator.rewind(limit);
+            }
         }
         Ok(runs)
     }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::manifest::{Manifest, NamedAck, TaskAck};
 use conveyor_model::plan::{Mode, Node, NodeInput, Plan};
+use conveyor_model::windows::Join;
 use conveyor_model::{NodeId, TaskId, Watermark};
 
 use crate::edge::watermarks::combined;
@@ -52,6 +53,31 @@ impl StartWatermarks {
             }
         }
         all
+    }
+
+    /// Gives a new step the watermark of a removed one with the same windows and source, as after a rename, so that it
+    /// writes none of them again. `limits` has the latest possible watermarks of steps.
+    pub(crate) fn inherit(
+        &mut self,
+        manifest: &Manifest,
+        (before, plan): (&Plan, &Plan),
+        forgotten: &BTreeSet<String>,
+        limits: &BTreeMap<String, Watermark>,
+    ) {
+        for node in windows_only_in(plan, before).filter(|_| !manifest.finished) {
+            let sources = &topology::source_names(plan, node.id) - forgotten;
+            let is_former = |old: &&Node| {
+                has_same_windows(old, node) && !sources.is_disjoint(&topology::source_names(before, old.id))
+            };
+            let reached =
+                windows_only_in(before, plan).filter(is_former).filter_map(|old| greatest(manifest, old));
+            let limit = limits.get(&node.steps[0].id).copied().unwrap_or(Watermark::MAX);
+            if let Some(watermark) = reached.filter(|&watermark| watermark <= limit).max() {
+                self.greatest.insert(node.id, watermark);
+                let tasks = (0..node.parallelism).map(|subtask| TaskId { node: node.id, subtask });
+                self.tasks.extend(tasks.map(|task| (task, (watermark, true))));
+            }
+        }
     }
 
     fn mark(&self, plan: &Plan, node: &Node, subtask: u32, saved: &[Saved<'_>]) -> Mark {
@@ -98,6 +124,21 @@ fn greatest(manifest: &Manifest, node: &Node) -> Option<Watermark> {
     let all =
         tasks.flat_map(|task| [task.ack.watermark, task.ack.status.and_then(|status| status.watermark)]);
     all.flatten().filter(|&watermark| watermark < Watermark::MAX).max()
+}
+
+/// The nodes with windows whose name `other` lacks.
+fn windows_only_in<'p>(plan: &'p Plan, other: &'p Plan) -> impl Iterator<Item = &'p Node> {
+    plan.nodes
+        .iter()
+        .filter(|node| topology::has_windows(node) && other.nodes.iter().all(|known| known.name != node.name))
+}
+
+fn has_same_windows(a: &Node, b: &Node) -> bool {
+    let window = |node: &Node| Some(node.steps[0].grouping()?.window?.0);
+    let condition = |node: &Node| Some(topology::settings::<Join>(node, Join::KEYWORD)?.times?.condition);
+    a.steps[0].op.keyword() == b.steps[0].op.keyword()
+        && window(a) == window(b)
+        && condition(a) == condition(b)
 }
 
 /// What a task had acknowledged.

@@ -34,7 +34,7 @@ pub(crate) fn joins_by_time(node: &Node) -> bool {
 }
 
 /// Whether the node `from`, or one downstream of it, is `wanted`.
-pub(crate) fn reaches(plan: &Plan, from: NodeId, wanted: fn(&Node) -> bool) -> bool {
+pub(crate) fn reaches(plan: &Plan, from: NodeId, wanted: impl Fn(&Node) -> bool) -> bool {
     // Nodes are in topological order, so none is visited twice.
     let mut open = BTreeSet::from([from]);
     while let Some(node) = open.pop_first() {
@@ -65,6 +65,16 @@ fn sources(plan: &Plan, task: TaskId) -> BTreeSet<TaskId> {
         open.extend(plan.inputs(task.node).flat_map(|edge| senders(plan, edge, task.subtask)));
     }
     sources
+}
+
+/// The names of the source nodes whose rows reach a node.
+pub(crate) fn source_names(plan: &Plan, node: NodeId) -> BTreeSet<String> {
+    sources(plan, TaskId { node, subtask: 0 }).iter().map(|task| plan.node(task.node).name.clone()).collect()
+}
+
+/// Whether the watermark of one input could close windows of a node ahead of another input.
+pub(crate) fn has_windows_over_inputs(plan: &Plan, node: &Node) -> bool {
+    joins_by_time(node) || has_windows(node) && source_names(plan, node.id).len() > 1
 }
 
 /// What is upstream of each channel of a task, in the order of edges and then of senders.

@@ -118,6 +118,7 @@ impl SchemaBuilder<'_> {
             Shape::Number { min, max } => json!({ "type": "number", "minimum": min, "maximum": max }),
             Shape::Row => json!({ "type": "object" }),
             Shape::Duration => duration(),
+            Shape::Period => period(),
             Shape::Size => size(),
             Shape::OneOf(words) => json!({ "enum": words }),
             Shape::List(item) => json!({ "type": "array", "items": self.shape(item) }),
@@ -141,6 +142,11 @@ fn described(mut schema: Json, doc: &str) -> Json {
 
 fn duration() -> Json {
     json!({ "type": "string", "pattern": "^ *[0-9]+(\\.[0-9]+)? *(ms|s|m|h|d) *$", "examples": ["250ms", "10s", "5m", "1h"] })
+}
+
+fn period() -> Json {
+    let pattern = "^ *-?([0-9]+(\\.[0-9]+)? *(ms|s|m|h|d)|[0-9]+ *(w|mo|q|y|(week|month|quarter|year)s?)) *$";
+    json!({ "type": "string", "pattern": pattern, "examples": ["5m", "1h", "1w", "1mo"] })
 }
 
 fn size() -> Json {

@@ -197,6 +197,8 @@ fn read(source: &SourcePlan) -> Result<Rows> {
     let mut rows = Rows::of_input(&id, &source.full_schema);
     let time =
         source.event_time.iter().filter(|time| time.late != Late::Keep).map(|time| time.column.as_str());
+    // An event time that steps compute is no column of the source.
+    let time = time.filter(|column| source.full_schema.index_of(column).is_ok());
     let tested = source.predicate.all.iter().map(|condition| condition.column()).chain(time);
     rows.selection = rows.of(tested)?.through(Relation::Filter, &id);
     Ok(rows)

@@ -235,6 +235,7 @@ fn shape_words(shape: &Shape) -> String {
         Shape::Integer { min, max } => integer(*min, *max),
         Shape::Number { min, max } => format!("number, {min} to {max}"),
         Shape::Duration => "duration".to_owned(),
+        Shape::Period => "duration, or `1w`, `1mo`, `1q`, `1y`".to_owned(),
         Shape::Size => "size".to_owned(),
         Shape::OneOf(words) => one_of(words),
         Shape::List(item) => format!("list of {}", shape_words(item)),

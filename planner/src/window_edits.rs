@@ -13,6 +13,8 @@ use crate::steps::windowed::Windowed;
 
 const STARTS_EMPTY: &str = "it starts without the rows read so far, so results that would include them are partial, \
                             and a window that was already written can be written again";
+const REPLACES: &str =
+    "it starts without the rows read so far, but with the watermark of the step that it replaces";
 const CLOSES_DIFFERENTLY: &str = "its windows now close in another way, so a window that was already written can be \
                                   written again, with only the later rows";
 
@@ -39,7 +41,8 @@ impl PlanDiff {
                     name: step.id.clone(),
                     what: format!("{} of the new step {}", operation(&step.op).state_name(), step.id),
                     verdict: StateVerdict::Migrate,
-                    reason: STARTS_EMPTY.to_owned(),
+                    reason: if replaces_step((node, step), old, new) { REPLACES } else { STARTS_EMPTY }
+                        .to_owned(),
                 });
                 continue;
             };
@@ -76,6 +79,18 @@ pub(crate) fn compare_inputs(state: &mut StateChange, old: &Plan, new: &Plan) {
             "its input changes, so results can combine rows of the previous input and the new one",
         );
     }
+}
+
+/// Whether a new step takes over the watermark of a removed one, as after a rename.
+fn replaces_step((node, step): (&Node, &Step), old: &Plan, new: &Plan) -> bool {
+    let sources = Upstream::of(new, node, Port::Main).sources;
+    (old.mode, new.mode) == (Mode::Streaming, Mode::Streaming)
+        && Windowed::of(&step.op).is_some_and(|step| step.by_watermark())
+        && windowed(old).any(|(node, former)| {
+            former.op == step.op
+                && find(new, &former.id).is_none()
+                && Upstream::of(old, node, Port::Main).sources == sources
+        })
 }
 
 fn add_note(state: &mut StateChange, note: &str) {

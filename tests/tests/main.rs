@@ -13,6 +13,7 @@ mod day;
 mod dead_letters;
 mod deploy;
 mod edits;
+mod event_time;
 mod examples;
 mod flight_clients;
 mod flights;

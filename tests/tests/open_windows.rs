@@ -107,11 +107,13 @@ fn edits_that_can_repeat_a_window_say_so() -> Result<()> {
     let (at, close) = (folder.path(), format!("{IDLE} --final"));
     ctl(at, 0, &close);
     let renamed = HOURLY.replace("hourly", "other");
-    for steps in [&renamed, &renamed.replace("1h", "1d")] {
-        manifest(at, "streaming", steps)?;
-        for command in ["plan p.yaml", &close] {
-            has(&ctl(at, 0, command), &["step other: ", "are partial", "can be written again"]);
-        }
+    manifest(at, "streaming", &renamed)?;
+    add(at, "2.csv", &[("a", "11:59")])?;
+    has(&ctl(at, 0, &close), &["step other: ", "the watermark of the step that it replaces", "(late 1)"]);
+    assert_eq!(results(at)?, ALL, "a rename repeats none");
+    manifest(at, "streaming", &renamed.replace("1h", "1d"))?;
+    for command in ["plan p.yaml", &close] {
+        has(&ctl(at, 0, command), &["step other: ", "are partial", "can be written again"]);
     }
     assert!(!ctl(at, 0, &close).contains("written again"));
     manifest(at, "job", &renamed.replace("1h", "1d"))?;

@@ -88,7 +88,9 @@ pub(super) async fn prepare(
 
 fn show(test: &Test, failed: Option<&Failed>) -> Result<()> {
     let name = format!("{}: {}", test.pipeline, test.name.text);
-    let Some(failed) = failed else { return output::line(&format!("ok    {name}")) };
+    let is_empty = test.expect.is_empty() && test.dead_letters.is_empty();
+    let warning = if is_empty { " (warning: it has no `expect`, so no rows were compared)" } else { "" };
+    let Some(failed) = failed else { return output::line(&format!("ok    {name}{warning}")) };
     let (file, line) = test.name.place();
     let how = match failed.variant {
         Variant::AtOnce => "",

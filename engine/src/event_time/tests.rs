@@ -160,7 +160,7 @@ fn neither_timeout_nor_clock_passes_unread_rows() {
         Positions::from([("a".into(), state(false, Some(10))), ("b".into(), state(false, Some(70)))]);
     let settings = EventTime { max_lag_ms: Some(5), ..settings(0, Some(10)) };
     let mut times =
-        begun(settings, &restored, Watermark::MIN).before(Downstream { windows: true, join: false });
+        begun(settings, &restored, Watermark::MIN).before(Downstream { windows: true, other_input: false });
     let clock = ManualClock::default();
     clock.advance(50_000);
     assert_eq!(times.watermark(times.now_us(&clock), false).0, Watermark(10), "no time was spent reading");

@@ -453,6 +453,12 @@ impl Operator for Dedupe {
         })
     }
 
+    fn rewind(&mut self, limit: Watermark) {
+        if self.watermark > limit.0 {
+            (self.watermark, self.swept) = (i64::MIN, (i64::MIN, 0));
+        }
+    }
+
     fn mark_clean(&mut self) {
         self.seen.mark_clean();
     }

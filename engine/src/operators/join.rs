@@ -27,6 +27,7 @@ use conveyor_model::step_status::StepStatus;
 use conveyor_model::windows::{self, TimeCondition};
 use conveyor_model::{Batch, Result, Watermark, credit};
 
+use self::chunk::Chunk;
 use self::input::Input;
 use self::later_runs::Keeping;
 use self::output::{Output, PART_BYTES, PART_ROWS};
@@ -158,6 +159,29 @@ impl Join {
         }
     }
 
+    fn add(&mut self, side: usize, rows: Chunk) -> Result<()> {
+        if rows.len() == 0 {
+            return Ok(());
+        }
+        self.is_saved = false;
+        if self.by_watermark {
+            let present = self.store.state.present();
+            if let Some(newest) = rows.times.iter().copied().filter(|&time| time <= present).max() {
+                self.store.state.keep_closed(self.sides[side].closing(newest));
+            }
+        }
+        self.new_rows += rows.len();
+        self.new_bytes += credit::cost(&rows.rows) as usize;
+        self.sides[side].add(rows, self.mode != Mode::AsOf || self.keeping.has_earlier, &mut self.store)?;
+        if self.mode == Mode::Interval
+            && !self.keeping.pairs_at_end()
+            && self.is_affordable(self.pairing_bytes(side), self.sides[side].unpaired_bytes())
+        {
+            self.pair(side)?;
+        }
+        Ok(())
+    }
+
     fn pair(&mut self, side: usize) -> Result<()> {
         let is_other_spilled = !self.is_affordable(self.pairing_bytes(side), 0);
         let is_smaller = self.sides[side].unpaired_bytes() <= self.sides[1 - side].unpaired_bytes();
@@ -268,23 +292,19 @@ impl Operator for Join {
         self.on_input(Port::Main, batch, out)
     }
 
-    fn on_input(&mut self, port: Port, batch: Batch, out: &mut Emitter) -> Result<()> {
+    fn on_input(&mut self, port: Port, mut batch: Batch, out: &mut Emitter) -> Result<()> {
         let side = if port == Port::Right { RIGHT } else { LEFT };
+        if let Some(rows) = self.inputs[side].take_timeless(&mut batch, &self.sides[side], out)? {
+            // A later run may have to write them again.
+            if self.keeping.is_on() {
+                self.add(side, rows)?;
+            } else {
+                out.produced(rows.len() as u64);
+                out.emit(self.output.unmatched(side, &self.sides, &rows, &Vec::from_iter(0..rows.len()))?);
+            }
+        }
         let rows = self.inputs[side].admit(batch, self.store.state.watermark(), &self.sides[side], out)?;
-        if rows.len() == 0 {
-            return Ok(());
-        }
-        self.is_saved = false;
-        self.new_rows += rows.len();
-        self.new_bytes += credit::cost(&rows.rows) as usize;
-        self.sides[side].add(rows, self.mode != Mode::AsOf || self.keeping.has_earlier, &mut self.store)?;
-        if self.mode == Mode::Interval
-            && !self.keeping.pairs_at_end()
-            && self.is_affordable(self.pairing_bytes(side), self.sides[side].unpaired_bytes())
-        {
-            self.pair(side)?;
-        }
-        Ok(())
+        self.add(side, rows)
     }
 
     fn on_watermark(&mut self, watermark: Watermark, _: &mut Emitter) -> Result<()> {
@@ -417,6 +437,16 @@ impl Operator for Join {
             right.horizon = right.horizon.min(left.reach.earliest(oldest));
         }
         self.store.account()
+    }
+
+    fn rewind(&mut self, limit: Watermark) {
+        let present = self.sides[LEFT].closing(limit.0).max(self.sides[RIGHT].closing(limit.0));
+        if self.store.state.rewind(limit, present) {
+            for (side, name) in self.sides.iter_mut().zip(HORIZONS) {
+                side.horizon = i64::MIN;
+                self.store.state.set_fact(name, i64::MIN);
+            }
+        }
     }
 
     fn mark_clean(&mut self) {

@@ -126,10 +126,11 @@ impl MergeByTime {
 
     fn sort(&self, batch: Batch) -> Result<Batch> {
         let times = event_time::micros(batch.rows().column(self.column))?;
+        let nanos = event_time::nanos(batch.rows().column(self.column));
         let keys: Vec<OrderKey> = origin_rows::order_keys(batch.origin());
         let key = |row: u32| {
             let time = if times.is_null(row as usize) { i64::MIN } else { times.value(row as usize) };
-            (time, keys[row as usize])
+            (time, event_time::nanos_at(nanos.as_ref(), row as usize), keys[row as usize])
         };
         let mut order: Vec<u32> = (0..batch.num_rows() as u32).collect();
         if order.is_sorted_by_key(|&row| key(row)) {

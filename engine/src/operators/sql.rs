@@ -4,7 +4,7 @@ use arrow::array::UInt32Array;
 use arrow::datatypes::SchemaRef;
 use conveyor_expr::Select;
 use conveyor_model::step::Step;
-use conveyor_model::{Batch, Result};
+use conveyor_model::{Batch, Result, RowRef};
 
 use super::layout::{kernel, with_schema};
 use super::{as_planned, plan_error};
@@ -15,6 +15,12 @@ pub(super) struct Sql {
     select: Select,
     schema: SchemaRef,
     name: String,
+    /// The row that was numbered last.
+    last: Option<RowRef>,
+}
+
+pub(super) fn unnests(select: &Select) -> bool {
+    select.outputs().any(|(_, is_unnested)| is_unnested)
 }
 
 impl Sql {
@@ -36,7 +42,7 @@ impl Sql {
         if !made.fields().iter().map(|f| f.name()).eq(step.output.fields().iter().map(|f| f.name())) {
             return Err(plan_error(step, "the query returns different columns than planned"));
         }
-        Ok(Self { select, schema: step.output.clone(), name: step.name.clone() })
+        Ok(Self { select, schema: step.output.clone(), name: step.name.clone(), last: None })
     }
 }
 
@@ -57,7 +63,11 @@ impl Operator for Sql {
         }
         if made > 0 {
             let rows = with_schema(selected.rows, &self.schema)?;
-            out.emit(Batch::new(rows, batch.origin().take(selected.from.values())));
+            let origin = match unnests(&self.select) {
+                true => batch.origin().expand(selected.from.values(), &mut self.last),
+                false => batch.origin().take(selected.from.values()),
+            };
+            out.emit(Batch::new(rows, origin));
         }
         Ok(())
     }

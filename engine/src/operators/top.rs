@@ -111,7 +111,7 @@ impl Top {
     /// A row keeps its identity unless it can be written more than once: in several windows, or with several ranks.
     fn origin(&self, identities: &[ArrayRef], ranks: &[i64], window: Option<Bounds>) -> Origin {
         let grouping = &self.settings.grouping;
-        let hops = matches!(grouping.window, Some((Window::Fixed { size_us, every_us, .. }, _)) if size_us > every_us);
+        let hops = matches!(grouping.window, Some((Window::Fixed { size_us, every_us, .. }, _)) if size_us != every_us);
         let updates = grouping.emit == Emit::Updates;
         if !hops && !updates {
             return identity::origin(identities);

@@ -15,6 +15,7 @@ use conveyor_model::{Batch, Epoch, Error, Frame, Result};
 use super::Shared;
 use super::uncommitted::add_codes;
 use crate::edge::fan_out::FanOut;
+use crate::edge::labels;
 use crate::error_ratio::{FailureCount, Record, record, records};
 use crate::event_time::times;
 use crate::metrics::NodeMetrics;
@@ -74,6 +75,7 @@ impl DeadLetterOutput {
     /// If dead letters are off, or cannot be written.
     pub(crate) async fn typed(&mut self, step: &StepInfo, failed: Failed) -> Result<u64> {
         let Failed { rows, errors } = failed;
+        let rows = labels::removed(rows);
         let Some(first) = errors.first() else { return Ok(0) };
         if !self.shared.plan.dlq.enabled {
             return Err(refuse(&self.shared.plan, step, first, &show(&rows), &rows.origin().get(0)));

@@ -19,6 +19,7 @@ use crate::event_time::EventTimes;
 use crate::failpoints::{self, pass};
 use crate::metrics::StageMeter;
 use crate::operator::StepInfo;
+use crate::operators::time_reader::TimeReader;
 
 /// Maximum time that rows are buffered for coalescing.
 const HOLD: Duration = Duration::from_millis(2);
@@ -29,6 +30,7 @@ pub(crate) struct SourceTask {
     pub(crate) info: StepInfo,
     pub(crate) meter: StageMeter,
     pub(crate) events: Option<EventTimes>,
+    pub(crate) time_reader: TimeReader,
     pub(crate) omitted: Omitted,
     pub(crate) retry: Retry,
     /// Positions of epochs that are not known to be committed.
@@ -151,6 +153,11 @@ impl SourceTask {
     async fn follow(&mut self, progress: &Progress) -> Result<()> {
         self.worker.follow(progress);
         self.limit.follow(progress);
+        if let Some(events) = &mut self.events
+            && progress.watermarks.contains_key(&self.worker.id.node)
+        {
+            events.note_open_split();
+        }
         self.acknowledge(progress.published).await;
         if progress.drain && !self.draining {
             self.draining = true;
@@ -267,8 +274,7 @@ impl SourceTask {
             self.sync_splits();
             self.split = Some(split.clone());
         }
-        let batch = self.drop_ahead(batch, &mut delta).await?;
-        let batch = self.drop_late(batch, &split, &mut delta).await?;
+        let batch = self.apply_event_time(batch, &split, &mut delta).await?;
         let batch = span.end_with(batch, delta.dead_letters);
         self.meter.emit(rows_in, std::slice::from_ref(&batch), delta.dead_letters);
         self.worker.count(delta);

@@ -270,3 +270,34 @@ fn a_result_that_takes_its_sink_hours_is_written() {
         assert_eq!(output(&world), ids);
     });
 }
+
+#[test]
+fn a_union_waits_for_a_source_without_open_splits_until_its_idle_timeout() {
+    paused(async {
+        let world = world();
+        let times = EventTime { idle_timeout_ms: Some(5000), ..EventTime::default() };
+        let running = world.start(&sums(&["a", "b"], times)).await;
+        file(&world, &running, ("a", 0), &[1, 150, 900]).await;
+        file(&world, &running, ("b", 0), &[2, 160]).await;
+        assert_eq!((output(&world), letters(&world)), (vec![3], Vec::new()));
+        running.rest(6000).await;
+        assert_eq!(output(&world), [3, 310]);
+        running.kill().await;
+    });
+}
+
+#[test]
+fn a_join_does_not_wait_for_subtasks_that_get_no_split() {
+    paused(async {
+        let world = world();
+        let mut plan = pairs(EventTime { idle_timeout_ms: Some(60_000), ..EventTime::default() });
+        plan.nodes[..2].iter_mut().for_each(|source| source.parallelism = 2);
+        let running = world.start(&plan).await;
+        for (source, time, watermark) in [("a", 900, None), ("b", 500, Some(Watermark(500_000)))] {
+            world.feeds.push(source, 0, &[time]);
+            running.rest(2000).await;
+            assert_eq!(running.watermark("step"), watermark);
+        }
+        running.kill().await;
+    });
+}

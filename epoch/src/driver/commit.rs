@@ -205,11 +205,20 @@ impl Driver {
     }
 }
 
-/// For each node that takes combined rows, the greatest watermark of its subtasks.
+/// The greatest watermark of the subtasks of each node that takes combined rows, and of each source with several
+/// subtasks and an open split.
 fn watermarks(plan: &Plan, manifest: &Manifest) -> BTreeMap<NodeId, Watermark> {
     let of = |node: NodeId| {
         let tasks = manifest.tasks.iter().filter(|task| task.ack.task.node == node);
         (node, tasks.filter_map(|task| task.ack.watermark).max().unwrap_or(Watermark::MIN))
     };
-    plan.edges.iter().filter(|edge| edge.port() == Port::Partial).map(|edge| of(edge.to)).collect()
+    let reading = manifest.tasks.iter().filter(|task| task.ack.positions.values().any(|split| !split.done));
+    let sources = reading.map(|task| task.ack.task.node).filter(|&node| plan.node(node).parallelism > 1);
+    plan.edges
+        .iter()
+        .filter(|edge| edge.port() == Port::Partial)
+        .map(|edge| edge.to)
+        .chain(sources)
+        .map(of)
+        .collect()
 }

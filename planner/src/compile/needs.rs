@@ -7,6 +7,7 @@ use conveyor_expr::Expr;
 use conveyor_model::Columns;
 
 use super::flow::{Kind, Vertex};
+use super::timeline::computing;
 use crate::steps::windowed::Windowed;
 use crate::steps::{join, operation};
 
@@ -18,12 +19,17 @@ pub(crate) fn everything(flow: &[Vertex]) -> Vec<BTreeSet<String>> {
 /// Columns of each vertex's rows that are needed after it (for a sink: that it writes).
 pub(crate) fn needed(flow: &[Vertex], event_time: impl Fn(usize) -> Option<String>) -> Vec<BTreeSet<String>> {
     let mut needed: Vec<BTreeSet<String>> = vec![BTreeSet::new(); flow.len()];
+    for (v, vertex) in flow.iter().enumerate() {
+        if let Kind::Source(source) = vertex.kind
+            && let Some(column) = event_time(source)
+        {
+            needed[computing(flow, v, &column).pop().unwrap_or(v)].insert(column);
+        }
+    }
     for v in (0..flow.len()).rev() {
         let vertex = &flow[v];
-        match vertex.kind {
-            Kind::Sink(_) => needed[v].extend(vertex.schema.fields().iter().map(|f| f.name().clone())),
-            Kind::Source(source) => needed[v].extend(event_time(source)),
-            _ => {}
+        if let Kind::Sink(_) = vertex.kind {
+            needed[v].extend(vertex.schema.fields().iter().map(|f| f.name().clone()));
         }
         at_least_one(&mut needed[v], &vertex.schema);
         for port in &vertex.inputs {

@@ -1,14 +1,19 @@
 //! Follows event time from the sources through the steps: which columns hold it, and whether the watermark closes windows.
 
-use arrow_schema::SchemaRef;
+use arrow_schema::{DataType, Schema, SchemaRef};
 use conveyor_expr::{Expr, Select};
 use conveyor_model::mask::Masks;
 use conveyor_model::plan::{Late, Mode};
-use conveyor_model::step::{LookupResult, NamedExpr, Op};
+use conveyor_model::step::{Flatten, LookupResult, NamedExpr, Op};
 use conveyor_model::windows::TimeColumn;
 
+use super::flow::{Kind, Vertex};
 use crate::manifest::defs::SourceDef;
 use crate::steps::lookup::prefixed;
+
+/// Where a source's event time can be computed.
+pub(crate) const COMPUTE_FIRST: &str = "compute it in the first steps after the source, which can be `compute`, `parse`, `cast`, \
+                                        `select`, `rename`, `drop`, `filter`, `validate`, and `flatten` or `sql` that add no rows";
 
 /// The event time of the rows at one place.
 #[derive(Debug, Clone)]
@@ -17,6 +22,8 @@ pub(crate) struct Timeline {
     pub(crate) columns: Result<Vec<TimeColumn>, NoTime>,
     /// The watermark closes windows. Otherwise only the end of the input does.
     pub(crate) by_watermark: bool,
+    /// The column that the sources name, while no step has computed it yet.
+    awaited: Option<TimeColumn>,
 }
 
 /// Why rows have no event time.
@@ -28,26 +35,38 @@ pub(crate) struct NoTime {
 
 impl Timeline {
     pub(crate) fn at(time: TimeColumn, by_watermark: bool) -> Self {
-        Self { columns: Ok(vec![time]), by_watermark }
+        Self { columns: Ok(vec![time]), by_watermark, awaited: None }
     }
 
     pub(crate) fn none(why: impl Into<String>, help: impl Into<String>) -> Self {
-        Self { columns: Err(NoTime { why: why.into(), help: help.into() }), by_watermark: false }
+        Self {
+            columns: Err(NoTime { why: why.into(), help: help.into() }),
+            by_watermark: false,
+            awaited: None,
+        }
     }
 
-    pub(crate) fn of_source(def: &SourceDef, mode: Mode) -> Self {
+    pub(crate) fn of_source(def: &SourceDef, mode: Mode, is_computed: bool) -> Self {
         let Some(time) = def.event_time.as_ref().map(|time| &time.value) else {
             let why = format!("the source `{}` has none", def.name.value);
             return Self::none(why, "add `eventTime: {column: …}` to the source");
         };
         let column = TimeColumn { column: time.column.clone(), is_window_end: false };
-        Self::at(column, mode == Mode::Streaming || time.late != Late::Keep)
+        let by_watermark = mode == Mode::Streaming || time.late != Late::Keep;
+        if !is_computed {
+            return Self::at(column, by_watermark);
+        }
+        let why = format!("`{}` is not computed before this step", time.column);
+        Self { awaited: Some(column), by_watermark, ..Self::none(why, COMPUTE_FIRST) }
     }
 
     /// Of several inputs together.
     pub(crate) fn union(all: &[&Self]) -> Self {
         if let Some(without) = all.iter().find(|one| one.columns.is_err()) {
-            return (*without).clone();
+            let awaited =
+                without.awaited.clone().filter(|_| all.iter().all(|one| one.awaited == without.awaited));
+            let by_watermark = awaited.is_some() && all.iter().all(|one| one.by_watermark);
+            return Self { columns: without.columns.clone(), by_watermark, awaited };
         }
         let first = all.iter().take(1).flat_map(|first| first.all());
         let common: Vec<_> =
@@ -58,7 +77,7 @@ impl Timeline {
                 "give those columns one name with `rename`",
             );
         }
-        Self { columns: Ok(common), by_watermark: all.iter().all(|one| one.by_watermark) }
+        Self { columns: Ok(common), by_watermark: all.iter().all(|one| one.by_watermark), awaited: None }
     }
 
     pub(crate) fn all(&self) -> &[TimeColumn] {
@@ -71,6 +90,13 @@ impl Timeline {
 
     /// After the step `id`, which has no windows of its own.
     pub(crate) fn through(&self, id: &str, op: &Op, input: &SchemaRef, output: &SchemaRef) -> Self {
+        match &self.awaited {
+            Some(_) if !maps_rows(op, input) => {
+                return Self { awaited: None, by_watermark: false, ..self.clone() };
+            }
+            Some(time) if has_time(output, &time.column) => return Self::at(time.clone(), self.by_watermark),
+            _ => {}
+        }
         let Some(TimeColumn { column: first, .. }) = self.all().first() else { return self.clone() };
         let type_in =
             |schema: &SchemaRef, name: &str| Some(schema.field_with_name(name).ok()?.data_type().clone());
@@ -81,7 +107,7 @@ impl Timeline {
             columns.extend(copies.map(|column| TimeColumn { column, ..*time }));
         }
         if !columns.is_empty() {
-            return Self { columns: Ok(columns), ..*self };
+            return Self { columns: Ok(columns), awaited: None, ..*self };
         }
         let (verb, help) = match type_in(output, first) {
             Some(_) => (
@@ -92,6 +118,53 @@ impl Timeline {
         };
         Self::none(format!("the step `{id}` {verb} `{first}`"), help)
     }
+}
+
+/// Whether the column exists and can be an event time.
+pub(crate) fn has_time(schema: &Schema, column: &str) -> bool {
+    let of = schema.field_with_name(column).map(|field| field.data_type());
+    matches!(of, Ok(DataType::Timestamp(..) | DataType::Date32))
+}
+
+/// Whether a step makes at most one row of each row, from that row alone. A source can run such steps for its event time.
+pub(crate) fn maps_rows(op: &Op, input: &SchemaRef) -> bool {
+    match op {
+        Op::Sql { query } => {
+            Select::compile(query, input).is_ok_and(|select| select.outputs().all(|(_, unnests)| !unnests))
+        }
+        Op::Filter { .. }
+        | Op::Compute { .. }
+        | Op::Project { .. }
+        | Op::Cast { .. }
+        | Op::Parse(_)
+        | Op::Flatten(Flatten::Structs { .. })
+        | Op::Validate { .. } => true,
+        _ => false,
+    }
+}
+
+/// The vertex at the end of each path on which steps compute the event time of the source at `source`.
+pub(crate) fn computing(flow: &[Vertex], source: usize, column: &str) -> Vec<usize> {
+    // The number of paths on which rows without the time reach each vertex; at most 2.
+    let (mut paths, mut found) = (vec![0; flow.len()], Vec::new());
+    paths[source] = usize::from(!has_time(&flow[source].schema, column));
+    for (v, vertex) in flow.iter().enumerate().skip(source + 1) {
+        let count = vertex.inputs.iter().map(|port| paths[port.from]).sum::<usize>().min(2);
+        match &vertex.kind {
+            _ if count == 0 => {}
+            Kind::Op(op) if !maps_rows(op, &flow[vertex.inputs[0].from].schema) => {}
+            Kind::Op(_) if has_time(&vertex.schema, column) => found.extend(std::iter::repeat_n(v, count)),
+            _ => paths[v] = count,
+        }
+    }
+    found
+}
+
+/// Whether a step gives the column one value, as a union does with null.
+pub(crate) fn is_constant(op: &Op, column: &str) -> bool {
+    let is_it =
+        |made: &NamedExpr| made.name == column && Expr::compile(&made.expr, &Schema::empty().into()).is_ok();
+    matches!(op, Op::Compute { columns } if columns.iter().any(is_it))
 }
 
 /// The output columns that have the values of `column`, if they exist and have its type.

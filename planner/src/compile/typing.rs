@@ -1,12 +1,13 @@
 //! Type checking, from the sources through every step to the sinks. All errors are reported, and the
 //! resulting flow is used only if there are none.
 
+mod event_time;
 mod services;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use arrow_schema::{DataType, SchemaRef};
+use arrow_schema::SchemaRef;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::Product;
 use conveyor_model::{Error, PipelineId, nested};
@@ -18,13 +19,12 @@ use super::timeline::Timeline;
 use super::union::{Origin, unite};
 use super::{Catalog, Options, data_warnings, dlq_sink, results};
 use crate::codes;
-use crate::diagnostic::{At, Diagnostics, Located};
+use crate::diagnostic::{At, Diagnostics};
 use crate::graph::{From, Graph, GraphSink, Input};
 use crate::literals::check_placeholders;
 use crate::manifest::defs::ConnectorDef;
 use crate::schemas::binding::references;
 use crate::services::{Answers, Question};
-use crate::types::type_name;
 
 /// A pipeline, and what is known about the systems that it uses.
 #[derive(Clone, Copy)]
@@ -57,6 +57,7 @@ pub(crate) fn build(
         at: HashMap::new(),
         ids: BTreeSet::new(),
         made: BTreeMap::new(),
+        hidden: BTreeSet::new(),
     };
     references(graph).for_each(|reference| graph.schemas.report(reference, t.diags));
     for i in 0..graph.sources.len() {
@@ -80,6 +81,7 @@ pub(crate) fn build(
     for (i, sink) in graph.sinks.iter().enumerate() {
         t.sink(i, sink);
     }
+    t.check_event_times();
     data_warnings::report(graph, catalog, &t.flow, t.diags);
     results::check(&t.flow, graph, catalog, t.diags, t.notes);
     (t.flow, t.open)
@@ -110,6 +112,8 @@ struct Typing<'a> {
     ids: BTreeSet<String>,
     /// Exclusive sink outputs, with the sink that creates each.
     made: BTreeMap<String, String>,
+    /// Columns that hold the expression of an `eventTime`. Sinks do not get them.
+    hidden: BTreeSet<String>,
 }
 
 /// The union of all inputs.
@@ -179,32 +183,12 @@ impl Typing<'_> {
             self.check_duplicates(&found.schema, "source", &name, &def.declared_at);
             self.check_depth(&rows.schema, def.connector.as_ref().map_or(&def.name.at, |c| &c.at));
         }
-        if let Some(event_time) = &def.event_time {
-            let column = Located { value: event_time.value.column.clone(), at: event_time.at.clone() };
-            if event_time.value.max_lag_ms.is_some() && self.graph.mode == Mode::Job {
-                let message = "`maxLag` is for streams: the results of a job must not depend on the clock";
-                let help = "remove it; the end of the input closes all windows".to_owned();
-                self.diags.error_help(codes::CONFLICTING_KEYS, &column.at, message, help);
-            }
-            match rows.column(&column, self.diags) {
-                None | Some(DataType::Timestamp(..) | DataType::Date32) => {}
-                Some(other) => {
-                    let message = format!(
-                        "the event time `{}` is {}, not timestamp or date",
-                        column.value,
-                        type_name(&other)
-                    );
-                    let help = format!("declare it: `schema: {{{}: timestamp}}`", column.value);
-                    self.diags.error_help(codes::TYPE_MISMATCH, &column.at, message, help);
-                }
-            }
-        }
         self.ids.insert(name.clone());
         let parallelism = def.parallelism.unwrap_or(self.parallelism);
         let vertex =
             self.push((name, &def.name.at), Kind::Source(i), Vec::new(), rows.schema.clone(), parallelism);
         let event_times = vec![def.event_time.as_ref().map(|e| e.value.column.clone())];
-        let time = Timeline::of_source(def, self.graph.mode);
+        let (vertex, rows, time) = self.event_time(def, vertex, rows);
         self.at.insert(From::Source(i), Typed { vertex, rows, event_times, time, ordered: false });
     }
 
@@ -296,6 +280,7 @@ impl Typing<'_> {
         let def = &sink.def;
         self.otherwise(sink);
         let Union { mut ports, rows, ordered, .. } = self.unite(&sink.inputs, &def.name.at, &def.name.value);
+        let rows = self.without_hidden(rows, &mut ports, &def.name);
         let rows = if self.graph.dlq_sink == Some(i) { Rows::of(dlq_sink::schema()) } else { rows };
         let reference = def.schema_ref.as_ref().filter(|_| rows.is_complete());
         self.graph.schemas.check(reference, ("sink", &def.name.value), &rows.schema, self.diags);

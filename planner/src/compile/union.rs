@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, FieldRef, Schema, SchemaRef, TimeUnit};
 use conveyor_model::Columns;
-use conveyor_model::step::{CastColumn, NamedExpr, Op};
+use conveyor_model::advice::identifier;
+use conveyor_model::step::{CastColumn, NamedExpr, OnFail, Op, Rule};
 use conveyor_model::types::like;
 
 use super::output::column;
@@ -53,7 +54,7 @@ pub(crate) fn unite(
                 Some((wide, exact)) => {
                     if !exact {
                         let message = format!(
-                            "`{}` is {} in `{}` and {} in `{}`; as {}, integers above 2^53 lose their last digits",
+                            "`{}` is {} in `{}` and {} in `{}`; a value that would lose digits as {} is a dead letter",
                             field.name(),
                             type_name(&have.1),
                             have.2,
@@ -128,6 +129,11 @@ fn adapt(origin: &Origin, common: &SchemaRef, notes: &mut Vec<String>) -> Vec<Op
     for cast in &casts {
         notes.push(format!("`{}` of `{}` is widened to {}", cast.name, origin.name, type_name(&cast.to)));
     }
+    let rules: Vec<_> =
+        casts.iter().filter_map(|cast| keeps_digits(there.get(&cast.name)?, &cast.to)).collect();
+    if !rules.is_empty() {
+        ops.push(Op::Validate { rules, on_fail: OnFail::Dlq });
+    }
     if !casts.is_empty() {
         ops.push(Op::Cast { columns: casts });
     }
@@ -148,6 +154,18 @@ fn adapt(origin: &Origin, common: &SchemaRef, notes: &mut Vec<String>) -> Vec<Op
         ops.push(Op::Project { columns: columns.collect() });
     }
     ops
+}
+
+/// The rule that a value is the same in the common type, unless all values of its type are.
+fn keeps_digits(field: &FieldRef, to: &DataType) -> Option<Rule> {
+    let (from, value) = (field.data_type(), identifier(field.name()));
+    let expr = match from {
+        _ if wider(from, to)?.1 => return None,
+        DataType::Timestamp(..) => format!("date_trunc('microsecond', {value})"),
+        _ => format!("arrow_cast(arrow_cast({value}, '{to}'), '{from}')"),
+    };
+    let name = format!("{} fits {}", field.name(), type_name(to));
+    Some(Rule { name, expr: format!("{value} IS NOT DISTINCT FROM {expr}") })
 }
 
 /// A type that holds all values of both, and whether it does so exactly.

@@ -12,6 +12,7 @@ use crate::accesses::{Access, Accesses};
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics, did_you_mean};
 use crate::pipeline_tests::GIVEN_CONNECTOR;
+use crate::steps::windowed::period::Period;
 use crate::yaml::{Node, Value, shown};
 
 pub(crate) struct Checker<'a> {
@@ -131,6 +132,9 @@ impl Checker<'_> {
             }
             Shape::Duration => {
                 self.duration(node);
+            }
+            Shape::Period if node.text().and_then(Period::parse).is_none() => {
+                self.wrong_type(node, "a length such as `10s`, `5m`, `1h`, `1d`, `1w`, `1mo`, `1q` or `1y`")
             }
             Shape::Size => {
                 self.size(node);

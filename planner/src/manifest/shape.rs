@@ -23,6 +23,8 @@ pub(crate) enum Shape {
         max: f64,
     },
     Duration,
+    /// A duration, or weeks or calendar months.
+    Period,
     Size,
     OneOf(&'static [&'static str]),
     List(&'static Shape),

@@ -50,7 +50,11 @@ static RETRY: Table = Table {
 static EVENT_TIME: Table = Table {
     connector: None,
     fields: &[
-        required("column", Shape::Text, "A timestamp or date column."),
+        required(
+            "column",
+            Shape::Text,
+            "A timestamp or date: a column of the source or of its first steps, a nested field, or an SQL expression.",
+        ),
         key(
             "allowedLateness",
             Shape::Duration,

@@ -3,9 +3,14 @@
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
 use conveyor_model::runs::{LaterRuns, SETTING};
+use conveyor_model::step::Step;
+use conveyor_model::windows::Window;
 
 use super::Newer;
 use super::settings::{THIRD, added};
+use crate::compile::timeline::has_time;
+use crate::steps::aggregate;
+use crate::steps::windowed::Windowed;
 
 /// The settings that require version 4.
 pub(super) fn unsupported(plan: &Plan, registry: &Registry) -> Vec<Newer> {
@@ -14,6 +19,12 @@ pub(super) fn unsupported(plan: &Plan, registry: &Registry) -> Vec<Newer> {
         found.extend(settings.into_iter().map(|setting| Newer { role, name: name.to_owned(), setting }));
     };
     for node in &plan.nodes {
+        if let NodeInput::Source(source) = &node.input
+            && source.event_time.as_ref().is_some_and(|time| !has_time(&source.full_schema, &time.column))
+        {
+            add("source", &source.name, vec!["a computed eventTime".to_owned()]);
+        }
+        node.steps.iter().for_each(|step| add("step", &step.name, of_groups(step)));
         if let NodeInput::Source(source) = &node.input
             && let Some(connector) = registry.sources.get(source.connector.as_str())
         {
@@ -36,6 +47,21 @@ pub(super) fn unsupported(plan: &Plan, registry: &Registry) -> Vec<Newer> {
         if let Some(connector) = registry.lookups.get(lookup.connector.as_str()) {
             add("lookup", name, added(THIRD, "lookup", connector.spec(), &lookup.config));
         }
+    }
+    found
+}
+
+/// What is new in an `aggregate` or `top`.
+fn of_groups(step: &Step) -> Vec<String> {
+    let mut found = Vec::new();
+    if let Some((Window::Fixed { size_us: ..0, .. }, _)) = step.grouping().and_then(|groups| groups.window) {
+        found.push("a window of months".to_owned());
+    }
+    if let Some(Windowed::Aggregate(settings)) = Windowed::of(&step.op)
+        && aggregate::typed(&settings, &step.input)
+            .is_ok_and(|all| all.calls().iter().any(|call| call.respects_nulls()))
+    {
+        found.push("RESPECT NULLS".to_owned());
     }
     found
 }

@@ -185,6 +185,15 @@ impl Written {
             if let (Some(ours), Some(theirs)) = types
                 && !common(&ours, &theirs).is_some_and(|of| is_comparable(&of))
             {
+                if let Some((key, of)) =
+                    [(left, &ours), (right, &theirs)].into_iter().find(|(_, of)| of.is_nested())
+                {
+                    let message =
+                        format!("`{}` is {}, which cannot be a key of a join", key.value, type_name(of));
+                    let help = "join on its members, or on a text from `compute`, such as `array_to_string(list, ',')`";
+                    cx.diags.error_help(codes::TYPE_MISMATCH, &key.at, message, help.to_owned());
+                    continue;
+                }
                 let (ours, theirs) = (type_name(&ours), type_name(&theirs));
                 let message = format!(
                     "`{}` is {ours} and `{}` of the right input is {theirs}: they cannot be one key",

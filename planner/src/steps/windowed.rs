@@ -2,6 +2,7 @@
 
 pub(super) mod edit;
 pub(crate) mod grouping;
+pub(crate) mod period;
 
 use conveyor_model::step::{Partitioning, Properties};
 use conveyor_model::units::{show_duration, size_bytes};

@@ -110,14 +110,14 @@ class Pipeline:
     def reject(self, step: str, code: str, rows: str, identity: str = "source_row") -> None:
         self.letters += [(step, code, row) for (row,) in query(f"SELECT {identity} FROM {rows}")]
 
-    def on_time(self, rows: str, is_late: str, settings: Row) -> str:
-        """Rejects the rows that are late or have no time, and returns the others."""
-        self.reject(self.next_name(), "event-time-null", f"{rows} WHERE event_time IS NULL")
+    def on_time(self, rows: str, is_late: str, settings: Row, is_outer: bool = False) -> str:
+        """Rejects the rows that are late or, except in an outer join, have no time. Returns the others."""
+        self.reject(self.next_name(), "event-time-null", f"{rows} WHERE event_time IS NULL AND NOT {is_outer}")
         if self.on_late == "drop":
             settings["onLate"] = "drop"
         else:
             self.reject(self.next_name(), "late", f"{rows} WHERE {is_late}")
-        return f"(FROM {rows} WHERE event_time IS NOT NULL AND ({is_late}) IS NOT TRUE)"
+        return f"(FROM {rows} WHERE (event_time IS NOT NULL OR {is_outer}) AND ({is_late}) IS NOT TRUE)"
 
     def manifest(self) -> str:
         sinks = [{"name": f"out-{one.name}", "from": one.name, "blackhole": {}} for one in self.outputs]

@@ -200,8 +200,8 @@ def join(p: Pipeline, left: Relation, right: Relation, form: str, on: list[str] 
     settings: Row = {"with": right.name, "on": on, "type": kind, "select": select}
     lefts, rights, match = left.name, right.name, " AND ".join(f"l.{column} = r.{column}" for column in on)
     if form in ("interval", "asOf"):
-        lefts = p.on_time(lefts, "event_time < mark", settings)
-        rights = p.on_time(rights, "event_time < mark" if form == "interval" else "false", settings)
+        lefts = p.on_time(lefts, "event_time < mark", settings, kind != "inner")
+        rights = p.on_time(rights, "event_time < mark" if form == "interval" else "false", settings, kind == "full")
         match += f" AND {time_condition(p, form, settings)}"
     if form != "asOf" and "s" in select and p.chance(0.2):
         settings["where"] = f"CAST({name}_s AS BIGINT) > 1"

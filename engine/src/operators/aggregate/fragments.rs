@@ -20,23 +20,45 @@ const FRAGMENTS: usize = 0;
 /// Identifies a call across edits of the step.
 type Tag = [u8; 8];
 
+/// In place of a call's tag, before those of the calls: the nanoseconds of the span, unless both are 0.
+const NANOS: Tag = *b"#nanosec";
+
+/// Microseconds since 1970, and the nanoseconds after them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Time {
+    pub(super) us: i64,
+    pub(super) ns: i16,
+}
+
 /// The times of the first and the last row.
 #[derive(Clone, Copy)]
 pub(super) struct Span {
-    pub(super) first: i64,
-    pub(super) last: i64,
+    pub(super) first: Time,
+    pub(super) last: Time,
 }
 
 impl Span {
-    pub(super) const EMPTY: Self = Self { first: i64::MAX, last: i64::MIN };
+    pub(super) const EMPTY: Self =
+        Self { first: Time { us: i64::MAX, ns: 0 }, last: Time { us: i64::MIN, ns: 0 } };
 
     pub(super) fn extend(&mut self, other: Self) {
         *self = Self { first: self.first.min(other.first), last: self.last.max(other.last) };
     }
 
-    fn read(stored: &mut &[u8]) -> Result<Self> {
-        let (first, last) = codec::signed(stored).zip(codec::signed(stored)).ok_or_else(codec::unreadable)?;
-        Ok(Self { first, last })
+    /// Reads a fragment up to the states of its calls.
+    fn read(stored: &mut &[u8], mut on_set: impl FnMut(Set)) -> Option<Self> {
+        let mut first = Time { us: codec::signed(stored)?, ns: 0 };
+        let mut last = Time { us: codec::signed(stored)?, ns: 0 };
+        for _ in 0..codec::unsigned::<usize>(stored)? {
+            on_set(Set::read(stored)?);
+        }
+        if stored.starts_with(&NANOS) {
+            read_tag(stored)?;
+            let nanos = codec::bytes(stored)?;
+            (first.ns, last.ns) =
+                (i16::from_le_bytes(*nanos.first_chunk()?), i16::from_le_bytes(*nanos.last_chunk()?));
+        }
+        Some(Self { first, last })
     }
 }
 
@@ -132,7 +154,10 @@ impl Fragments {
 
     /// The span of a stored fragment.
     pub(super) fn span(&self, key: &[u8], cell: i64) -> Result<Option<Span>> {
-        self.state.get(record(key, &cell.to_be_bytes()))?.map(|stored| Span::read(&mut &*stored)).transpose()
+        self.state
+            .get(record(key, &cell.to_be_bytes()))?
+            .map(|stored| Span::read(&mut &*stored, drop).ok_or_else(codec::unreadable))
+            .transpose()
     }
 
     /// Adds a stored fragment to one in memory, and returns its span. The cell must then be saved or removed.
@@ -144,11 +169,9 @@ impl Fragments {
     ) -> Result<Option<Span>> {
         let Some(value) = self.state.get(record(into.key, &cell.to_be_bytes()))? else { return Ok(None) };
         let mut stored = &*value;
-        let span = Span::read(&mut stored)?;
+        let mut sets = SmallVec::<[Set; 2]>::new();
+        let span = Span::read(&mut stored, |set| sets.push(set)).ok_or_else(codec::unreadable)?;
         into.span.extend(span);
-        let sets = codec::unsigned::<usize>(&mut stored)
-            .and_then(|sets| (0..sets).map(|_| Set::read(&mut stored)).collect());
-        let sets: SmallVec<[Set; 2]> = sets.ok_or_else(codec::unreadable)?;
         let mut states = SmallVec::<[_; 16]>::new();
         while !stored.is_empty() {
             states.push(read_tag(&mut stored).zip(codec::bytes(&mut stored)).ok_or_else(codec::unreadable)?);
@@ -198,10 +221,15 @@ impl Fragments {
     pub(super) fn save(&mut self, cell: i64, fragment: &Fragment<'_>, table: &Table) -> Result<()> {
         let out = &mut self.buffer;
         out.clear();
-        codec::put_signed(fragment.span.first, out);
-        codec::put_signed(fragment.span.last, out);
+        codec::put_signed(fragment.span.first.us, out);
+        codec::put_signed(fragment.span.last.us, out);
         codec::put_unsigned(fragment.sets.len() as u64, out);
         fragment.sets.iter().for_each(|set| set.write(out));
+        let nanos = [fragment.span.first.ns, fragment.span.last.ns];
+        if nanos != [0, 0] {
+            out.extend(NANOS);
+            codec::put_bytes(nanos.map(i16::to_le_bytes).as_flattened(), out);
+        }
         for (column, tag) in table.columns.iter().zip(&self.tags) {
             if !column.is_incomplete(fragment.group) {
                 self.accumulator.clear();

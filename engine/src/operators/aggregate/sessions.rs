@@ -17,10 +17,11 @@ use conveyor_model::windows::TimeColumn;
 use conveyor_model::{Batch, Result, Watermark, credit};
 
 use super::arguments::{self, Operands};
-use super::fragments::{Fragment, Fragments, Span};
+use super::fragments::{Fragment, Fragments, Span, Time};
 use super::results::Part;
 use super::{Compiled, FORM, Table};
 use crate::operator::{BuildContext, Emitter, Operator};
+use crate::operators::event_time::{has_nanos, nanos, nanos_at};
 use crate::operators::layout::{conform, kernel};
 use crate::operators::window::time::EventTimes;
 use crate::state::{Changes, HashRange, StateKind, StepState, trim};
@@ -36,6 +37,7 @@ pub(super) struct Sessions {
     empty: Table,
     gap: i64,
     times: EventTimes,
+    has_nanos: bool,
     due: SchemaRef,
     fragments: Fragments,
     open: Open,
@@ -45,7 +47,7 @@ pub(super) struct Sessions {
 struct Open {
     sessions: u64,
     /// The time of the newest row.
-    newest: i64,
+    newest: Time,
 }
 
 /// What became of a fragment that was due.
@@ -74,20 +76,29 @@ impl Sessions {
             empty: compiled.table(&[DataType::Int64])?,
             gap,
             times: EventTimes::new(step, &step.input, time, retention)?,
+            has_nanos: step
+                .input
+                .field_with_name(&time.column)
+                .is_ok_and(|field| has_nanos(field.data_type())),
             due,
             fragments: Fragments::new(state, compiled.aggregates.calls()),
-            open: Open { sessions: 0, newest: i64::MIN },
+            open: Open { sessions: 0, newest: Span::EMPTY.last },
             compiled: Arc::new(compiled),
         })
     }
 
-    fn end(&self, last: i64) -> i64 {
-        last.saturating_add(self.gap)
+    fn end(&self, last: Time) -> Time {
+        Time { us: last.us.saturating_add(self.gap), ..last }
+    }
+
+    /// The watermark that ends a session with this last row.
+    fn due_at(&self, last: Time) -> i64 {
+        self.end(last).us.saturating_add((last.ns > 0).into())
     }
 
     /// The cell of the stored fragment that `span` continues.
     fn predecessor(&self, key: &[u8], span: Span) -> Result<Option<i64>> {
-        let Some(cell) = span.first.div_euclid(self.gap).checked_sub(1) else { return Ok(None) };
+        let Some(cell) = span.first.us.div_euclid(self.gap).checked_sub(1) else { return Ok(None) };
         Ok(self
             .fragments
             .span(key, cell)?
@@ -97,8 +108,8 @@ impl Sessions {
 
     /// The cell of the stored fragment that continues `span`.
     fn successor(&self, key: &[u8], span: Span) -> Result<Option<i64>> {
-        let cell = span.last.div_euclid(self.gap);
-        if cell >= self.open.newest.div_euclid(self.gap) {
+        let cell = span.last.us.div_euclid(self.gap);
+        if cell >= self.open.newest.us.div_euclid(self.gap) {
             return Ok(None);
         }
         Ok(self
@@ -140,7 +151,9 @@ impl Sessions {
         keys.push(Arc::new(times.unary::<_, Int64Type>(|time| time.div_euclid(self.gap))));
         let groups = table.add(&keys, rows.num_rows(), operands)?;
         let mut spans = vec![Span::EMPTY; table.len()];
-        for (group, &time) in groups.iter().zip(times.values()) {
+        let nanos = nanos(self.times.column(rows));
+        for (row, (group, &us)) in groups.iter().zip(times.values()).enumerate() {
+            let time = Time { us, ns: nanos_at(nanos.as_ref(), row) };
             spans[*group as usize].extend(Span { first: time, last: time });
         }
         let (part, lists) = (self.compiled.part(&table, 0..table.len())?, table.take_lists()?);
@@ -156,7 +169,7 @@ impl Sessions {
             self.fragments.save(cell, &fragment, &table)?;
             table.reset(group..group + 1);
             if before.is_none() {
-                new.push((self.end(span.last), group as u32));
+                new.push((self.due_at(span.last), group as u32));
                 self.open.sessions += 1;
             }
             self.open.sessions -= self.joined(&fragment, before)?;
@@ -213,8 +226,8 @@ impl Sessions {
     /// `session` is empty, and gets the state of a session that has ended.
     fn visit(&mut self, cell: i64, mut session: Fragment<'_>, table: &mut Table) -> Result<Visited> {
         let Some(span) = self.fragments.span(session.key, cell)? else { return Ok(Visited::Merged) };
-        if self.end(span.last) > self.fragments.state.watermark().0 {
-            return Ok(Visited::Postponed(self.end(span.last)));
+        if self.due_at(span.last) > self.fragments.state.watermark().0 {
+            return Ok(Visited::Postponed(self.due_at(span.last)));
         }
         self.fragments.take(cell, &mut session, table)?;
         while let Some(earlier) = self.predecessor(session.key, session.span)? {
@@ -252,7 +265,7 @@ impl Operator for Sessions {
         if !self.compiled.grouping.retention.by_watermark {
             self.fragments.state.advance(Watermark::MAX);
         } else if self.open.sessions > 0 {
-            self.fragments.state.advance(Watermark(self.end(self.open.newest)));
+            self.fragments.state.advance(Watermark(self.due_at(self.open.newest)));
         }
         Ok(())
     }
@@ -275,10 +288,16 @@ impl Operator for Sessions {
             match visited {
                 Visited::Postponed(due) => postponed.push((due, row as u32)),
                 Visited::Merged => {}
-                Visited::Ended(span) => ended[row] = Some([span.first, self.end(span.last)]),
+                Visited::Ended(span) => ended[row] = Some([span.first.us, self.end(span.last).us]),
             }
         }
         self.list(&part, postponed)?;
+        let present = self.fragments.state.present();
+        if let Some(end) =
+            ended.iter().flatten().filter(|[start, _]| *start <= present).map(|[_, end]| *end).max()
+        {
+            self.fragments.state.keep_closed(end.saturating_add(self.has_nanos.into()));
+        }
         if self.first_due().is_none() {
             // Only tombstones are left.
             self.fragments.state.clear();
@@ -292,8 +311,10 @@ impl Operator for Sessions {
     }
 
     fn output_watermark(&self, _: Watermark) -> Watermark {
-        // After a change of parallelism, sessions may be due at the restored watermark.
-        let earliest = self.first_due().map_or(Watermark::MAX, |due| Watermark(due.0 - 1));
+        // After a change of parallelism, sessions may be due at the restored watermark. With nanoseconds,
+        // `window_end` is rounded down and the due time up.
+        let earliest =
+            self.first_due().map_or(Watermark::MAX, |due| Watermark(due.0 - 1 - i64::from(self.has_nanos)));
         self.fragments.state.watermark().min(earliest)
     }
 
@@ -305,7 +326,7 @@ impl Operator for Sessions {
             rows_held: state.rows(DUE),
             open_windows: open.sessions,
             oldest_end,
-            newest_end: oldest_end.map(|_| Watermark(self.end(open.newest))),
+            newest_end: oldest_end.map(|_| Watermark(self.due_at(open.newest))),
             watermark: Some(state.watermark()).filter(|at| ![Watermark::MIN, Watermark::MAX].contains(at)),
         })
     }
@@ -328,6 +349,10 @@ impl Operator for Sessions {
         }
         self.open = self.count_restored()?;
         Ok(())
+    }
+
+    fn rewind(&mut self, limit: Watermark) {
+        self.fragments.state.rewind(limit, limit.0.saturating_add(self.gap));
     }
 
     fn mark_clean(&mut self) {

@@ -109,7 +109,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Returns those of `wanted` whose search goes on in the chunk before, since other keys have their hash.
+    /// Returns those of `wanted` whose search goes on in the chunk before, since its rows of their hash do not fit.
     fn in_chunk(&mut self, chunk: Chunk, wanted: &[usize]) -> Result<Vec<usize>> {
         let Side { shape, reach, horizon, .. } = self.right;
         let (same_key, event_times) = (shape.same_key(self.left, &chunk)?, shape.event_times(&chunk));
@@ -118,13 +118,17 @@ impl Search<'_> {
             let row = self.rows[index];
             let (hash, time) = self.left.sort_key(row);
             end = chunk.seek(end, (hash, time + 1));
-            let Some(at) =
-                (0..end).rev().take_while(|&at| chunk.hashes[at] == hash).find(|&at| same_key(row, at))
+            let nanos = self.left.nanos(row);
+            let is_valid = |at: usize| chunk.times[at] < time || shape.sort_nanos(&chunk, at) <= nanos;
+            let Some(at) = (0..end)
+                .rev()
+                .take_while(|&at| chunk.hashes[at] == hash)
+                .find(|&at| is_valid(at) && same_key(row, at))
             else {
                 further.extend((chunk.hashes[0] == hash).then_some(index));
                 continue;
             };
-            if event_times[at] >= reach.reversed().earliest(time)
+            if (event_times[at], chunk.nanos(at)) >= (reach.reversed().earliest(time), nanos)
                 && chunk.times[at] >= *horizon
                 && self.best[index]
                     .is_none_or(|(of, best)| shape.is_newer((&chunk, at), (&self.versions[of], best)))

@@ -3,12 +3,13 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt32Array, make_comparator};
+use arrow::array::{Array, ArrayRef, AsArray, Int16Array, RecordBatch, UInt32Array, make_comparator};
 use arrow::buffer::ScalarBuffer;
 use arrow::compute::{SortOptions, interleave, take};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef, UInt64Type};
 use conveyor_model::Result;
 
+use crate::operators::event_time::nanos_at;
 use crate::operators::layout::{conform, kernel};
 use crate::operators::window::identity::{self, Identities};
 use crate::state::{StateKind, trim};
@@ -20,6 +21,8 @@ pub(super) const HASH: usize = 0;
 const TIME: usize = 1;
 /// Whether the chunk's pairs were emitted by the time of its checkpoint; the same in all rows.
 pub(super) const PAIRED: usize = 2;
+/// The last column, if the event time has nanoseconds: how many the row is after its time.
+const NANOS: &str = "nanos";
 
 /// The stored columns of one input.
 pub(super) struct Shape {
@@ -30,10 +33,11 @@ pub(super) struct Shape {
     pub(super) identity: Range<usize>,
     /// The input's columns that are in the output.
     pub(super) values: Range<usize>,
+    pub(super) is_as_of: bool,
 }
 
 impl Shape {
-    pub(super) fn new(key_types: &[DataType], is_as_of: bool, values: &Schema) -> Self {
+    pub(super) fn new(key_types: &[DataType], is_as_of: bool, has_nanos: bool, values: &Schema) -> Self {
         let field = |name: &str, of: &DataType| Field::new(name, of.clone(), true);
         let mut fields = vec![
             field("hash", &DataType::UInt64),
@@ -56,7 +60,8 @@ impl Shape {
             .iter()
             .map(|f| field(&format!("value.{}", f.name()), f.data_type()))
             .collect());
-        Self { schema: Arc::new(Schema::new(fields)), keys, identity, values }
+        fields.extend(has_nanos.then(|| field(NANOS, &DataType::Int16)));
+        Self { schema: Arc::new(Schema::new(fields)), keys, identity, values, is_as_of }
     }
 
     pub(super) fn key_names(&self) -> Vec<String> {
@@ -83,6 +88,14 @@ impl Shape {
         chunk.rows.column(self.identity.start).as_primitive::<Int64Type>().values()
     }
 
+    /// The nanoseconds that order a version among those of its [`SortKey`]. A mark has none.
+    pub(super) fn sort_nanos(&self, chunk: &Chunk, row: usize) -> i16 {
+        match chunk.nanos(row) {
+            nanos if nanos != 0 && self.is_as_of && self.event_times(chunk)[row] == chunk.times[row] => nanos,
+            _ => 0,
+        }
+    }
+
     /// The identity columns of an as-of join's rows.
     pub(super) fn identities<'c>(&self, chunk: &'c Chunk) -> &'c [ArrayRef] {
         &chunk.rows.columns()[self.identity.start + 1..self.identity.end]
@@ -94,7 +107,8 @@ impl Shape {
             let (a, b) = (Identities::new(self.identities(a)), Identities::new(self.identities(b)));
             a.get(a_row).cmp(&b.get(b_row))
         };
-        self.event_times(a)[a_row].cmp(&self.event_times(b)[b_row]).then_with(by_identity).is_gt()
+        let time = |of: &Chunk, row: usize| (self.event_times(of)[row], of.nanos(row));
+        time(a, a_row).cmp(&time(b, b_row)).then_with(by_identity).is_gt()
     }
 
     /// Compares the keys of rows of two chunks, of either input: equal hashes are not enough.
@@ -112,13 +126,15 @@ pub(super) struct Chunk {
     pub(super) rows: RecordBatch,
     pub(super) hashes: ScalarBuffer<u64>,
     pub(super) times: ScalarBuffer<i64>,
+    nanos: Option<Int16Array>,
 }
 
 impl Chunk {
     pub(super) fn new(rows: RecordBatch) -> Self {
         let hashes = rows.column(HASH).as_primitive::<UInt64Type>().values().clone();
         let times = rows.column(TIME).as_primitive::<Int64Type>().values().clone();
-        Self { rows, hashes, times }
+        let nanos = rows.column_by_name(NANOS).map(|nanos| nanos.as_primitive().clone());
+        Self { rows, hashes, times, nanos }
     }
 
     /// Copies rows, given as `(chunk, row)`, so that they keep no other rows' memory alive.
@@ -130,6 +146,16 @@ impl Chunk {
 
     pub(super) fn len(&self) -> usize {
         self.hashes.len()
+    }
+
+    /// The nanoseconds of a row's event time.
+    #[inline]
+    pub(super) fn nanos(&self, row: usize) -> i16 {
+        nanos_at(self.nanos.as_ref(), row)
+    }
+
+    pub(super) fn has_nanos(&self) -> bool {
+        self.nanos.is_some()
     }
 
     pub(super) fn sort_key(&self, row: usize) -> SortKey {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, BooleanArray, Int64Array, UInt64Array};
-use arrow::buffer::{BooleanBuffer, NullBuffer};
-use arrow::compute::filter_record_batch;
+use arrow::buffer::{BooleanBuffer, NullBuffer, ScalarBuffer};
+use arrow::compute::{filter_record_batch, is_not_null, is_null};
 use arrow::datatypes::{DataType, SchemaRef};
 use conveyor_expr::keys::{fit, join_type};
 use conveyor_model::step::Step;
@@ -15,11 +15,15 @@ use super::chunk::{Chunk, Shape};
 use super::side::{Reach, Side};
 use super::{LEFT, Mode, RIGHT};
 use crate::operator::Emitter;
+use crate::operators::event_time::{has_nanos, nanos};
 use crate::operators::layout::{column_index, conform, kernel, no_such_column};
 use crate::operators::plan_error;
 use crate::operators::window::identity;
 use crate::operators::window::time::EventTimes;
 use crate::partition::{KeyEncoder, hash_key};
+
+/// The stored time of each input's rows that have none: too far from any other for a match.
+const NO_TIME: [i64; 2] = [i64::MIN, i64::MIN / 2];
 
 pub(super) struct Input {
     side: usize,
@@ -30,6 +34,7 @@ pub(super) struct Input {
     /// Its rows are emitted even without a match.
     is_outer: bool,
     times: Option<EventTimes>,
+    has_nanos: bool,
     keys: Vec<usize>,
     key_types: Vec<DataType>,
     /// The columns that are in the output.
@@ -68,6 +73,9 @@ impl Input {
             is_paired: (join.retention.by_watermark && time.is_some()) || Mode::of(join) == Mode::AsOf,
             is_outer: join.join_type == JoinType::Full || (join.join_type, side) == (JoinType::Left, LEFT),
             times: time.map(|time| EventTimes::new(step, schema, time, join.retention)).transpose()?,
+            has_nanos: time.is_some_and(|time| {
+                schema.field_with_name(&time.column).is_ok_and(|field| has_nanos(field.data_type()))
+            }),
             keys,
             key_types,
             values_schema: Arc::new(schema.project(&values).map_err(kernel)?),
@@ -87,7 +95,7 @@ impl Input {
             Some(TimeCondition::Window) | None => Reach { before: 0, after: 0 },
         };
         let is_as_of = self.mode == Mode::AsOf;
-        let shape = Shape::new(&self.key_types, is_as_of, &self.values_schema);
+        let shape = Shape::new(&self.key_types, is_as_of, self.has_nanos, &self.values_schema);
         Ok(Side {
             kind: 2 * self.side,
             encoder: KeyEncoder::new(&shape.schema, &shape.key_names())?,
@@ -99,6 +107,29 @@ impl Input {
             horizon: i64::MIN,
             versions_from: (is_as_of && self.side == RIGHT).then_some(i64::MIN),
         })
+    }
+
+    /// Takes the rows without a time out of a batch, if this input's rows are emitted without a match.
+    pub(super) fn take_timeless(
+        &self,
+        batch: &mut Batch,
+        side: &Side,
+        out: &mut Emitter,
+    ) -> Result<Option<Chunk>> {
+        let times = self.times.as_ref().map(|times| times.column(batch.rows()).clone());
+        let Some(times) = times.filter(|times| self.is_outer && times.null_count() > 0) else {
+            return Ok(None);
+        };
+        let timeless = is_null(&times).and_then(|rows| batch.filter(&rows)).map_err(kernel)?;
+        *batch = is_not_null(&times).and_then(|rows| batch.filter(&rows)).map_err(kernel)?;
+        self.stored(
+            &timeless,
+            vec![NO_TIME[self.side]; timeless.num_rows()].into(),
+            Watermark::MIN,
+            side,
+            out,
+        )
+        .map(Some)
     }
 
     /// The rows to store, not yet sorted. All others are failed or counted as filtered.
@@ -116,6 +147,23 @@ impl Input {
             let zeros = vec![0; batch.num_rows()];
             (batch, zeros.into())
         };
+        let rows = self.stored(&batch, event_times, watermark, side, out)?;
+        if keeps_late {
+            let times = side.shape.event_times(&rows).iter().zip(rows.times.iter());
+            out.late(times.filter(|(time, valid_from)| time < valid_from).count() as u64);
+        }
+        Ok(rows)
+    }
+
+    fn stored(
+        &self,
+        batch: &Batch,
+        event_times: ScalarBuffer<i64>,
+        watermark: Watermark,
+        side: &Side,
+        out: &mut Emitter,
+    ) -> Result<Chunk> {
+        let keeps_late = side.versions_from.is_some();
         let (rows, count) = (batch.rows(), batch.num_rows());
         let marks = batch.origin().marks();
         let times = event_times.iter().enumerate().map(|(row, &time)| {
@@ -150,6 +198,9 @@ impl Input {
             columns.push(Arc::new(UInt64Array::from(identity::hashes(&identities))));
         }
         columns.extend(self.values.iter().map(|&column| rows.column(column).clone()));
+        if let Some(nanos) = self.times.as_ref().and_then(|times| nanos(times.column(rows))) {
+            columns.push(Arc::new(nanos));
+        }
         let mut stored = conform(&side.shape.schema, columns, count)?;
         if let Some(nulls) = nulls.filter(|_| !self.is_outer) {
             out.filtered(nulls.null_count() as u64);

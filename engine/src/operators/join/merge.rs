@@ -27,7 +27,7 @@ impl Side {
         let mut order: Vec<(u64, usize)> = rows.hashes.iter().copied().zip(0..).collect();
         order.sort_unstable_by_key(|&(hash, _)| hash);
         for of_hash in order.chunk_by_mut(|a, b| a.0 == b.0) {
-            of_hash.sort_unstable_by_key(|&(_, row)| rows.times[row]);
+            of_hash.sort_unstable_by_key(|&(_, row)| (rows.times[row], self.shape.sort_nanos(&rows, row)));
         }
         let flags = Flags::all_open(rows.len());
         let source = self.source(rows, flags)?;
@@ -96,12 +96,16 @@ impl Side {
         for run in runs {
             let mut rest = run.entries.into_iter();
             let source = self.take_out(rest.next().expect("a run has a chunk"), store)?;
-            heads.push(Reverse((source.chunk.sort_key(0), cursors.len())));
+            heads.push(Reverse((
+                source.chunk.sort_key(0),
+                self.shape.sort_nanos(&source.chunk, 0),
+                cursors.len(),
+            )));
             cursors.push((source, 0, rest));
         }
         let mut writer = Writer::new(self, store);
         while let Some(mut head) = heads.peek_mut() {
-            let Reverse(((_, time), number)) = *head;
+            let Reverse(((_, time), _, number)) = *head;
             let (source, row, rest) = &mut cursors[number];
             if time >= self.horizon || source.flags.is_open(*row) {
                 writer.push(source, *row, store)?;
@@ -114,7 +118,8 @@ impl Side {
                 };
                 (*source, *row) = (self.take_out(entry, store)?, 0);
             }
-            *head = Reverse((source.chunk.sort_key(*row), number));
+            *head =
+                Reverse((source.chunk.sort_key(*row), self.shape.sort_nanos(&source.chunk, *row), number));
         }
         writer.finish(probes, store)
     }
@@ -202,14 +207,17 @@ impl<'s> Writer<'s> {
     /// Whether a version is newer than those before it, so that a lookup needs only the last one that it can see.
     /// Takes back the previous one if no left row can match it any more.
     fn admit_version(&mut self, source: &Rc<Source>, row: usize, needed_from: i64) -> bool {
-        let (hash, time) = source.chunk.sort_key(row);
+        let (hash, shape) = (source.chunk.hashes[row], &self.side.shape);
+        let valid_from = |of: &Source, row: usize| (of.chunk.times[row], shape.sort_nanos(&of.chunk, row));
         self.newest.retain(|(other, at)| other.chunk.hashes[*at] == hash);
         if let Some(index) = self.newest.iter().position(|(other, at)| other.key(*at) == source.key(row)) {
             let (other, at) = &self.newest[index];
-            if !self.side.shape.is_newer((&source.chunk, row), (&other.chunk, *at)) {
+            if !shape.is_newer((&source.chunk, row), (&other.chunk, *at)) {
                 return false;
             }
-            if index + 1 == self.newest.len() && time <= needed_from.max(other.chunk.times[*at]) {
+            if index + 1 == self.newest.len()
+                && valid_from(source, row) <= valid_from(other, *at).max((needed_from, 0))
+            {
                 self.rows.pop();
                 self.bytes -= other.row_bytes;
             }

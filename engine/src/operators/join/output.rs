@@ -136,6 +136,9 @@ impl Output {
             }
             self.assemble(&absent, &values, None, count)?
         };
+        if own.is_as_of {
+            return Ok(Batch::new(rows, identity::origin(&identities[1..])));
+        }
         let position =
             |own| if side == LEFT { identity::combine(own, ABSENT) } else { identity::combine(ABSENT, own) };
         Ok(Batch::new(

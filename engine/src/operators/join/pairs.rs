@@ -147,6 +147,12 @@ impl Candidate {
         pairs: &mut Pairs,
     ) -> Result<()> {
         let (same_key, reach) = (of.shape.same_key(probe, chunk)?, of.reach.reversed());
+        let has_nanos = probe.has_nanos() || chunk.has_nanos();
+        let is_within = |row: usize, at: usize| {
+            let (time, nanos) = (probe.times[row], probe.nanos(row));
+            ((reach.earliest(time), nanos)..=(reach.latest(time), nanos))
+                .contains(&(chunk.times[at], chunk.nanos(at)))
+        };
         let mut start = 0;
         while !self.probes.is_empty() {
             let row = self.probes.start;
@@ -163,7 +169,7 @@ impl Candidate {
                     self.resume = at;
                     return Ok(());
                 }
-                if same_key(row, at) {
+                if same_key(row, at) && (!has_nanos || is_within(row, at)) {
                     pairs.probes.push(row);
                     pairs.matches.push((pairs.chunks.len(), at));
                 }

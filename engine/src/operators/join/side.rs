@@ -120,6 +120,11 @@ impl Side {
         self.runs.iter().chain(&self.unpaired).flat_map(|run| &run.entries)
     }
 
+    /// The watermark at which a row of this time is done with. A version without `within` has no such end.
+    pub(super) fn closing(&self, time: i64) -> i64 {
+        if self.reach.after == i64::MAX { time } else { self.reach.latest(time).saturating_add(1) }
+    }
+
     pub(super) fn unpaired_bytes(&self) -> usize {
         self.unpaired.iter().map(|run| run.bytes).sum()
     }

@@ -20,6 +20,8 @@ const SECOND: i128 = 1_000_000;
 const MAX_ZONE_OFFSET: i128 = 16 * 3600 * SECOND;
 /// The calendar covers this many seconds before and after 1970.
 const CALENDAR_SECONDS: i128 = 8_000_000_000_000;
+/// The average length of a month.
+const MONTH: i128 = 2_629_746 * SECOND;
 
 /// A window: its first instant, and the first one after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +49,8 @@ impl Bounds {
 pub(crate) struct Windows {
     every: i128,
     offset: i128,
+    /// If `every` counts calendar months: the month of bound 0, counted from January 1970.
+    first_month: Option<i128>,
     /// Number of panes in a window.
     length: i128,
     zone: Option<Tz>,
@@ -64,18 +68,21 @@ impl Windows {
             Error::runtime(codes::PLAN_MISMATCH, format!("this step cannot use the window {window:?}"))
                 .help("compile the plan again with this version")
         };
-        let unit = Self { every: 1, offset: 0, length: 1, zone: None, recent: 0..0 };
+        let unit = Self { every: 1, offset: 0, first_month: None, length: 1, zone: None, recent: 0..0 };
         Ok(match window {
             None => {
                 Self { every: u64::MAX.into(), offset: i64::MIN.into(), recent: i64::MIN..i64::MAX, ..unit }
             }
             Some(Window::Inherited) => unit,
             Some(Window::Fixed { size_us, every_us, offset_us, zone })
-                if (1..=*size_us).contains(every_us) =>
+                if size_us.checked_div(*every_us).is_some_and(|panes| panes > 0) =>
             {
+                // Negative lengths are months.
+                let (offset, is_monthly) = (i128::from(*offset_us), *every_us < 0);
                 Self {
-                    every: (*every_us).into(),
-                    offset: (*offset_us).into(),
+                    every: every_us.unsigned_abs().into(),
+                    offset: if is_monthly { offset.max(0) } else { offset },
+                    first_month: is_monthly.then_some(-offset.min(0)),
                     length: (size_us / every_us).into(),
                     zone: zone.as_deref().map(str::parse).transpose().map_err(|_| unusable())?,
                     ..unit
@@ -111,7 +118,10 @@ impl Windows {
     pub(super) fn number(&self, time: i64) -> i128 {
         let time = i128::from(time);
         let local = time + self.zone.map_or(0, |zone| zone_offset(zone, time));
-        let mut number = (local - self.offset).div_euclid(self.every);
+        let since = local - self.offset;
+        // An estimate of the month that is never too high.
+        let since = self.first_month.map_or(since, |first| since.div_euclid(MONTH) - 1 - first);
+        let mut number = since.div_euclid(self.every);
         // Clocks that go back may return to before a bound that has passed.
         while self.bound(number + 1) <= time {
             number += 1;
@@ -132,13 +142,22 @@ impl Windows {
     }
 
     fn local_bound(&self, number: i128) -> i128 {
-        number * self.every + self.offset
+        let since = number * self.every;
+        self.first_month.map_or(since, |first| month_start(first + since)) + self.offset
     }
 
     fn bound(&self, number: i128) -> i128 {
         let local = self.local_bound(number);
         self.zone.map_or(local, |zone| first_instant(zone, local))
     }
+}
+
+/// The start of a month, counted from January 1970. Unlike a calendar library it covers all timestamps.
+fn month_start(month: i128) -> i128 {
+    // In years that begin in March, the leap day is the last.
+    let (year, month) = (1970 + (month - 2).div_euclid(12), (month - 2).rem_euclid(12));
+    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
+    (365 * year + leap_days + (153 * month + 2) / 5 - 719_468) * 86_400 * SECOND
 }
 
 /// How far local time is ahead of UTC at an instant.
@@ -197,6 +216,19 @@ mod tests {
                 assert_eq!(windows.pane(i64::MAX - days * DAY).is_some(), fits);
             }
         }
+    }
+
+    #[test]
+    fn months_are_those_of_the_calendar() {
+        let text = |time: i64| conveyor_model::Watermark(time).to_string();
+        let mut windows = fixed(-1, -1, 0, None);
+        // From before 1900 until after 2100.
+        for time in (-26_000..48_000).flat_map(|day| [day * DAY - 1, day * DAY]).step_by(7) {
+            let pane = windows.find_pane(time).unwrap();
+            assert!(pane.contains(&time) && text(pane.end).contains("-01T00:00:00"));
+            assert!(text(pane.start).starts_with(&format!("{}-01T00:00:00", &text(time)[..7])));
+        }
+        assert_eq!((windows.pane(i64::MIN), windows.pane(i64::MAX)), (None, None));
     }
 
     /// Through 2010 and 2011, a day starts when clocks first show a time of it.

@@ -403,6 +403,14 @@ impl<F: Fold> Operator for Panes<F> {
         self.state.restore_part(part)
     }
 
+    fn rewind(&mut self, limit: Watermark) {
+        let last = self.windows.of_pane(limit.0).end - 1;
+        if self.state.rewind(limit, self.windows.bounds(last).end) {
+            self.closed = self.state.least_restored_watermark();
+            self.open.take();
+        }
+    }
+
     fn mark_clean(&mut self) {
         self.state.mark_clean();
     }

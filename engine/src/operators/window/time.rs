@@ -1,6 +1,6 @@
 //! The event times of a step's input, and the rows that it refuses for them.
 
-use arrow::array::{Array, BooleanArray, Int64Array, RecordBatch};
+use arrow::array::{Array, ArrayRef, BooleanArray, Int64Array, RecordBatch};
 use arrow::buffer::{BooleanBuffer, ScalarBuffer};
 use arrow::datatypes::Schema;
 use conveyor_model::dead_letter::RowError;
@@ -28,6 +28,11 @@ impl EventTimes {
     pub(crate) fn new(step: &Step, schema: &Schema, time: &TimeColumn, retention: Retention) -> Result<Self> {
         let index = schema.index_of(&time.column).map_err(|_| no_such_column(step, &time.column))?;
         Ok(Self { index, time: time.clone(), retention })
+    }
+
+    /// The event times as they are in the rows.
+    pub(crate) fn column<'r>(&self, rows: &'r RecordBatch) -> &'r ArrayRef {
+        rows.column(self.index)
     }
 
     /// The event times in microseconds.

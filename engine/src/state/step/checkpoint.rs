@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
-use conveyor_model::{Result, Watermark};
+use conveyor_model::{Clock, Result, Watermark};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
@@ -22,6 +22,10 @@ use crate::state::{Changes, Layout};
 
 /// Metadata key of the [`Head`].
 const HEAD: &str = "step";
+/// The fact below which [`StepState::rewind`] does not go. State of cluster version 3 lacks it.
+const CLOSED: &str = "closed";
+/// How far correct times may be ahead of the clock, as local times are.
+const MAX_SKEW_US: i64 = 86_400_000_000;
 /// First byte of a record's key.
 const CHUNK: u8 = 0;
 const VALUE: u8 = 1;
@@ -48,6 +52,7 @@ struct Head {
 pub(super) struct Checkpoints {
     layout: Arc<Layout>,
     head: Head,
+    clock: Arc<dyn Clock>,
     /// The next checkpoint has the whole state, and replaces all earlier ones.
     pub(super) rewrite: bool,
     /// Earlier checkpoints may have records.
@@ -79,8 +84,10 @@ impl Checkpoints {
                 subtask: context.subtask,
                 parallelism: context.parallelism,
                 kinds,
+                facts: [(CLOSED.to_owned(), i64::MIN)].into(),
                 ..Head::default()
             },
+            clock: context.clock.clone(),
             rewrite: false,
             has_records: false,
             restoring: None,
@@ -125,6 +132,7 @@ impl StepState {
             return Ok(());
         };
         let has_ended = heads.iter().all(|(head, _)| Watermark(head.watermark) == Watermark::MAX);
+        self.checkpoints.head.facts.remove(CLOSED);
         for (name, value) in heads.iter().flat_map(|(head, _)| &head.facts) {
             self.set_fact(name, self.fact(name).unwrap_or(i64::MIN).max(*value));
         }
@@ -158,6 +166,31 @@ impl StepState {
         self.checkpoints.rewrite |= self.values.first_slot > i64::MIN;
         (self.watermark, self.values.first_slot) = (Watermark::MIN, i64::MIN);
         self.checkpoints.former.clear();
+    }
+
+    /// The latest time that does not count as the future.
+    pub(crate) fn present(&self) -> i64 {
+        self.checkpoints.clock.wall_us().saturating_add(MAX_SKEW_US)
+    }
+
+    /// Records the watermark that closes a result which began by the [present](Self::present).
+    pub(crate) fn keep_closed(&mut self, watermark: i64) {
+        if self.fact(CLOSED) < Some(watermark) {
+            self.set_fact(CLOSED, watermark);
+        }
+    }
+
+    /// Lowers a restored watermark that is above `limit` to what [must stay closed](Self::keep_closed), or to
+    /// `otherwise` if that was not recorded. Returns whether it has moved.
+    pub(crate) fn rewind(&mut self, limit: Watermark, otherwise: i64) -> bool {
+        let to = Watermark(self.fact(CLOSED).unwrap_or(otherwise));
+        if self.watermark <= limit.max(to) {
+            return false;
+        }
+        let former = self.checkpoints.former.iter().map(|&reached| reached.min(to)).collect();
+        self.forget_watermark();
+        (self.watermark, self.checkpoints.former) = (to, former);
+        true
     }
 
     fn head(&self, part: &[u8]) -> Result<Head> {

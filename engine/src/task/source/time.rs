@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use arrow::array::BooleanArray;
-use arrow::compute::not;
+use arrow::array::{BooleanArray, RecordBatch};
+use arrow::compute::{filter_record_batch, not};
 use arrow::error::ArrowError;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::origin::NO_MARK;
@@ -16,38 +16,60 @@ use crate::event_time::{latest_allowed, times};
 use crate::operator::Failed;
 
 impl SourceTask {
+    /// Records the event times of rows, and returns those that are neither too early nor dropped as late.
+    pub(super) async fn apply_event_time(
+        &mut self,
+        batch: Batch,
+        split: &Arc<str>,
+        delta: &mut RowCounters,
+    ) -> Result<Batch> {
+        if self.events.is_none() {
+            return Ok(batch);
+        }
+        let mut timed = self.time_reader.read(batch.rows())?;
+        let batch = self.drop_ahead(batch, &mut timed, delta).await?;
+        self.drop_late(batch, &timed, split, delta).await
+    }
+
     /// Makes dead letters of the rows that `maxAhead` does not allow, and returns the others.
-    pub(super) async fn drop_ahead(&mut self, batch: Batch, delta: &mut RowCounters) -> Result<Batch> {
+    async fn drop_ahead(
+        &mut self,
+        batch: Batch,
+        timed: &mut RecordBatch,
+        delta: &mut RowCounters,
+    ) -> Result<Batch> {
         let Some(settings) = self.events.as_ref().map(|events| events.settings()) else { return Ok(batch) };
         let Some(latest) = latest_allowed(settings, self.worker.shared.clock.as_ref()) else {
             return Ok(batch);
         };
-        let times = times(batch.rows(), &settings.column).map_err(|e| e.at(&self.info.name))?;
+        let times = times(timed, &settings.column).map_err(|e| e.at(&self.info.name))?;
         if arrow::compute::max(&times).is_none_or(|newest| newest <= latest) {
             return Ok(batch);
         }
         let ahead: BooleanArray = times.iter().map(|time| Some(time > Some(latest))).collect();
         let latest = Watermark(latest);
-        let failed = failed(&batch, &ahead, &settings.column, |time| {
+        let failed = failed(&batch, timed, &ahead, &settings.column, |time| {
             RowError::new(
                 codes::EVENT_TIME_AHEAD,
                 format!("event time {time} is after {latest}, the latest that `maxAhead` allowed"),
             )
         })?;
         delta.dead_letters += self.worker.dead.typed(&self.info, failed).await?;
+        *timed = not(&ahead).and_then(|others| filter_record_batch(timed, &others)).map_err(not_selected)?;
         without(&batch, &ahead)
     }
 
     /// Records event times and removes late rows unless they are to be kept.
-    pub(super) async fn drop_late(
+    async fn drop_late(
         &mut self,
         batch: Batch,
+        timed: &RecordBatch,
         split: &Arc<str>,
         delta: &mut RowCounters,
     ) -> Result<Batch> {
         let Some(events) = &mut self.events else { return Ok(batch) };
         let now_us = events.now_us(self.worker.shared.clock.as_ref());
-        let Some(marks) = events.rows(split, batch.rows(), now_us).map_err(|e| e.at(&self.info.name))? else {
+        let Some(marks) = events.rows(split, timed, now_us).map_err(|e| e.at(&self.info.name))? else {
             return Ok(batch);
         };
         if self.source.is_in_snapshot() {
@@ -63,7 +85,7 @@ impl SourceTask {
             delta.filtered += late.true_count() as u64;
         } else {
             let allowed_ms = settings.allowed_lateness_ms;
-            let failed = failed(&batch, &late, &settings.column, |time| {
+            let failed = failed(&batch, timed, &late, &settings.column, |time| {
                 RowError::new(
                     codes::LATE,
                     format!("event time {time} is more than {allowed_ms} ms before the newest of its split"),
@@ -102,13 +124,18 @@ impl SourceTask {
 /// The selected rows, each with an error about its event time.
 fn failed(
     batch: &Batch,
+    timed: &RecordBatch,
     selected: &BooleanArray,
     column: &str,
     error: impl Fn(Watermark) -> RowError,
 ) -> Result<Failed> {
     let rows = batch.filter(selected).map_err(not_selected)?;
-    let error = |&time: &i64| error(Watermark(time)).column(column);
-    let errors = times(rows.rows(), column)?.values().iter().map(error).collect();
+    let times = times(timed, column)?;
+    let errors = selected
+        .values()
+        .set_indices()
+        .map(|row| error(Watermark(times.value(row))).column(column))
+        .collect();
     Ok(Failed { rows, errors })
 }
 

@@ -6,6 +6,7 @@ use conveyor_model::advice::yaml;
 use conveyor_model::plan::Mode;
 use conveyor_model::windows::{Emit, Grouping, Retention, TimeColumn, WINDOW_END, WINDOW_START, Window};
 
+use super::period::{FIRST_MONDAY_US, Period, show};
 use super::{DAY_US, DEFAULT_RETENTION, describe_closing, is_comparable, micros, retention, show_micros};
 use crate::codes;
 use crate::compile::timeline::NoTime;
@@ -33,9 +34,13 @@ pub(crate) const EVENT_TIME: Key = key(
 static WINDOW_KEYS: Table = Table {
     connector: None,
     fields: &[
-        key("size", Shape::Duration, "Length of a window."),
-        key("every", Shape::Duration, "Distance between the starts of windows; `size` by default."),
-        key("offset", Shape::Duration, "Windows count from 1970-01-01 plus this."),
+        key("size", Shape::Period, "Length of a window."),
+        key("every", Shape::Period, "Distance between the starts of windows; `size` by default."),
+        key(
+            "offset",
+            Shape::Period,
+            "Windows count from 1970-01-01 plus this, which may be negative; weeks from a Monday.",
+        ),
         key(
             "zone",
             Shape::Text,
@@ -117,7 +122,14 @@ impl WrittenGrouping {
         let key = key.filter(|_| cx.rows.is_complete())?;
         if window.is_none() && self.emit == Emit::Final && cx.mode == Mode::Streaming {
             let message = "a stream does not end, so groups without a window would never be written";
-            cx.diags.error_help(codes::NEVER_COMPLETE, cx.at, message, self.stream_help.to_owned());
+            let help = match cx.time.all().iter().find(|time| time.is_window_end) {
+                Some(end) => format!(
+                    "group by `{}` too, so that each group closes with its window; or {}",
+                    end.column, self.stream_help
+                ),
+                None => self.stream_help.to_owned(),
+            };
+            cx.diags.error_help(codes::NEVER_COMPLETE, cx.at, message, help);
         }
         let follows = window.as_ref().is_some_and(|(_, time)| cx.time.all().contains(time));
         let by_watermark = follows && cx.time.by_watermark;
@@ -210,16 +222,18 @@ fn own_time(column: &Located<String>, cx: &mut Context<'_>) -> Option<TimeColumn
 
 fn read_window(cx: &mut Checker<'_>, node: &Node) -> Option<Window> {
     let Value::Map(entries) = &node.value else { return None };
-    let (size_us, gap_us) = (micros(cx, node, "size", 0)?, micros(cx, node, "gap", 0)?);
-    let (every_us, offset_us) = (micros(cx, node, "every", size_us)?, micros(cx, node, "offset", 0)?);
+    let none = Period::Micros(0);
+    let (size, gap_us) = (Period::read(cx, node, "size", none)?, micros(cx, node, "gap", 0)?);
+    let (every, offset) = (Period::read(cx, node, "every", size)?, Period::read(cx, node, "offset", none)?);
+    let (size_us, every_us) = (size.stored(), every.stored());
     let zone = text(node, "zone").map(|zone| zone.value);
     let mut refuse = |key: &str, message: String, help: &str| {
         cx.diags.error_help(codes::BAD_WINDOW, &node.get(key).unwrap_or(node).at, message, help.to_owned());
         None
     };
     let forms = "write `{size: 1h}`, `{size: 3h, every: 30m}` or, for sessions, `{gap: 30m}`";
-    let lengths = [("size", size_us), ("every", every_us), ("gap", gap_us)];
-    if let Some((key, _)) = lengths.into_iter().find(|(key, us)| *us == 0 && node.get(key).is_some()) {
+    let lengths = [("size", size.count()), ("every", every.count()), ("gap", gap_us)];
+    if let Some((key, _)) = lengths.into_iter().find(|(key, us)| *us <= 0 && node.get(key).is_some()) {
         return refuse(key, format!("`{key}` must be more than zero"), forms);
     }
     if gap_us > 0 {
@@ -233,9 +247,24 @@ fn read_window(cx: &mut Checker<'_>, node: &Node) -> Option<Window> {
     if size_us == 0 {
         return refuse("size", "a window needs `size` or `gap`".to_owned(), forms);
     }
-    let (size, every, overlap) = (show_micros(size_us), show_micros(every_us), size_us / every_us);
+    if size.is_months() != every.is_months() {
+        let message =
+            "months differ in length, so `size` and `every` must both be months, or neither".to_owned();
+        return refuse("every", message, "write `{size: 3mo, every: 1mo}` or `{size: 30d, every: 1d}`");
+    }
+    let offset_us = match (every, offset) {
+        (Period::Months(every), Period::Months(offset)) => -offset.rem_euclid(every),
+        (Period::Months(_), _) if (0..28 * DAY_US).contains(&offset.count()) => offset.count(),
+        (Period::Months(_), _) | (_, Period::Months(_)) => {
+            let help = "shift months by months or by 0d to 27d, and other windows by a duration";
+            return refuse("offset", "this `offset` does not fit `size`".to_owned(), help);
+        }
+        (Period::Weeks(_), _) => (FIRST_MONDAY_US + offset.count()).rem_euclid(every_us),
+        (Period::Micros(_), _) => offset.count().rem_euclid(every_us),
+    };
+    let (size, every, overlap) = (show(size_us), show(every_us), size_us / every_us);
     if size_us % every_us != 0 {
-        let help = format!("change one of them, as with `size: {}`", show_micros((overlap + 1) * every_us));
+        let help = format!("change one of them, as with `size: {}`", show((overlap + 1) * every_us));
         return refuse("every", format!("`size` ({size}) is not a multiple of `every` ({every})"), &help);
     }
     if overlap > MAX_OVERLAP {
@@ -247,11 +276,11 @@ fn read_window(cx: &mut Checker<'_>, node: &Node) -> Option<Window> {
             let message = format!("there is no time zone `{}`", shown(zone));
             refuse("zone", message, "write a name of the IANA database, such as `America/New_York`")
         }
-        Some(_) if every_us % DAY_US != 0 => {
+        Some(_) if every_us > 0 && every_us % DAY_US != 0 => {
             let help = "write `size: 1d`, or remove `zone` and shift the windows with `offset`";
             refuse("zone", format!("`zone` needs whole days, not {every}"), help)
         }
-        _ => Some(Window::Fixed { size_us, every_us, offset_us: offset_us % every_us, zone }),
+        _ => Some(Window::Fixed { size_us, every_us, offset_us, zone }),
     }
 }
 
@@ -279,9 +308,9 @@ pub(crate) fn describe(grouping: &Grouping) -> String {
     }];
     match &grouping.window {
         Some((Window::Fixed { size_us, every_us, offset_us, zone }, time)) => {
-            parts.push(format!("in {} windows of {}", show_micros(*size_us), time.column));
-            parts.extend((every_us != size_us).then(|| format!("every {}", show_micros(*every_us))));
-            parts.extend((*offset_us != 0).then(|| format!("with an offset of {}", show_micros(*offset_us))));
+            parts.push(format!("in {} windows of {}", show(*size_us), time.column));
+            parts.extend((every_us != size_us).then(|| format!("every {}", show(*every_us))));
+            parts.extend((*offset_us != 0).then(|| format!("with an offset of {}", show(*offset_us))));
             parts.extend(zone.iter().map(|zone| format!("in {zone}")));
         }
         Some((Window::Session { gap_us }, time)) => {

@@ -84,6 +84,9 @@ impl<F: Fold> Panes<F> {
             self.pass = Some(pass);
             return Ok(());
         }
+        if self.closes_by_watermark() && bounds.start <= self.state.present() {
+            self.state.keep_closed(bounds.end);
+        }
         self.kinds.iter().for_each(|&kind| self.state.remove_slots(kind, i64::MIN..=next.start));
         while let Some(growth) = self.growth.first_entry().filter(|growth| *growth.key() <= next.start) {
             growth.remove();

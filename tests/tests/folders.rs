@@ -190,14 +190,17 @@ fn a_file_that_was_set_aside_stays_so_until_it_is_mended_or_declared() {
     }
     running.kill().expect("it runs");
     running.wait().expect("it ends");
-    for mode in ["streaming", "streaming", "job"] {
-        let manifest = fs::read_to_string(project.at("p.yaml")).expect("a manifest");
-        fs::write(project.at("p.yaml"), manifest.replace("mode: streaming", &format!("mode: {mode}")))
-            .expect("a manifest");
+    for _ in 0..2 {
         let (said, ids) = project.run();
-        assert_eq!(ids, all(3), "{mode}: {said}");
-        assert!(said.contains("1 files aside") && said.contains("stray.csv"), "{mode}: {said}");
+        assert_eq!(ids, all(3), "{said}");
+        assert!(said.contains("1 files aside") && said.contains("stray.csv"), "{said}");
     }
+    let manifest = fs::read_to_string(project.at("p.yaml")).expect("a manifest");
+    fs::write(project.at("p.yaml"), manifest.replace("mode: streaming", "mode: job")).expect("a manifest");
+    let job = project.command(&[]).output().expect("it starts");
+    let said = String::from_utf8_lossy(&job.stderr);
+    assert!(job.status.code() == Some(2) && said.contains("stray.csv"), "a job leaves no file out: {said}");
+    assert_eq!(project.ids(), all(3));
     let mut file = fs::File::create(project.at("in/0stray.csv")).expect("a file");
     file.write_all(b"id,city\n3,Bonn\n").expect("it is mended");
     assert_eq!(project.run().1, all(4));

@@ -174,7 +174,6 @@ const FILE_GROUPS: &[(&str, &[&str])] = &[
     ("base", &[]),
     ("read", &["base"]),
     ("watch", &["base", "read"]),
-    ("tail", &["base", "read", "watch"]),
     ("write", &["base", "read"]),
     ("commit", &["base", "read", "write"]),
 ];

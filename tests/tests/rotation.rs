@@ -118,3 +118,32 @@ fn each_line_of_a_rotated_log_comes_once() {
     stop(running, "-INT");
     assert_eq!(ids(folder), (0..log.written).collect::<Vec<_>>());
 }
+
+#[test]
+fn random_sequences_under_logrotate_give_the_lines_written() {
+    let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("sequences/logs.py"));
+    command.arg(binary::conveyorctl().expect("conveyorctl builds")).args(["--seeds", "3"]);
+    let output = command.output().expect("Python starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+}
+
+#[test]
+fn more_logs_than_open_files_are_followed_next_to_some_without_permission() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let manifest = "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {name: logs}\nspec:\n  parallelism: 1\n  \
+        source: {name: in, file: {path: logs, format: ndjson, follow: true, pollInterval: 100ms}}\n  \
+        sink: {name: out, file: {path: out, format: ndjson}}\n";
+    fs::write(folder.path().join("p.yaml"), manifest).expect("a manifest");
+    // Permissions apply to root only without these capabilities.
+    let script = r#"mkdir logs; mkdir -m 0 logs/lost+found logs/private
+        for id in $(seq 0 150); do echo "{\"id\":$id}" >logs/$id.log; done
+        chmod 0 logs/0.log; ulimit -n 128; trap 'chmod -R u+rwx logs' EXIT
+        [ $(id -u) != 0 ] || set -- setpriv --bounding-set=-dac_override,-dac_read_search
+        "$@" "$0" run p.yaml --drain-when-idle 1s"#;
+    let mut command = Command::new("sh");
+    command.args(["-ec", script]).arg(binary::conveyorctl().expect("conveyorctl builds"));
+    let output = command.current_dir(&folder).output().expect("a shell starts");
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success() && said.contains("2 files aside"), "{said}");
+    assert_eq!(ids(folder.path()), (1..=150).collect::<Vec<_>>());
+}

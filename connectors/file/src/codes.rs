@@ -8,6 +8,7 @@ pub(crate) const COMPRESSION_NOT_POSSIBLE: &str = "compression-not-possible";
 pub(crate) const CSV_LONG_RECORD: &str = "csv-long-record";
 pub(crate) const DECODER_STUCK: &str = "decoder-stuck";
 pub(crate) const DECOMPRESSION_LIMIT: &str = "decompression-limit";
+pub(crate) const DELTA_TABLE: &str = "delta-table";
 pub(crate) const ENCODE_FAILED: &str = "encode-failed";
 pub(crate) const FILE_VANISHED: &str = "file-vanished";
 pub(crate) const FILES_UNCLEAR: &str = "files-unclear";

@@ -1,6 +1,6 @@
 //! Files, local and in object stores: source, sink and lookup.
 //!
-//! Modules are grouped by job, and a group imports only from those before it: `base`, `read`, then `watch` and `tail` for the
+//! Modules are grouped by job, and a group imports only from those before it: `base`, `read`, then `watch` for the
 //! source, `write` and `commit` for the sink. The modules beside the groups implement the connector traits.
 
 mod base;
@@ -13,7 +13,6 @@ mod probe;
 mod read;
 mod sink;
 mod source;
-mod tail;
 mod watch;
 mod write;
 

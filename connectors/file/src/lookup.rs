@@ -49,15 +49,11 @@ impl Default for FileLookup {
 
 impl FileLookup {
     async fn table(&self, config: SourceConfig, request: &LookupRequest) -> Result<Found> {
-        discover::look(
-            &request.config,
-            config,
-            &*self.secrets,
-            &request.declared,
-            Mode::Job,
-            &Known::default(),
-        )
-        .await
+        let (settings, aside) = (&request.config, Known::default());
+        let found =
+            discover::look(settings, config, &*self.secrets, &request.declared, Mode::Job, &aside).await?;
+        read::delta::check(&found.files, &found.config, Mode::Job, |_| false).await?;
+        Ok(found)
     }
 
     async fn read(&self, config: SourceConfig, request: &LookupRequest) -> Result<Vec<RecordBatch>> {

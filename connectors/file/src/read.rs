@@ -2,6 +2,7 @@
 
 pub(crate) mod avro;
 mod conflicts;
+pub(crate) mod delta;
 pub(crate) mod discover;
 pub(crate) mod fingerprint;
 pub(crate) mod hive;
@@ -13,7 +14,7 @@ pub(crate) mod parquet;
 pub(crate) mod quarantine;
 pub(crate) mod replay;
 pub(crate) mod resume;
-mod sniff;
+pub(crate) mod sniff;
 pub(crate) mod split;
 mod text;
 
@@ -31,7 +32,6 @@ use self::split::Split;
 use crate::base::config::{FileFormat, SourceConfig};
 use crate::base::decompress::Compression;
 use crate::base::file_columns::time_text;
-use crate::base::listing::SourceFile;
 
 /// The result of one read.
 pub(crate) enum Next {
@@ -55,9 +55,6 @@ pub(crate) trait SplitReader: Send {
     /// The position to resume from after the rows delivered.
     fn position(&self) -> u64;
 
-    /// Notifies the reader that the file has grown to `size` bytes.
-    fn grown(&mut self, _size: u64) {}
-
     /// Fingerprints of the file up to [`SplitReader::position`], if it may be renamed.
     fn marks(&self) -> Signature {
         Signature::default()
@@ -74,22 +71,6 @@ pub(crate) trait SplitReader: Send {
     /// When the file cannot be read.
     async fn matches_signature(&mut self, _marks: &Signature) -> Result<bool> {
         Ok(true)
-    }
-
-    /// Whether the open file has moved to `file`'s path. If so, reading continues there.
-    ///
-    /// # Errors
-    /// When the file's metadata cannot be read.
-    async fn moved(&mut self, _file: &Arc<SourceFile>) -> Result<bool> {
-        Ok(false)
-    }
-
-    /// Called when the file has lost its name: returns whether more can be read. `None` if it needs a name.
-    ///
-    /// # Errors
-    /// When the file's metadata cannot be read.
-    async fn follow_unlinked(&mut self) -> Result<Option<bool>> {
-        Ok(None)
     }
 
     /// Treats the file's current end as final.

@@ -22,7 +22,7 @@ use crate::base::overlap;
 use crate::codes;
 use crate::read::quarantine::Known;
 use crate::read::{discover, replay};
-use crate::tail::LogSource;
+use crate::watch::follow::LogSource;
 use crate::watch::may_be_absent;
 use crate::watch::source::FileSource;
 

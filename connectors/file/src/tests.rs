@@ -7,6 +7,7 @@ mod edits;
 mod epochs;
 mod files;
 mod framing;
+mod generations;
 mod known;
 mod lookups;
 mod many;

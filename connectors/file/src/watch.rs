@@ -4,10 +4,9 @@
 //! looking where something may have changed. A file is new unless one of the [`Records`] matches it (ADR 18).
 
 mod events;
-mod folder;
+pub(crate) mod follow;
 mod local;
-mod matcher;
-pub(crate) mod quiescence;
+mod quiescence;
 mod recognize;
 mod record;
 mod records;
@@ -32,13 +31,14 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
-use self::folder::{Entry, Known};
 use self::records::Records;
-pub(crate) use self::restore::{as_positions, may_be_absent};
+pub(crate) use self::restore::may_be_absent;
 use self::scan::Scanner;
 use crate::base::config::SourceConfig;
+use crate::base::folder::{self, Entry, Known};
 use crate::base::listing::SourceFile;
 use crate::base::store::Store;
+use crate::read::quarantine::Reasons;
 
 /// Longest wait before [`Read::Idle`](conveyor_model::source::Read::Idle).
 pub(crate) const IDLE: Duration = Duration::from_millis(100);
@@ -95,6 +95,8 @@ struct Shared {
     records: Mutex<Records>,
     /// The error of the last scan.
     error: Mutex<Option<Error>>,
+    /// What the last scan could not list or open.
+    unreadable: Mutex<Reasons>,
     scanned: Notify,
 }
 

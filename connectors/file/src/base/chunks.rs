@@ -2,14 +2,11 @@
 
 use std::fs::File;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use conveyor_model::{Error, Result};
-use object_store::local::LocalFileSystem;
 use object_store::{GetOptions, GetRange, GetResult, GetResultPayload};
-use tokio::sync::OnceCell;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::buffer_pool::BufferPool;
@@ -51,6 +48,13 @@ async fn get_into(
     if wanted == 0 {
         return Ok(Bytes::new());
     }
+    let whole = |bytes: Bytes| match bytes.len() as u64 == wanted {
+        true => Ok(bytes),
+        false => Err(super::store::file_changed(&file.url)),
+    };
+    if let Some(handle) = &file.handle {
+        return whole(read_local(file, handle.clone(), range, spares.clone()).await?);
+    }
     let options = GetOptions {
         range: Some(GetRange::Bounded(range)),
         // In HTTP a weak ETag never matches, so rely on the final check instead.
@@ -64,10 +68,7 @@ async fn get_into(
         }
         other => other.bytes().await.map_err(|e| lost(e, file))?,
     };
-    if bytes.len() as u64 != wanted {
-        return Err(super::store::file_changed(&file.url));
-    }
-    Ok(bytes)
+    whole(bytes)
 }
 
 fn lost(error: object_store::Error, file: &SourceFile) -> Error {
@@ -88,46 +89,8 @@ async fn read_local(
     read.await.map_err(stopped)?.map_err(|e| io_error(e, &file.url))
 }
 
-/// A growing local file, held open so that it can be read to its end after a rename or deletion.
-#[derive(Clone, Default)]
-struct OpenFile(Arc<OnceCell<Arc<File>>>);
-
-impl OpenFile {
-    async fn open(&self, file: &SourceFile) -> Result<Arc<File>> {
-        let open = || async {
-            let path = local_path(file)?;
-            let opened = spawn_blocking(move || File::open(path)).await.map_err(stopped)?;
-            opened.map(Arc::new).map_err(|e| match e.kind() {
-                std::io::ErrorKind::NotFound => vanished(&file.url),
-                _ => io_error(e, &file.url),
-            })
-        };
-        self.0.get_or_try_init(open).await.cloned()
-    }
-
-    async fn get(&self, file: &SourceFile, range: Range<u64>, spares: Arc<BufferPool>) -> Result<Bytes> {
-        let wanted = range.end - range.start;
-        let bytes = read_local(file, self.open(file).await?, range, spares).await?;
-        if bytes.len() as u64 == wanted { Ok(bytes) } else { Err(super::store::file_changed(&file.url)) }
-    }
-
-    /// Size of the open file, and whether `file`'s name still refers to it. `None` if no file is open.
-    async fn look(&self, file: &SourceFile) -> Result<Option<(u64, bool)>> {
-        let Some(handle) = self.0.get().cloned() else { return Ok(None) };
-        let path = local_path(file)?;
-        let look = move || Ok((handle.metadata()?, std::fs::metadata(path).ok()));
-        let (held, named) =
-            spawn_blocking(look).await.map_err(stopped)?.map_err(|e| io_error(e, &file.url))?;
-        let here = named.is_some_and(|n| (n.dev(), n.ino()) == (held.dev(), held.ino()));
-        Ok(Some((held.len(), here)))
-    }
-}
-
-fn local_path(file: &SourceFile) -> Result<std::path::PathBuf> {
-    LocalFileSystem::new().path_to_filesystem(&file.path).map_err(|e| store_error(e, &file.url))
-}
-
-fn stopped(error: tokio::task::JoinError) -> Error {
+/// The error for a blocking task that did not finish.
+pub(crate) fn stopped(error: tokio::task::JoinError) -> Error {
     Error::runtime(codes::READ_STOPPED, "a read was cancelled").because(error)
 }
 
@@ -159,15 +122,12 @@ pub(crate) struct Chunks {
     /// The whole file, if sniffing has already read it.
     whole: Option<Bytes>,
     ahead: Option<Prefetch>,
-    /// The file itself, where it is local and may grow.
-    held: Option<OpenFile>,
     spares: Arc<BufferPool>,
 }
 
 impl Chunks {
     /// Reads from `start` to `end`, with little read-ahead after `soft_end`.
     pub(crate) fn new(file: Arc<SourceFile>, start: u64, soft_end: u64, end: u64, grows: bool) -> Self {
-        let held = (grows && file.store.local).then(OpenFile::default);
         let spares = Arc::default();
         let tail = OVERLAP * 4;
         Self {
@@ -180,7 +140,6 @@ impl Chunks {
             started: false,
             whole: None,
             ahead: None,
-            held,
             spares,
         }
     }
@@ -225,47 +184,12 @@ impl Chunks {
         Ok(Some(Chunk { bytes, overlap }))
     }
 
-    /// The file now ends at `end`.
-    pub(crate) fn grown(&mut self, end: u64) {
-        self.soft_end = end;
-        self.end = end;
-    }
-
-    /// Whether the open file has moved to `file`'s path. If so, reading continues there.
-    ///
-    /// # Errors
-    /// When the file's metadata cannot be read.
-    pub(crate) async fn moved(&mut self, file: &Arc<SourceFile>) -> Result<bool> {
-        let Some(held) = &self.held else { return Ok(false) };
-        let here = held.look(file).await?.is_some_and(|(_, here)| here);
-        if here {
-            self.file = file.clone();
-        }
-        Ok(here)
-    }
-
-    /// Continues with the open file after it was replaced or unlinked, and returns whether it has grown.
-    /// `None` if no file is open, or if it kept its name and was truncated.
-    ///
-    /// # Errors
-    /// When the file's metadata cannot be read.
-    pub(crate) async fn follow_unlinked(&mut self) -> Result<Option<bool>> {
-        let Some(held) = &self.held else { return Ok(None) };
-        let Some((length, false)) = held.look(&self.file).await? else { return Ok(None) };
-        let more = length > self.end;
-        self.grown(length.max(self.end));
-        Ok(Some(more))
-    }
-
     /// Reads a range without affecting the read position.
     ///
     /// # Errors
     /// As [`get`].
     pub(crate) async fn peek(&self, range: Range<u64>) -> Result<Bytes> {
-        match &self.held {
-            Some(held) => held.get(&self.file, range, self.spares.clone()).await,
-            None => get(&self.file, range, self.grows).await,
-        }
+        get(&self.file, range, self.grows).await
     }
 
     fn begin(&self) -> Option<Prefetch> {
@@ -279,13 +203,8 @@ impl Chunks {
         };
         let range = from..to.min(self.end);
         let (file, grows, asked) = (self.file.clone(), self.grows, range.clone());
-        let (held, spares) = (self.held.clone(), self.spares.clone());
-        let task = tokio::spawn(async move {
-            match held {
-                Some(held) => held.get(&file, asked, spares).await,
-                None => get_into(&file, asked, grows, &spares).await,
-            }
-        });
+        let spares = self.spares.clone();
+        let task = tokio::spawn(async move { get_into(&file, asked, grows, &spares).await });
         Some(Prefetch { task, range })
     }
 }

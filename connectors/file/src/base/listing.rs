@@ -12,7 +12,10 @@ use glob::{MatchOptions, Pattern};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt};
 
+use super::chunks::stopped;
 use super::config::{FileFormat, SourceConfig};
+use super::folder::{self, Unreadable};
+use super::matcher::Matcher;
 use super::store::{Location, Store, not_found, store_error};
 use crate::codes;
 
@@ -39,6 +42,10 @@ pub(crate) struct SourceFile {
     pub(crate) node: u64,
     /// The store's ETag for this content.
     pub(crate) etag: Option<String>,
+    /// Creation time; 0 if unknown.
+    pub(crate) born_us: i64,
+    /// The open file. Reads then go to it, whatever its name refers to.
+    pub(crate) handle: Option<Arc<std::fs::File>>,
 }
 
 impl SourceFile {
@@ -56,6 +63,8 @@ impl SourceFile {
             size: meta.size,
             modified_us,
             node: 0,
+            born_us: 0,
+            handle: None,
             etag: if store.local { meta.e_tag } else { meta.e_tag.map(quoted) },
         }
     }
@@ -121,6 +130,10 @@ pub(crate) fn vanished(url: &str) -> Error {
 /// `BadInput` for a malformed glob, or a plain path that does not exist.
 pub(crate) async fn list(location: &Location) -> Result<Vec<SourceFile>> {
     let store = &location.store;
+    if store.local {
+        let (files, unreadable) = list_local(location).await?;
+        return unreadable.into_values().next().map_or(Ok(files), Err);
+    }
     let parts: Vec<&str> = location.path.split('/').filter(|p| !p.is_empty()).collect();
     if !parts.iter().any(|p| is_pattern(p)) {
         return plain(location).await;
@@ -153,6 +166,31 @@ pub(crate) async fn list(location: &Location) -> Result<Vec<SourceFile>> {
     Ok(ordered(found))
 }
 
+/// Like [`list`] on a local disk, with the entries that cannot be listed.
+///
+/// # Errors
+/// As [`list`].
+pub(crate) async fn list_local(location: &Location) -> Result<(Vec<SourceFile>, Unreadable)> {
+    let (store, shape) = (location.store.clone(), Matcher::new(&location.path)?);
+    let base = Path::parse(&shape.base).map_err(|e| unusable(&shape.base, e))?;
+    let walk = move || {
+        let (mut found, mut unreadable, mut open) = (Vec::new(), Unreadable::new(), vec![shape.base.clone()]);
+        while let Some(path) = open.pop() {
+            let content = match folder::matching(&shape, &path, &mut unreadable)? {
+                Some(content) => content,
+                None if shape.plain && path == shape.base => return Err(not_found(&store.url(&base))),
+                None => continue,
+            };
+            open.extend(content.folders.iter().map(|name| folder::join(&path, name)));
+            for entry in content.files {
+                found.push(entry.file(&store, folder::path(&store, &path, &entry.name)?));
+            }
+        }
+        Ok((ordered(found), unreadable))
+    };
+    tokio::task::spawn_blocking(walk).await.map_err(stopped)?
+}
+
 /// Appends a name to a folder verbatim: the usual path join would escape some characters twice.
 fn child(folder: &Path, name: &str) -> Result<Path> {
     let path = format!("{folder}/{name}");
@@ -181,6 +219,11 @@ pub(crate) fn is_marker(name: &str) -> bool {
     name.starts_with('_') && !name.contains('=')
 }
 
+/// Whether `**` skips a folder because a writer keeps uncommitted files or its log there.
+pub(crate) fn is_internal(name: &str, pattern: &Pattern) -> bool {
+    name == RESERVED || ["_temporary", "_delta_log"].contains(&name) && !pattern.as_str().contains(name)
+}
+
 /// Whether a path component has wildcards.
 pub(crate) fn is_pattern(part: &str) -> bool {
     part.contains(['*', '?', '['])
@@ -207,7 +250,7 @@ async fn plain(location: &Location) -> Result<Vec<SourceFile>> {
     let path = Path::parse(&location.path).map_err(|e| unusable(&location.path, e))?;
     let named = file(store, &path).await?;
     // An empty object may be a folder placeholder.
-    if let Some(file) = named.clone().filter(|file| file.size > 0 || store.local || !store.lists) {
+    if let Some(file) = named.clone().filter(|file| file.size > 0 || !store.lists) {
         return Ok(vec![file]);
     }
     let mut found = Vec::new();
@@ -220,7 +263,7 @@ async fn plain(location: &Location) -> Result<Vec<SourceFile>> {
     {
         return Ok(vec![file]);
     }
-    if found.is_empty() && !location.local_path().is_some_and(|p| p.is_dir()) {
+    if found.is_empty() {
         return Err(not_found(&store.url(&path)));
     }
     Ok(found)
@@ -230,8 +273,6 @@ async fn file(store: &Store, path: &Path) -> Result<Option<SourceFile>> {
     match store.objects.head(path).await {
         Ok(meta) => Ok(Some(SourceFile::listed(store, meta))),
         Err(object_store::Error::NotFound { .. }) => Ok(None),
-        // A local folder, or a path through a file, is no file either.
-        Err(_) if store.local && !std::path::Path::new("/").join(path.as_ref()).is_file() => Ok(None),
         Err(e) => Err(store_error(e, &store.url(path))),
     }
 }
@@ -246,11 +287,8 @@ async fn one_level(
     found: &mut Vec<SourceFile>,
 ) -> Result<()> {
     let pattern = pattern(part)?;
-    let listed = match store.objects.list_with_delimiter(Some(folder)).await {
-        Ok(listed) => listed,
-        Err(_) if store.local && !std::path::Path::new("/").join(folder.as_ref()).is_dir() => return Ok(()),
-        Err(e) => return Err(store_error(e, &store.url(folder))),
-    };
+    let listed = store.objects.list_with_delimiter(Some(folder)).await;
+    let listed = listed.map_err(|e| store_error(e, &store.url(folder)))?;
     let whole = part == "*";
     let matches = |path: &Path| {
         path.filename().is_some_and(|name| means(&pattern, name) && !(whole && is_marker(name)))
@@ -283,14 +321,11 @@ async fn below(store: &Store, folder: &Path, rest: &[&str], found: &mut Vec<Sour
         let meta = match listed.try_next().await {
             Ok(Some(meta)) => meta,
             Ok(None) => return Ok(()),
-            Err(_) if store.local && !std::path::Path::new("/").join(folder.as_ref()).is_dir() => {
-                return Ok(());
-            }
             Err(e) => return Err(store_error(e, &store.url(folder))),
         };
         let Some(parts) = meta.location.prefix_match(folder) else { continue };
         let names: Vec<String> = parts.map(|p| p.as_ref().to_owned()).collect();
-        let hidden = |name: &String| name == RESERVED || ends_open && is_marker(name);
+        let hidden = |name: &String| is_internal(name, &pattern) || ends_open && is_marker(name);
         if !names.is_empty() && !names.iter().any(hidden) && pattern.matches_with(&names.join("/"), MATCH) {
             found.push(SourceFile::listed(store, meta));
         }

@@ -3,6 +3,8 @@
 //! Each text file is sniffed separately; the first file's dialect is added to the settings. The schema is
 //! merged from many files, using the first bytes or the footer of each.
 
+mod later;
+
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
@@ -13,15 +15,15 @@ use conveyor_formats::sniff::Sniffed;
 use conveyor_formats::{TextFormat, columnar, infer};
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
-use conveyor_model::{Error, Result};
+use conveyor_model::{Error, Kind, Result};
 use futures::StreamExt;
 use serde_json::Value;
 
+use self::later::sample_later_parts;
 use super::merge_schemas::MergedSchema;
 use super::quarantine::Known;
 use super::sniff::{self, Sample};
 use super::{avro, conflicts, hive, ipc, parquet, quarantine};
-use crate::base::chunks;
 use crate::base::config::{FileFormat, SourceConfig};
 use crate::base::decompress::Compression;
 use crate::base::dialect::Dialect;
@@ -41,6 +43,14 @@ const FILES: usize = 256;
 const AT_ONCE: usize = 8;
 /// Errors that make a text file unreadable regardless of its records.
 const REFUSED: [&str; 3] = [codes::CSV_TITLE, codes::ENCODING_UNKNOWN, codes::FILE_FORMAT];
+/// Errors after which a streaming source takes its columns from the next file.
+const UNREADABLE: [&str; 5] = [
+    codes::FILE_NOT_ACCESSIBLE,
+    codes::FILE_CORRUPT,
+    codes::FILE_FORMAT,
+    codes::FILE_CHANGED,
+    codes::FILE_VANISHED,
+];
 
 /// What was found.
 pub(crate) struct Found {
@@ -62,10 +72,15 @@ pub(crate) struct Found {
 ///
 /// # Errors
 /// If listing fails.
-pub(crate) async fn files(config: &SourceConfig, secrets: &dyn Secrets) -> Result<Vec<Arc<SourceFile>>> {
+async fn files(config: &SourceConfig, secrets: &dyn Secrets, mode: Mode) -> Result<Vec<Arc<SourceFile>>> {
     let mut files: Vec<SourceFile> = Vec::new();
     for pattern in config.patterns()? {
-        files.extend(listing::list(&locate(&pattern, &config.store, secrets)?).await?);
+        let location = locate(&pattern, &config.store, secrets)?;
+        files.extend(match location.store.local && mode == Mode::Streaming {
+            // The source reports what cannot be listed.
+            true => listing::list_local(&location).await?.0,
+            false => listing::list(&location).await?,
+        });
     }
     files.sort_by(|a, b| a.url.cmp(&b.url));
     files.dedup_by(|a, b| a.url == b.url);
@@ -85,23 +100,31 @@ pub(crate) async fn look(
     aside: &Known,
 ) -> Result<Found> {
     config.framing.check(config.follow)?;
-    let files = match files(&config, secrets).await {
+    let files = match files(&config, secrets, mode).await {
         Err(e) if e.code() == codes::FILE_NOT_FOUND && mode == Mode::Streaming => Vec::new(),
         other => other?,
     };
-    let files = super::quarantine::tables(aside.without(files), &config, mode)?;
-    let Some(first) = files.iter().find(|f| f.size > 0).or(files.first()).cloned() else {
-        return nothing_yet(settings, config, declared, mode);
+    let mut files = super::quarantine::tables(aside.without(files), &config, mode)?;
+    let mut error = None;
+    let (mut found, first) = loop {
+        let Some(first) = files.iter().find(|f| f.size > 0).or(files.first()).cloned() else {
+            return nothing_yet(settings, config, declared, mode).map_err(|e| error.unwrap_or(e));
+        };
+        let (settings, config, schema) = (settings.clone(), config.clone(), Arc::new(Schema::empty()));
+        let mut found = Found { settings, config, files, schema, notes: Vec::new(), warnings: Vec::new() };
+        match found.columns(&first, declared, mode).await {
+            Ok(()) => break (found, first),
+            Err(e)
+                if mode == Mode::Streaming
+                    && (UNREADABLE.contains(&e.code()) || e.kind() == Kind::Runtime) =>
+            {
+                error = error.or(Some(e))
+            }
+            Err(e) => return Err(e),
+        }
+        files = found.files;
+        files.retain(|file| file.url != first.url);
     };
-    let mut found = Found {
-        settings: settings.clone(),
-        config,
-        files,
-        schema: Arc::new(Schema::empty()),
-        notes: Vec::new(),
-        warnings: Vec::new(),
-    };
-    found.columns(&first, declared, mode).await?;
     found.notes.insert(
         0,
         match found.files.len() {
@@ -450,37 +473,4 @@ async fn columnar(file: Arc<SourceFile>, config: &SourceConfig) -> Result<Column
         text: None,
         file,
     })
-}
-
-/// Samples later parts of a JSON file, because keys that first appear there would otherwise be dropped from
-/// every row. CSV has all its columns in the header.
-async fn sample_later_parts(
-    format: &TextFormat,
-    config: &SourceConfig,
-    from: u64,
-    seen: &mut Columns,
-) -> Result<()> {
-    if *format != TextFormat::Ndjson {
-        return Ok(());
-    }
-    let file = seen.file.clone();
-    let mut union = MergedSchema::default();
-    union.add(&seen.schema, &seen.empty);
-    union.add_json(std::mem::take(&mut seen.json));
-    let step = (file.size - from) / PARTS;
-    for part in 1..=PARTS {
-        let end = if part == PARTS { file.size } else { from + step * part };
-        let start = end.saturating_sub(LATER).max(from);
-        let bytes = chunks::get(&file, start..end, true).await?;
-        let Some(first) = memchr::memchr(b'\n', &bytes) else { continue };
-        let records = config.framing.sample(format, &bytes[first + 1..], part == PARTS);
-        if let Ok(found) = format.infer(&records, part == PARTS, &[]) {
-            union.add(&found.schema, &found.empty);
-            union.add_json(found.json);
-        }
-    }
-    seen.empty = union.empty();
-    seen.schema = union.schema();
-    seen.json = union.json;
-    Ok(())
 }

@@ -228,28 +228,6 @@ async fn sum_of_unpacked(
     Ok((offset >= range.end).then_some(sum))
 }
 
-/// How far a file repeats a text with the `known` offsets and prefix sums. `None` if just one line matches.
-///
-/// # Errors
-/// When the file cannot be read.
-pub(crate) async fn repeats(file: &SourceFile, known: &[(u64, u64)]) -> Result<Option<(u64, Content)>> {
-    let (mut all, mut lines, mut next) = (Content::begin(0), 0, 0);
-    let mut found = None;
-    for (end, sum) in known.iter().filter(|(end, _)| *end <= file.size) {
-        while next < *end {
-            let bytes = chunks::get(file, next..(*end).min(next + PIECE), true).await?;
-            all.push(next, &bytes);
-            lines += memchr::memchr_iter(b'\n', &bytes).count();
-            next += bytes.len() as u64;
-        }
-        if all.sum != *sum {
-            break;
-        }
-        found = Some((next, all)).filter(|_| lines > 1);
-    }
-    Ok(found)
-}
-
 /// Extensions of compressed files.
 const PACKED: [&str; 4] = [".gz", ".gzip", ".zst", ".zstd"];
 

@@ -22,8 +22,8 @@ use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 
 use super::{Next, SplitReader};
-use crate::base::file_columns::{FileColumns, time_text};
-use crate::base::listing::{SourceFile, is_pattern};
+use crate::base::file_columns::FileColumns;
+use crate::base::listing::is_pattern;
 use crate::base::store::{local, unescape};
 use crate::codes;
 
@@ -268,10 +268,6 @@ impl SplitReader for HiveReader<Box<dyn SplitReader>> {
         self.inner.position()
     }
 
-    fn grown(&mut self, size: u64) {
-        self.inner.grown(size);
-    }
-
     fn marks(&self) -> super::identity::Signature {
         self.inner.marks()
     }
@@ -282,18 +278,6 @@ impl SplitReader for HiveReader<Box<dyn SplitReader>> {
 
     async fn matches_signature(&mut self, marks: &super::identity::Signature) -> Result<bool> {
         self.inner.matches_signature(marks).await
-    }
-
-    async fn moved(&mut self, file: &Arc<SourceFile>) -> Result<bool> {
-        let here = self.inner.moved(file).await?;
-        if here {
-            self.set_modified(time_text(file.modified_us).as_deref())?;
-        }
-        Ok(here)
-    }
-
-    async fn follow_unlinked(&mut self) -> Result<Option<bool>> {
-        self.inner.follow_unlinked().await
     }
 
     fn stop_following(&mut self) {

@@ -1,20 +1,14 @@
-//! Identifies growing files across renames, and distinguishes successive files with the same name.
-//!
-//! Logs are rotated by rename or by copy-and-truncate, and often compressed later. Name, size and inode are
-//! all unreliable, so the first and last bytes read are compared. A file that replaces another gets the split
-//! id `<url>#@<n>`.
+//! Compares the beginning of a file with what was read of it, by the sum of all bytes or by the first and last ones.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use conveyor_model::Result;
 use conveyor_model::hash::fnv1a;
-use conveyor_model::{Kind, Result};
 use serde::{Deserialize, Serialize};
 
+use super::fingerprint::Content;
 use super::split::Progress;
-use crate::base::blocking::Blocking;
 use crate::base::chunks;
-use crate::base::config::FileFormat;
 use crate::base::decompress::{Compression, Limits, decompress};
 use crate::base::listing::SourceFile;
 use crate::codes;
@@ -62,9 +56,14 @@ impl Signature {
         self.tail.is_none()
     }
 
-    /// Whether they come from this version, which forgets removed files.
+    /// Whether they cover the first bytes.
     pub(crate) fn have_head(&self) -> bool {
         self.head.is_some()
+    }
+
+    /// Only the fingerprint of the first bytes.
+    pub(crate) fn head(self) -> Self {
+        Self { tail: None, ..self }
     }
 }
 
@@ -105,61 +104,14 @@ impl SignatureWindow {
     }
 }
 
-/// How a file relates to a partly read log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LogMatch {
-    /// A different file.
-    Other,
-    /// The same log, possibly longer.
-    Same,
-    /// The same log, completely read: it is compressed and will not grow.
-    Read,
-    /// A truncated compressed file that matches the log as far as it goes.
-    Cut,
-}
-
-/// Compares `file` with the log that was read up to `at`. `named` means that it is at the log's path.
-///
-/// # Errors
-/// When the file cannot be read.
-pub(crate) async fn compare(
-    file: &Arc<SourceFile>,
-    format: &FileFormat,
-    limits: Limits,
-    at: &Progress,
-    named: bool,
-) -> Result<LogMatch> {
-    let untouched = at.fits(file);
-    let same = match format {
-        // If nothing was read, only the name can identify the file.
-        _ if at.next == 0 => Ok(named),
-        FileFormat::Text(_, Compression::None) if !at.marks.are_none() => begins(file, at).await,
-        FileFormat::Text(_, Compression::None) => Ok(untouched || named && file.size >= at.next),
-        FileFormat::Text(_, how) if !at.marks.are_none() => {
-            let read = untouched && at.total == Some(at.next);
-            return match unpacked(file, *how, limits, at, read).await {
-                Err(e) if e.code() == codes::FILE_CORRUPT => Ok(LogMatch::Cut),
-                compared => unless_gone(compared, LogMatch::Other),
-            };
-        }
-        _ => Ok(untouched),
-    };
-    Ok(if unless_gone(same, false)? { LogMatch::Same } else { LogMatch::Other })
-}
-
-/// A file that has vanished or changed size since listing counts as a different file.
-pub(crate) fn unless_gone<T>(compared: Result<T>, other: T) -> Result<T> {
-    match compared {
-        Err(e) if e.kind() == Kind::Runtime || GONE.contains(&e.code()) => Ok(other),
-        compared => compared,
-    }
-}
-
 /// Error codes meaning that a file has changed or moved.
 pub(crate) const GONE: [&str; 2] = [codes::FILE_CHANGED, codes::FILE_VANISHED];
 
-/// Whether a file begins with what was read up to `at`.
-async fn begins(file: &SourceFile, at: &Progress) -> Result<bool> {
+/// Whether a file begins with what was read up to `at`, judged by its [`Signature`].
+///
+/// # Errors
+/// When the file cannot be read.
+pub(crate) async fn begins(file: &SourceFile, at: &Progress) -> Result<bool> {
     if file.size < at.next {
         return Ok(false);
     }
@@ -174,92 +126,35 @@ async fn begins(file: &SourceFile, at: &Progress) -> Result<bool> {
     Ok(true)
 }
 
-/// A compressed file that is read from its start.
-struct Unpacked {
-    stream: Blocking<Bytes>,
-    /// Decompressed bytes not yet examined.
-    rest: Bytes,
-    offset: u64,
-    trace: SignatureWindow,
+/// The beginning of a text.
+#[derive(Default)]
+pub(crate) struct Prefix {
+    /// In bytes.
+    pub(crate) length: u64,
+    pub(crate) content: Content,
+    pub(crate) window: SignatureWindow,
+    /// Whether the file continues after it.
+    pub(crate) more: bool,
 }
 
-impl Unpacked {
-    /// Reads up to an offset. False if the text ends earlier.
-    async fn read_to(&mut self, offset: u64) -> Result<bool> {
-        while self.offset < offset {
-            if self.rest.is_empty() {
-                match self.stream.next().await {
-                    Some(piece) => self.rest = piece?,
-                    None => return Ok(false),
-                }
-                continue;
-            }
-            let wanted = usize::try_from(offset - self.offset).unwrap_or(usize::MAX);
-            let read = self.rest.split_to(self.rest.len().min(wanted));
-            self.trace.push(&read);
-            self.offset += read.len() as u64;
-        }
-        Ok(true)
-    }
-}
-
-/// Like [`begins`] for a compressed file. `known` means that this exact file was read to its end.
-async fn unpacked(
-    file: &Arc<SourceFile>,
-    how: Compression,
-    limits: Limits,
-    at: &Progress,
-    known: bool,
-) -> Result<LogMatch> {
-    let stream = decompress(file, how, limits);
-    let mut text = Unpacked { stream, rest: Bytes::new(), offset: 0, trace: SignatureWindow::default() };
-    let head = Signature { tail: None, ..at.marks };
-    if !text.read_to(head.head.map_or(0, |print| print.bytes)).await? || !text.trace.fits(&head) {
-        return Ok(LogMatch::Other);
-    }
-    // A log is usually fully read before it is compressed; then the rest need not be decompressed.
-    if known || head.have_head() && how == Compression::Gzip && has_length(file, at.next).await? {
-        return Ok(LogMatch::Read);
-    }
-    if !text.read_to(at.next).await? || !text.trace.fits(&at.marks) {
-        return Ok(LogMatch::Other);
-    }
-    Ok(if text.read_to(at.next + 1).await? { LogMatch::Same } else { LogMatch::Read })
-}
-
-/// Whether a gzip trailer declares this uncompressed length (modulo 2^32).
-async fn has_length(file: &SourceFile, length: u64) -> Result<bool> {
-    let said = chunks::get(file, file.size.saturating_sub(4)..file.size, false).await?;
-    Ok(*said == (length as u32).to_le_bytes())
-}
-
-/// Whether `file` is a prefix of `other`, as a fresh or unfinished copy is.
+/// Reads the first `most` decompressed bytes of a file, or all that it has.
 ///
 /// # Errors
-/// When a file cannot be read.
-pub(crate) async fn is_copy(file: &SourceFile, other: &SourceFile, at: &Progress) -> Result<bool> {
-    let Some(head) = at.marks.head.filter(|head| head.bytes <= file.size && file.size <= other.size) else {
-        return Ok(false);
-    };
-    let copied = async {
-        let last = file.size.saturating_sub(TAIL)..file.size;
-        Ok(fnv1a(&chunks::get(file, 0..head.bytes, true).await?) == head.hash
-            && chunks::get(file, last.clone(), true).await? == chunks::get(other, last, true).await?)
-    };
-    unless_gone(copied.await, false)
-}
-
-/// The id of a generation.
-pub(crate) fn id(url: &str, generation: u64) -> Arc<str> {
-    if generation == 0 { url.into() } else { format!("{url}#@{generation}").into() }
-}
-
-/// The URL under which a log was first read, and its generation under that name. `None` for a range.
-pub(crate) fn generation(id: &str) -> Option<(&str, u64)> {
-    match id.split_once('#') {
-        None => Some((id, 0)),
-        Some((url, number)) => Some((url, number.strip_prefix('@')?.parse().ok()?)),
+/// When they cannot be read.
+pub(crate) async fn prefix(file: &SourceFile, how: Compression, limits: Limits, most: u64) -> Result<Prefix> {
+    let size = if how == Compression::None { file.size.min(most.saturating_add(1)) } else { file.size };
+    let mut text = decompress(&Arc::new(SourceFile { size, ..file.clone() }), how, limits);
+    let mut read = Prefix::default();
+    while !read.more
+        && let Some(piece) = text.next().await.transpose()?
+    {
+        let wanted = &piece[..(most - read.length).min(piece.len() as u64) as usize];
+        read.content.push(read.length, wanted);
+        read.window.push(wanted);
+        read.length += wanted.len() as u64;
+        read.more = wanted.len() < piece.len();
     }
+    Ok(read)
 }
 
 #[cfg(test)]
@@ -278,12 +173,5 @@ mod tests {
             let short = Signature { tail: Digest::of(&text[read - 1..read]), head: None };
             assert!(again.fits(&short) && !SignatureWindow::of(b"other", b"other").fits(&short), "{read}");
         }
-    }
-
-    #[test]
-    fn a_generation_is_no_piece() {
-        assert_eq!(generation("file:///a.log"), Some(("file:///a.log", 0)));
-        assert_eq!(generation(&id("file:///a.log", 3)), Some(("file:///a.log", 3)));
-        assert_eq!(generation("file:///a.log#0-100"), None);
     }
 }

@@ -15,20 +15,38 @@ use crate::base::config::{FileFormat, SourceConfig};
 use crate::base::listing::SourceFile;
 use crate::codes;
 
+/// Why files are skipped, by URL.
+pub(crate) type Reasons = BTreeMap<Arc<str>, String>;
+
+/// An error as it is reported for a skipped file.
+pub(crate) fn reason(error: &Error) -> String {
+    format!("{} [{}]", error.message(), error.code())
+}
+
 /// The files that a subtask has skipped.
 #[derive(Debug, Default)]
 pub(crate) struct Quarantine {
-    files: BTreeMap<Arc<str>, String>,
+    files: Reasons,
+    /// Those of them that the last scan reported.
+    scanned: Reasons,
     told: Option<SetAside>,
 }
 
 impl Quarantine {
     /// Records a file as skipped.
-    pub(crate) fn add(&mut self, url: &Arc<str>, why: &Error) {
-        let reason = format!("{} [{}]", why.message(), why.code());
+    pub(crate) fn add(&mut self, url: &Arc<str>, reason: String) {
         tracing::warn!(file = %url, %reason, "a file cannot be read and is skipped; all others are read");
         self.files.insert(url.clone(), reason);
         self.tell();
+    }
+
+    /// Replaces the files that the previous scan reported.
+    pub(crate) fn set_scanned(&mut self, now: &Reasons) {
+        let before = std::mem::replace(&mut self.scanned, now.clone());
+        before.keys().filter(|url| !now.contains_key(*url)).for_each(|url| self.remove(url));
+        now.iter()
+            .filter(|(url, _)| !before.contains_key(*url))
+            .for_each(|(url, why)| self.add(url, why.clone()));
     }
 
     /// Forgets a file that was replaced or removed.

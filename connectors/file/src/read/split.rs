@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use conveyor_model::hash::fnv1a;
-use conveyor_model::{Error, Position, Positions, Result, SplitState};
+use conveyor_model::{Error, Position, Result, SplitState};
 use serde::{Deserialize, Serialize};
 
 use super::fingerprint::Content;
@@ -90,7 +90,7 @@ pub(crate) struct Progress {
     pub(crate) size: u64,
     /// Modification time, in microseconds since the Unix epoch.
     pub(crate) modified_us: i64,
-    /// For a piece, the units in the whole file; for a followed file, the units read when it ended.
+    /// For a piece, the units in the whole file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) total: Option<u64>,
     /// Identifies the file on its disk, independent of its name; 0 if unknown.
@@ -147,11 +147,6 @@ impl Progress {
         let position = serde_json::to_value(self).expect("numbers can be written as JSON");
         SplitState { position: Position(position), done, event_time_max_us: None }
     }
-
-    /// Whether the file is still the one that was read.
-    pub(crate) fn fits(&self, file: &SourceFile) -> bool {
-        self.size == file.size && self.modified_us == file.modified_us
-    }
 }
 
 /// The URL of a split id.
@@ -171,71 +166,4 @@ pub(crate) fn file_and_range(id: &str) -> (&str, Option<(u64, u64)>) {
 /// The subtask that reads the split with this number of the file with this id.
 pub(crate) fn reader_of(id: &str, number: u64, parallelism: u32) -> u32 {
     (fnv1a(url_of(id)).wrapping_add(number) % u64::from(parallelism.max(1))) as u32
-}
-
-/// Collapses the pieces of a finished file into one entry, so that state does not grow with their number.
-/// Does nothing unless every piece is present and done.
-pub(crate) fn fold(positions: &mut Positions, url: &str) {
-    let first = format!("{url}#");
-    // `$` follows `#`: all ids in between are pieces of this file.
-    let last = format!("{url}$");
-    let mut pieces: Vec<(u64, u64)> = Vec::new();
-    let (mut progress, mut event_time, mut contents) = (None, None, Vec::new());
-    for (id, state) in positions.range(first.clone()..last.clone()) {
-        let range =
-            id[first.len()..].split_once('-').and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
-        let (Some(range), true, Ok(read)) = (range, state.done, Progress::read(id, state)) else { return };
-        pieces.push(range);
-        event_time = event_time.max(state.event_time_max_us);
-        contents.push((read.content, read.next));
-        progress = Some(read);
-    }
-    pieces.sort_unstable();
-    let Some(progress) = progress else { return };
-    let total = pieces.iter().try_fold(0, |end, &(from, to)| (from == end).then_some(to));
-    if total.is_none() || total != progress.total {
-        return;
-    }
-    positions.retain(|id, _| !(*id >= first && *id < last));
-    let is_text = progress.total == Some(progress.size);
-    let content = match is_text {
-        true => Content::joined(contents.into_iter()),
-        // For columnar files, the first piece has the whole fingerprint.
-        false => contents.into_iter().find_map(|(content, _)| content),
-    };
-    let whole = SplitState {
-        event_time_max_us: event_time,
-        ..Progress { total: None, next: progress.size, content, ..progress }.state(true)
-    };
-    positions.insert(url.to_owned(), whole);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn finished_pieces_become_one_entry_and_unfinished_ones_stay() {
-        let piece = |next, total| Progress {
-            next,
-            size: 20,
-            modified_us: 7,
-            total: Some(total),
-            node: 0,
-            gone: false,
-            marks: Signature::default(),
-            content: None,
-        };
-        let mut positions = Positions::new();
-        positions.insert("file:///a#0-10".into(), piece(10, 20).state(true));
-        positions.insert("file:///a#10-20".into(), piece(12, 20).state(false));
-        positions.insert("file:///ab#0-20".into(), piece(12, 20).state(true));
-        let before = positions.clone();
-        fold(&mut positions, "file:///a");
-        assert_eq!(positions, before);
-        positions.insert("file:///a#10-20".into(), piece(20, 20).state(true));
-        fold(&mut positions, "file:///a");
-        assert_eq!(positions.keys().collect::<Vec<_>>(), ["file:///a", "file:///ab#0-20"]);
-        assert!(positions["file:///a"].done);
-    }
 }

@@ -3,8 +3,6 @@
 
 mod bounds;
 
-use std::sync::Arc;
-
 use async_trait::async_trait;
 use bytes::Bytes;
 use conveyor_formats::read::{Piece, ReadRequest};
@@ -22,7 +20,6 @@ use crate::base::chunks::Chunks;
 use crate::base::config::SourceConfig;
 use crate::base::decompress::{Compression, decompress_lines};
 use crate::base::framing::{Framing, complete_lines};
-use crate::base::listing::SourceFile;
 use crate::codes;
 
 /// Bytes initially read from the start of a file to learn its columns.
@@ -308,7 +305,7 @@ impl TextReader {
         while self.skipping {
             if self.input.is_empty() {
                 if self.eof {
-                    // The end of a record that is still growing is skipped once it arrives.
+                    // In a growing file, the end of the record is still to come.
                     self.skipping = self.grows;
                     return Ok(());
                 }
@@ -336,6 +333,10 @@ impl TextReader {
         if decoded.overlong {
             self.skipping = true;
             self.skip().await?;
+        }
+        if self.skipping {
+            // No position lies within a record. The next reader of this growing file decodes it again.
+            return Ok(Next::Wait);
         }
         let rejected = decoded.rejected.into_iter();
         let bytes = self.read - self.reported;
@@ -413,13 +414,6 @@ impl SplitReader for TextReader {
         self.offset.max(self.discard)
     }
 
-    fn grown(&mut self, size: u64) {
-        if let Input::Plain(chunks) = &mut self.from {
-            chunks.grown(size);
-            self.eof = false;
-        }
-    }
-
     fn marks(&self) -> Signature {
         self.trace.as_ref().map(SignatureWindow::marks).unwrap_or_default()
     }
@@ -435,22 +429,6 @@ impl SplitReader for TextReader {
         let last = chunks.peek(self.offset.saturating_sub(identity::TAIL)..self.offset).await?;
         *trace = SignatureWindow::of(&first, &last);
         Ok(trace.fits(marks))
-    }
-
-    async fn moved(&mut self, file: &Arc<SourceFile>) -> Result<bool> {
-        let Input::Plain(chunks) = &mut self.from else { return Ok(false) };
-        let here = chunks.moved(file).await?;
-        if here {
-            self.split.file = file.clone();
-        }
-        Ok(here)
-    }
-
-    async fn follow_unlinked(&mut self) -> Result<Option<bool>> {
-        let Input::Plain(chunks) = &mut self.from else { return Ok(None) };
-        let more = chunks.follow_unlinked().await?;
-        self.eof &= more != Some(true);
-        Ok(more)
     }
 
     fn stop_following(&mut self) {

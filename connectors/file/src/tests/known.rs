@@ -8,7 +8,7 @@ use conveyor_model::Result;
 use conveyor_model::plan::Mode;
 use serde_json::json;
 
-use super::epochs::{NONE, Pipeline, date, gzip, gzip_copy, ids, path, write};
+use super::epochs::{NONE, Pipeline, date, fill, gzip, gzip_copy, ids, path, write};
 
 const FILES: usize = 4;
 
@@ -212,5 +212,67 @@ async fn a_half_read_file_is_read_on_whatever_its_name_and_date_are_by_then() {
                 assert!(pipeline.splits[&199].ends_with("/a.ndjson"), "rows keep their identity");
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn a_link_to_a_folder_a_compressed_twin_and_uncommitted_files_add_no_rows() {
+    let mut pipeline = Pipeline::new(0);
+    let input = pipeline.input.clone();
+    fill(&input.join("march"), 0..2);
+    fill(&input.join("_temporary/0"), 0..1);
+    gzip_copy(&path(&input.join("march"), 1));
+    std::os::unix::fs::symlink("march", input.join("current")).unwrap();
+    std::os::unix::fs::symlink(".", input.join("again")).unwrap();
+    pipeline.config["path"] = json!(input.join("**/*.ndjson*"));
+    assert_eq!(pipeline.job().await.unwrap(), [0, 1]);
+    assert!(pipeline.splits[&0].ends_with("/in/march/0000.ndjson"));
+    assert_eq!(pipeline.job().await.unwrap(), NONE);
+}
+
+#[tokio::test]
+async fn a_file_that_has_grown_is_a_changed_one_under_its_next_name_too() {
+    let renames: [fn(&Path); 2] =
+        [gzip, |file| fs::rename(file, file.with_file_name("final.ndjson")).unwrap()];
+    for rename in renames {
+        let mut pipeline = Pipeline::new(1);
+        pipeline.job().await.unwrap();
+        fs::write(path(&pipeline.input, 0), lines(2)).unwrap();
+        rename(&path(&pipeline.input, 0));
+        assert_eq!(pipeline.job().await.unwrap_err().code(), "file-changed");
+        pipeline.config["follow"] = json!(true);
+        pipeline.start(Mode::Streaming).await.unwrap();
+        assert_eq!(pipeline.catch_up().await.unwrap(), [1]);
+    }
+}
+
+#[tokio::test]
+async fn a_cut_file_is_set_aside_and_may_be_removed_or_completed() {
+    let mut pipeline = Pipeline::new(0);
+    pipeline.parallelism = 1;
+    let (file, packed) =
+        (pipeline.input.join("0.ndjson.zst"), |text: &str| zstd::encode_all(text.as_bytes(), 1).unwrap());
+    let whole = [packed(&lines(3)), packed("{\"id\":3}\n")].concat();
+    fs::write(&file, &whole[..packed(&lines(3)).len() + 5]).unwrap();
+    pipeline.start(Mode::Streaming).await.unwrap();
+    assert_eq!(pipeline.catch_up().await.unwrap(), [0, 1, 2]);
+    assert_eq!(pipeline.running[0].set_aside().unwrap().count, 1);
+    fs::remove_file(&file).unwrap();
+    pipeline.start(Mode::Streaming).await.unwrap();
+    fs::write(&file, whole).unwrap();
+    assert_eq!(pipeline.catch_up().await.unwrap(), [3]);
+    assert_eq!(pipeline.job().await.unwrap(), NONE);
+}
+
+#[tokio::test]
+async fn a_delta_table_is_refused_once_it_has_removed_a_file_that_would_be_read() {
+    let mut pipeline = Pipeline::new(0);
+    let input = pipeline.input.clone();
+    ["_delta_log", "day=1"].iter().for_each(|name| fs::create_dir(input.join(name)).unwrap());
+    fs::write(input.join("day=1/a b.parquet"), "PAR1").unwrap();
+    for (version, action, code) in [(0, "add", None), (1, "remove", Some("delta-table"))] {
+        let commit = json!({action: {"path": "day=1/a%20b.parquet"}});
+        fs::write(input.join(format!("_delta_log/{version:020}.json")), commit.to_string()).unwrap();
+        assert_eq!(pipeline.start(Mode::Job).await.err().as_ref().map(|error| error.code()), code);
     }
 }

@@ -55,7 +55,8 @@ async fn a_name_with_a_line_break_is_named() {
     let dir = tempfile::tempdir().unwrap();
     append(&dir.path().join("1.csv"), "a\n1\n");
     append(&dir.path().join("2\n.txt"), "x");
-    for path in [text(dir.path()), format!("{}/*.csv", text(dir.path()))] {
+    assert_eq!(super::read_path(&json!({"path": dir.path().join("*.csv")})).await, ["a=1"]);
+    for path in [text(dir.path()), format!("{}/*.txt", text(dir.path()))] {
         let error = open(&json!({"path": path}), Mode::Job, Positions::new()).await.err().unwrap();
         assert_eq!(error.code(), "file-name-unusable", "{error}");
         assert!(error.to_string().contains("2\\n.txt"), "{error}");

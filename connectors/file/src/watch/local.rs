@@ -1,15 +1,15 @@
 //! Scans a local path folder by folder, and detects changes since the last scan.
 
 use std::collections::{BTreeMap, HashMap};
-use std::path::{Path as FsPath, PathBuf};
+use std::path::Path as FsPath;
 use std::sync::Arc;
 
 use conveyor_model::Result;
 
 use super::events::{EventListener, Events};
-use super::folder::{self, Content, Entry, Known, Stamp};
-use super::matcher::Matcher;
 use super::{Changes, Found};
+use crate::base::folder::{self, Content, Entry, Known, Stamp, Unreadable, join, on_disk};
+use crate::base::matcher::Matcher;
 use crate::base::store::{Location, Store, io_error};
 
 /// How long a folder may gain entries without its stamp changing: some file systems have 2 s resolution.
@@ -36,6 +36,8 @@ pub(super) struct Local {
     notes: Option<EventListener>,
     /// A scan failed, so changes may have been missed.
     torn: bool,
+    /// What could not be listed, as of the last full scan or later.
+    pub(super) unreadable: Unreadable,
 }
 
 impl Local {
@@ -54,6 +56,7 @@ impl Local {
             folders: BTreeMap::new(),
             notes,
             torn: false,
+            unreadable: Unreadable::new(),
         })
     }
 
@@ -94,7 +97,13 @@ impl Local {
             }
             Some(Events { all: true, .. }) => self.scan(base, true, now_us, changes)?,
             Some(Events { paths, .. }) => {
-                paths.iter().try_for_each(|path| self.touch(path, now_us, changes))?;
+                // A listing tells an unreadable entry from an unreadable disk.
+                if paths
+                    .iter()
+                    .any(|path| path.to_str().is_none() || self.touch(path, now_us, changes).is_err())
+                {
+                    self.scan(base, true, now_us, changes)?;
+                }
             }
             None => self.look_at_stamps(now_us, changes)?,
         }
@@ -203,6 +212,7 @@ impl Local {
 
     /// Reads a folder, and those below it that are new, or all of them.
     fn scan(&mut self, start: String, all: bool, now_us: u64, changes: &mut Changes) -> Result<()> {
+        self.unreadable.retain(|_, _| !all);
         let mut open = vec![start];
         while let Some(path) = open.pop() {
             if !self.shape.below(&path).is_some_and(|names| self.shape.enters(&names)) {
@@ -212,7 +222,7 @@ impl Local {
             if self.notes.as_mut().is_some_and(|notes| !notes.enter(&on_disk(&path))) {
                 self.notes = None;
             }
-            let Some(content) = self.read(&path)? else {
+            let Some(content) = folder::matching(&self.shape, &path, &mut self.unreadable)? else {
                 self.lose(&path, changes);
                 continue;
             };
@@ -226,19 +236,6 @@ impl Local {
             self.compare(&path, content, now_us, changes)?;
         }
         Ok(())
-    }
-
-    /// Lists a folder, or the single file at a path.
-    fn read(&self, path: &str) -> Result<Option<Content>> {
-        let content = folder::read(path)?;
-        if content.is_some() || !self.shape.plain || path != self.shape.base {
-            return Ok(content);
-        }
-        let failed = |e| io_error(e, &format!("file:///{path}"));
-        let Some(stamp) = Stamp::now(&on_disk(path)).map_err(failed)? else { return Ok(None) };
-        let file = Entry::now(&on_disk(path)).map_err(failed)?;
-        let files = file.map(|file| vec![file.named_by_folder()]);
-        Ok(files.map(|files| Content { stamp, files, folders: Vec::new() }))
     }
 
     /// Forgets subfolders that have disappeared.
@@ -255,9 +252,6 @@ impl Local {
     }
 
     fn compare(&mut self, path: &str, content: Content, now_us: u64, changes: &mut Changes) -> Result<()> {
-        // An unusable name fails the scan before anything is forgotten.
-        let paths = content.files.iter().map(|entry| folder::path(&self.store, path, &entry.name));
-        let paths = paths.collect::<Result<Vec<_>>>()?;
         let before = self.folders.remove(path);
         let since_us = match &before {
             Some(folder) if folder.stamp == content.stamp => folder.since_us,
@@ -266,8 +260,9 @@ impl Local {
         let mut before = before.map(|folder| folder.files).unwrap_or_default();
         let mut files = HashMap::with_capacity(before.len());
         let (folder, found): (Arc<str>, _) = (path.into(), self.finder());
-        for (entry, file) in content.files.into_iter().zip(paths) {
-            if !self.names(file.as_ref()) {
+        for entry in content.files {
+            let file = folder::path(&self.store, path, &entry.name)?;
+            if self.before.iter().any(|shape| shape.names_path(file.as_ref())) {
                 continue;
             }
             let known = entry.known(&self.store.url(&file));
@@ -280,14 +275,4 @@ impl Local {
         self.folders.insert(path.to_owned(), Folder { stamp: content.stamp, since_us, files });
         Ok(())
     }
-}
-
-/// A name below a folder of the store.
-fn join(folder: &str, name: &str) -> String {
-    if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
-}
-
-/// The OS path for a store path.
-fn on_disk(path: &str) -> PathBuf {
-    FsPath::new("/").join(path)
 }

@@ -29,11 +29,6 @@ impl Quiescence {
         now - seen.1
     }
 
-    /// Forgets all files but these.
-    pub(crate) fn keep(&mut self, files: &BTreeMap<Arc<str>, Arc<SourceFile>>) {
-        self.0.retain(|url, _| files.contains_key(url));
-    }
-
     /// Forgets all files but those with these URLs.
     pub(crate) fn keep_only(&mut self, urls: &BTreeSet<Arc<str>>) {
         self.0.retain(|url, _| urls.contains(url));

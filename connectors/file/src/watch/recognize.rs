@@ -12,13 +12,15 @@ use conveyor_model::{Error, Result};
 use super::Found;
 use super::record::{Metadata, Presence, Record};
 use super::scan::Scanner;
-use crate::base::config::{OnReplace, SourceConfig};
+use crate::base::config::{FileFormat, OnReplace, SourceConfig};
+use crate::base::folder;
 use crate::base::listing::SourceFile;
 use crate::base::store::file_changed;
+use crate::codes;
 use crate::read::fingerprint::{Content, holds, last_name, measure, twins, unpacked};
-use crate::read::identity::GONE;
+use crate::read::identity::{GONE, prefix};
 use crate::read::split::Split;
-use crate::read::{self, quarantine};
+use crate::read::{self, delta, quarantine, sniff};
 
 /// What a file turns out to be.
 enum Verdict {
@@ -48,6 +50,13 @@ impl Scanner {
                 }
                 !known
             });
+        }
+        self.denied.clear();
+        let files: Vec<_> = come.iter().map(|(file, _)| file.clone()).collect();
+        let was_read = |url: &str| self.shared.records.lock().get(url).is_some();
+        if let Err(error) = delta::check(&files, &self.config, self.context.mode, was_read).await {
+            self.undecided.extend(come.into_iter().map(|(_, found)| found));
+            return Err(error);
         }
         let (mut unknown, mut error) = (Vec::new(), None);
         for (file, found) in come {
@@ -81,7 +90,7 @@ impl Scanner {
         let matches = |record: &Record| {
             let (before, named) = (&record.metadata, record.url == file.url);
             let is_it = match by_node {
-                true => before.same_node(&now) && (named || now.node != 0),
+                true => before.same_node(&now) && (named || now.node != 0 && before.node != 0),
                 // As after a copy to another disk. Where names are reused, the content has to decide.
                 false => {
                     named
@@ -89,7 +98,7 @@ impl Scanner {
                         && self.config.on_replace == OnReplace::Error
                 }
             };
-            is_it && record.presence != Presence::Here && before.same_version(&now)
+            is_it && !record.damaged && record.presence != Presence::Here && before.same_version(&now)
         };
         let mut records = self.shared.records.lock();
         let ids = records.with_keys(&now.keys(&file.url)[..2]);
@@ -101,6 +110,8 @@ impl Scanner {
     fn candidates(&self, file: &SourceFile, is_copy: bool) -> Vec<(Arc<str>, Record)> {
         let (now, records) = (Metadata::of(file), self.shared.records.lock());
         let mut ids = records.with_keys(&now.keys(&file.url));
+        // A record may have been made without creation times.
+        ids.extend(records.with_keys(&Metadata { node: 0, ..now }.keys(&file.url)[1..2]));
         // A compressor removes the original only when the copy is complete.
         ids.extend(twins(&file.url).into_iter().filter_map(|name| records.named(name)));
         ids.sort_unstable();
@@ -113,7 +124,8 @@ impl Scanner {
             let moved = before.modified_us == now.modified_us
                 && (renamed || last_name(&record.url) == last_name(&file.url));
             unpacked(&record.url) == unpacked(&file.url)
-                || before.same_node(&now) && (now.node != 0 || before.inode != 0 && before.same_version(&now))
+                || before.same_node(&now)
+                    && (now.node != 0 && before.node != 0 || before.inode != 0 && before.same_version(&now))
                 || moved && record.presence != Presence::Excluded
         };
         let related =
@@ -132,6 +144,13 @@ impl Scanner {
 
     async fn match_content(&mut self, file: &Arc<SourceFile>, is_copy: bool, first: bool) -> Result<Verdict> {
         let streaming = self.context.mode == Mode::Streaming;
+        if streaming
+            && let Err(e) = folder::open(file).await
+            && e.code() == codes::FILE_NOT_ACCESSIBLE
+        {
+            self.denied.insert(file.url.clone(), quarantine::reason(&e));
+            return Ok(Verdict::Later);
+        }
         // Objects in a store appear atomically.
         let settled = !(streaming && file.store.local)
             || self.settling.is_quiescent(file, &self.config, &*self.context.clock).await?;
@@ -155,12 +174,20 @@ impl Scanner {
             Presence::Here => self.shared.records.lock().add_copy(&id, file),
             _ => self.shared.records.lock().attach(&id, file),
         }
+        if record.damaged && !first {
+            self.queue_rest(&id, &record, file).await?;
+        }
         Ok(Verdict::Known)
     }
 
     /// Queues a file that no record matches, unless it is being compressed. False if it has to wait.
     async fn admit(&mut self, file: &Arc<SourceFile>, settled: bool) -> Result<bool> {
         let mut earlier = self.candidates(file, false);
+        for (_, record) in earlier.iter().filter(|_| self.config.on_replace == OnReplace::Error) {
+            if has_grown(record, file, &self.config).await {
+                return Err(replaced(&file.url));
+            }
+        }
         earlier.retain(|(_, record)| record.url == file.url);
         for (id, record) in earlier.iter().filter(|(_, record)| record.presence == Presence::Displaced) {
             if record.whole().is_none() {
@@ -178,7 +205,7 @@ impl Scanner {
         }
         if self.is_being_compressed(file).await? {
             // It gets no record, so it is examined again when it changes and at each start.
-            tracing::warn!(file = %file.url, "an incomplete compressed file is next to its original: it is left out until it is complete");
+            tracing::warn!(file = %file.url, "a compressed file is left out while it is incomplete or equal to the original next to it");
             return Ok(true);
         }
         let ordered = self.context.ordered;
@@ -197,15 +224,31 @@ impl Scanner {
         Ok(true)
     }
 
-    /// Whether a file does not decompress to its end while its original is still here, as while `gzip` runs.
+    /// Whether a file is incomplete or equal to its original, which is still here, as while `gzip` runs.
     async fn is_being_compressed(&self, file: &Arc<SourceFile>) -> Result<bool> {
         let original = unpacked(&file.url);
         let has_original = self.shared.records.lock().named(fnv1a(original)).is_some();
         if !file.store.local || original == &*file.url || !has_original {
             return Ok(false);
         }
-        Ok(file.size == 0 || measure(file, &self.config, None).await?.is_none())
+        let unread = self.shared.records.lock().unfinished(original);
+        Ok(match (measure(file, &self.config, None).await?.filter(|_| file.size > 0), unread) {
+            (Some(found), Some(unread)) => {
+                measure(&unread, &self.config, Some(&[found.0])).await? == Some(found)
+            }
+            (found, _) => found.is_none(),
+        })
     }
+}
+
+/// Whether a file is one that was read, and was then appended to and renamed or compressed.
+async fn has_grown(record: &Record, file: &Arc<SourceFile>, config: &SourceConfig) -> bool {
+    let is_related = file.node != 0 && record.metadata.node == file.node
+        || twins(&file.url).contains(&fnv1a(&*record.url));
+    let Some(read) = record.whole().filter(|read| is_related && read.next > 0) else { return false };
+    let Ok(FileFormat::Text(_, how)) = sniff::format_of(file, config).await else { return false };
+    let found = prefix(file, how, config.limits(), read.next).await;
+    found.is_ok_and(|found| found.more && Some(found.content) == read.content)
 }
 
 /// The first of these records whose content a file has.

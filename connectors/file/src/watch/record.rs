@@ -8,7 +8,7 @@ use std::sync::Arc;
 use conveyor_model::hash::{fnv1a, mix64};
 use serde::{Deserialize, Serialize};
 
-use super::folder::version;
+use crate::base::folder::{Entry, version};
 use crate::base::listing::SourceFile;
 use crate::read::fingerprint::{Content, last_name, unpacked};
 use crate::read::identity::Signature;
@@ -31,6 +31,10 @@ impl Metadata {
         Self { size: file.size, modified_us: file.modified_us, node: file.node, inode }
     }
 
+    pub(super) fn listed(entry: &Entry) -> Self {
+        Self { size: entry.size, modified_us: entry.modified_us, node: entry.node(), inode: entry.inode }
+    }
+
     /// Whether length and modification time are equal.
     pub(super) fn same_version(&self, now: &Self) -> bool {
         (self.size, self.modified_us) == (now.size, now.modified_us)
@@ -38,7 +42,8 @@ impl Metadata {
 
     /// Whether all that is known of their place on the disk is equal.
     pub(super) fn same_node(&self, now: &Self) -> bool {
-        self.node == now.node && (self.inode == 0 || self.inode == now.inode)
+        (self.node == now.node || self.inode != 0 && (self.node == 0 || now.node == 0))
+            && (self.inode == 0 || self.inode == now.inode)
     }
 
     /// Index keys for a file at `url`: by its name without compression, by its place on the disk, and by its date,
@@ -115,6 +120,26 @@ pub(super) struct Record {
     pub(super) presence: Presence,
     /// The splits that have delivered something, by their start.
     pub(super) parts: Vec<Part>,
+    /// Its rest could not be read, so it may be removed.
+    pub(super) damaged: bool,
+    /// Present while the file is followed.
+    pub(super) log: Option<Box<Log>>,
+}
+
+/// What is also remembered of a followed file, which is one generation of a log.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Log {
+    /// The URL by which the paths match the log.
+    pub(super) name: Arc<str>,
+    /// The URL of its newest generation: `name`, or the target if that is a link.
+    pub(super) live: Arc<str>,
+    /// Generations outside the paths are read if they were modified after this time.
+    pub(super) since_us: Option<i64>,
+    /// The file repeats the beginning of another, so it delivered no rows.
+    pub(super) copy: bool,
+    #[serde(skip)]
+    pub(super) marks: Signature,
 }
 
 /// A part with its file's metadata: a position as all releases write it, and fields that they ignore.
@@ -130,15 +155,28 @@ pub(super) struct Stored {
     url: Option<Arc<str>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     gone_us: Option<i64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    damaged: bool,
+    /// Replaces `url` for a followed file, since earlier releases discard the marks of positions with a `url`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    place: Option<Arc<str>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) log: Option<Box<Log>>,
 }
 
 impl Stored {
     /// The file's record, without parts. Its presence is to be checked against a listing.
-    pub(super) fn record(&self, id: &Arc<str>, now_us: i64) -> Record {
+    pub(super) fn record(&self, id: &Arc<str>, now_us: i64, follows: bool) -> Record {
         let Progress { size, modified_us, node, gone, .. } = self.at;
         let first = || if id.contains('#') { url_of(id).into() } else { id.clone() };
+        let url = self.url.clone().or(self.place.clone()).unwrap_or_else(first);
+        let since_us = (self.at.next > 0).then_some(modified_us);
+        let new = || Log { name: url.clone(), live: url.clone(), since_us, ..Log::default() };
+        let log = || Log { marks: self.at.marks, ..self.log.as_deref().cloned().unwrap_or_else(new) };
         Record {
-            url: self.url.clone().unwrap_or_else(first),
+            log: follows.then(|| Box::new(log())),
+            damaged: self.damaged,
+            url,
             metadata: Metadata { size, modified_us, node, inode: self.inode.unwrap_or(0) },
             presence: if gone { Presence::Gone(self.gone_us.unwrap_or(now_us)) } else { Presence::Here },
             parts: Vec::new(),
@@ -153,6 +191,8 @@ impl Record {
             url: file.url.clone(),
             metadata: Metadata::of(file),
             presence: Presence::Here,
+            damaged: false,
+            log: None,
             parts: Vec::new(),
         }
     }
@@ -193,7 +233,8 @@ impl Record {
     pub(super) fn progress(&self, part: &Part) -> Progress {
         let Metadata { size, modified_us, node, .. } = self.metadata;
         let (next, content, total) = (part.next, part.content, part.piece.as_ref().map(|piece| piece.total));
-        Progress { next, size, modified_us, total, node, gone: false, marks: Signature::default(), content }
+        let marks = self.log.as_ref().map(|log| log.marks).unwrap_or_default();
+        Progress { next, size, modified_us, total, node, gone: false, marks, content }
     }
 
     /// A part as it is stored. Only a file that is `finished` is stored as gone, so that no other one expires.
@@ -202,10 +243,14 @@ impl Record {
             Presence::Gone(since_us) if finished => Some(since_us),
             _ => None,
         };
+        let url = (*self.url != *url_of(id)).then(|| self.url.clone());
         Stored {
             at: Progress { gone: gone_us.is_some(), ..self.progress(part) },
             inode: Some(self.metadata.inode).filter(|inode| *inode != 0),
-            url: (*self.url != *url_of(id)).then(|| self.url.clone()),
+            url: url.clone().filter(|_| self.log.is_none()),
+            place: url.filter(|_| self.log.is_some()),
+            damaged: self.damaged,
+            log: self.log.clone(),
             gone_us,
         }
     }

@@ -9,13 +9,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use conveyor_model::hash::fnv1a;
-use conveyor_model::source::RecordChange;
+use conveyor_model::source::{RECORDS_POSITION, RecordChange};
 use conveyor_model::{Position, Positions, SplitState};
+use serde_json::json;
 
 use super::record::{Metadata, Part, Presence, Record};
 use super::unread::{Unread, UnreadFile};
 use crate::base::listing::SourceFile;
-use crate::read::identity;
 use crate::read::resume::LEFT_OUT;
 use crate::read::split::{Progress, Split, file_and_range, reader_of, url_of};
 
@@ -80,7 +80,7 @@ pub(super) struct Records {
     subtasks: BTreeMap<u32, Subtask>,
     parallelism: u32,
     /// Finished splits are saved in keyed state. Otherwise they are positions.
-    keyed: bool,
+    pub(super) keyed: bool,
     /// Increases whenever a file is removed or its presence changes.
     pub(super) revision: u64,
     tickets: u64,
@@ -204,6 +204,19 @@ impl Records {
         }
     }
 
+    /// Adds or replaces the record of a file that is not queued.
+    pub(super) fn put(&mut self, id: &Arc<str>, record: Record) {
+        self.take(id);
+        self.partial.remove(id);
+        self.partial.extend(record.whole().is_none().then(|| id.clone()));
+        self.insert(id, record);
+    }
+
+    /// The file with this URL, if it is not read to its end.
+    pub(super) fn unfinished(&self, url: &str) -> Option<Arc<SourceFile>> {
+        Some(self.unfinished.get(&self.named(fnv1a(url))?)?.file.clone())
+    }
+
     /// Records where a file is now. Its queued splits follow it.
     pub(super) fn attach(&mut self, id: &Arc<str>, file: &Arc<SourceFile>) {
         self.update(id, |record| {
@@ -262,7 +275,7 @@ impl Records {
             return url.clone();
         }
         let seconds = (file.modified_us / 1_000_000).max(1).unsigned_abs();
-        let mut ids = (seconds..u64::MAX).map(|number| identity::id(url, number));
+        let mut ids = (seconds..u64::MAX).map(|number| Arc::<str>::from(format!("{later}{number}")));
         ids.find(|id| !self.files.contains_key(id)).expect("there are fewer files than numbers")
     }
 
@@ -383,6 +396,10 @@ impl Records {
     /// Notes that a file cannot be read.
     pub(super) fn skip(&mut self, id: &Arc<str>) {
         self.set_first_time(id, None);
+        if self.partial.contains(id) {
+            self.unfinished.remove(id);
+            self.update(id, |record| record.damaged = true);
+        }
         self.unfinished.entry(id.clone()).and_modify(|file| {
             file.skipped = true;
             file.unread.clear();
@@ -426,12 +443,19 @@ impl Records {
                 let stored = record.stored(id, part, !self.partial.contains(id));
                 let position =
                     Position(serde_json::to_value(stored).expect("a record can be written as JSON"));
-                // A split that the paths exclude does not hold back the watermark.
-                let left_out = !part.done && record.presence == Presence::Excluded;
+                // A split that is excluded or unreadable does not hold back the watermark.
+                let left_out = !part.done && (record.damaged || record.presence == Presence::Excluded);
                 let split = format!("{}{}", if left_out { LEFT_OUT } else { "" }, part.split(id));
                 let (done, event_time_max_us) = (part.done || left_out, part.event_time_us);
                 positions.insert(split, SplitState { position, done, event_time_max_us });
             }
+        }
+        if self.keyed {
+            // Earlier releases can parse this, and then report its id as a missing file.
+            let position = Position(json!({"next": 0, "size": 0, "modifiedUs": 0}));
+            let event_time_max_us = self.event_times.get(&subtask).copied();
+            let state = SplitState { position, done: true, event_time_max_us };
+            positions.insert(format!("{RECORDS_POSITION}{subtask}"), state);
         }
         positions
     }

@@ -21,10 +21,10 @@ use serde_json::Value;
 
 use self::sketch::{Sketch, number};
 use super::Found;
-use super::folder::{Entry, Known};
 use super::scan::Scanner;
 use super::scope::{Homes, Scope};
 use crate::base::config::SourceConfig;
+use crate::base::folder::{Entry, Known};
 use crate::codes;
 use crate::read::fingerprint::{last_name, measure, twins};
 use crate::read::split::{Progress, Split, url_of};
@@ -78,10 +78,6 @@ struct Folders {
 pub(super) struct Summaries(BTreeMap<Vec<String>, Vec<Summary>>);
 
 impl Summaries {
-    pub(super) fn are_in(positions: &Positions) -> bool {
-        positions.keys().any(|id| id.starts_with(ID))
-    }
-
     /// Takes them out of restored positions.
     ///
     /// # Errors

@@ -7,10 +7,10 @@ use conveyor_model::Result;
 use futures::TryStreamExt as _;
 use object_store::path::Path;
 
-use super::folder::{Entry, Known, version};
-use super::matcher::Matcher;
 use super::{Changes, Found};
+use crate::base::folder::{Entry, Known, version};
 use crate::base::listing::{self, SourceFile};
+use crate::base::matcher::Matcher;
 use crate::base::store::{Location, Store, store_error};
 use crate::codes;
 
@@ -35,7 +35,7 @@ pub(super) struct Remote {
     /// Versions of announced objects, by URL hash.
     told: HashMap<u64, u64>,
     /// When the next full listing is due, in monotonic microseconds.
-    next_us: u64,
+    pub(super) next_us: u64,
 }
 
 impl Remote {

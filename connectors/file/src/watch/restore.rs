@@ -8,50 +8,62 @@ use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::source::{RECORDS_POSITION, SavedRecords, SourceContext};
-use conveyor_model::{Error, Kind, Positions, Result, SplitState};
+use conveyor_model::{Error, Kind, Positions, Result};
 use serde::Deserialize as _;
 
 use super::Found;
 use super::local::Local;
-use super::record::{Part, Presence, Record, Stored};
+use super::record::{Metadata, Part, Presence, Record, Stored};
 use super::records::Records;
 use super::released::Summaries;
 use super::scan::Scanner;
 use super::scope::Scope;
-use crate::base::config::{SourceConfig, by_name};
+use crate::base::config::by_name;
 use crate::base::listing::{SourceFile, vanished};
 use crate::base::store::{not_found, unescape};
 use crate::codes;
 use crate::read::fingerprint::{Content, measure, unpacked};
 use crate::read::quarantine::is_unread;
 use crate::read::resume;
-use crate::read::split::{Piece, file_and_range, reader_of, url_of};
+use crate::read::split::{Piece, file_and_range, reader_of};
 
 /// Most files, and most bytes, that one start reads for fingerprints that an earlier release did not save.
 const COMPLETED: (usize, u64) = (10_000, 1 << 30);
 
 /// Records as they were saved.
 #[derive(Default)]
-struct Restored {
-    files: BTreeMap<Arc<str>, Record>,
+pub(super) struct Restored {
+    pub(super) files: BTreeMap<Arc<str>, Record>,
     /// Ids of the splits that have to be saved again, or removed.
     changed: Vec<Arc<str>>,
-    event_times: BTreeMap<u32, i64>,
+    pub(super) event_times: BTreeMap<u32, i64>,
+    /// Whether the files are followed now.
+    follows: bool,
+    /// They were followed, so one subtask saved them all.
+    followed: bool,
 }
 
 impl Restored {
     /// Reads keyed state and positions, and joins the pieces of finished files.
-    fn read(positions: Positions, saved: Option<&SavedRecords>, context: &SourceContext) -> Result<Self> {
-        let (mut all, parallelism) = (Self::default(), context.parallelism.max(1));
+    fn read(
+        positions: Positions,
+        saved: Option<&SavedRecords>,
+        context: &SourceContext,
+        follows: bool,
+    ) -> Result<Self> {
+        let (mut all, parallelism) = (Self { follows, ..Self::default() }, context.parallelism.max(1));
         for (split, value) in saved.iter().flat_map(|saved| saved.entries.iter()) {
-            let stored = serde_json::from_slice(value).map_err(|e| unreadable(split).because(e))?;
-            if !saved.is_some_and(|saved| saved.kept) || file_and_range(split).1.is_some() {
+            let stored: Stored = serde_json::from_slice(value).map_err(|e| unreadable(split).because(e))?;
+            all.followed |= stored.log.is_some();
+            if all.followed || !saved.is_some_and(|saved| saved.kept) || file_and_range(split).1.is_some() {
                 all.changed.push(split.clone());
             }
             all.add(split, &stored, (true, None), context);
         }
         // What was skipped is looked at as if it had just arrived.
-        for (split, state) in positions.iter().filter(|(split, state)| !is_unread(split, state)) {
+        for (split, state) in positions.iter().filter(|(split, state)| {
+            follows && state.position.0.get("log").is_some() || !is_unread(split, state)
+        }) {
             let reader = match split.strip_prefix(RECORDS_POSITION) {
                 Some(number) => number.parse::<u32>().unwrap_or(0) % parallelism,
                 None => {
@@ -90,7 +102,10 @@ impl Restored {
             range.zip(stored.at.total).map(|((start, end), total)| Box::new(Piece { start, end, total }));
         let (subtask, next, content) =
             (reader_of(&id, 0, context.parallelism), stored.at.next, stored.at.content);
-        let record = self.files.entry(id).or_insert_with_key(|id| stored.record(id, context.clock.wall_us()));
+        let record = self
+            .files
+            .entry(id)
+            .or_insert_with_key(|id| stored.record(id, context.clock.wall_us(), self.follows));
         record.set(Part { piece, subtask, done, next, content, event_time_us });
     }
 
@@ -102,7 +117,8 @@ impl Restored {
         for (id, record) in &mut self.files {
             let was_here = record.presence == Presence::Here;
             let at = listed.get(&fnv1a(&*record.url)).copied();
-            let is_same = |at: &usize| !unchanged[*at] && record.metadata == listing[*at].entry.metadata();
+            let is_same =
+                |at: &usize| !unchanged[*at] && record.metadata == Metadata::listed(&listing[*at].entry);
             if let Some(at) = at.filter(|_| was_here).filter(is_same) {
                 unchanged[at] = true;
                 continue;
@@ -157,8 +173,11 @@ impl Scanner {
         for split in restored.changed {
             // Any subtask may have saved a piece.
             let reader = reader_of(&split, 0, parallelism);
-            let subtasks =
-                if file_and_range(&split).1.is_some() { 0..parallelism } else { reader..reader + 1 };
+            let subtasks = if restored.followed || file_and_range(&split).1.is_some() {
+                0..parallelism
+            } else {
+                reader..reader + 1
+            };
             subtasks.for_each(|subtask| records.mark_split(subtask, split.clone()));
         }
         let wanted = wanted_files(&records, &listing);
@@ -177,10 +196,15 @@ impl Scanner {
     }
 
     /// After an earlier run, a job's input may have been moved away.
-    async fn first_listing(&mut self, has_run: bool) -> Result<Vec<Found>> {
+    pub(super) async fn first_listing(&mut self, has_run: bool) -> Result<Vec<Found>> {
         let streaming = self.context.mode == Mode::Streaming;
         let (changes, error) = self.look(streaming || has_run).await;
         error.map_or(Ok(()), Err)?;
+        if !streaming
+            && let Some((_, error)) = self.locals.iter_mut().find_map(|local| local.unreadable.pop_first())
+        {
+            return Err(error);
+        }
         let mut missing = self.locals.iter().filter_map(Local::missing);
         match missing.find(|url| !(streaming || has_run && may_be_absent(url))) {
             Some(url) => Err(not_found(&url)),
@@ -188,7 +212,8 @@ impl Scanner {
         }
     }
 
-    async fn restore(
+    /// Reads what any release has saved.
+    pub(super) async fn restore(
         &self,
         mut positions: Positions,
         saved: Option<&SavedRecords>,
@@ -203,7 +228,12 @@ impl Scanner {
         let summaries = Summaries::take(&mut positions)?;
         let mut positions = resume::recall(positions);
         summaries.migrate(self, listing, &mut positions, secrets).await?;
-        Restored::read(positions, saved, &self.context)
+        Restored::read(
+            positions,
+            saved,
+            &self.context,
+            self.config.follow && self.context.mode == Mode::Streaming,
+        )
     }
 
     /// Queues the rest of the files that are partly read, before the new ones.
@@ -214,6 +244,9 @@ impl Scanner {
         for (id, record) in partial {
             let file = listed.get(&fnv1a(&*record.url)).filter(|_| record.presence == Presence::Here);
             let Some(file) = file else {
+                if record.damaged {
+                    continue;
+                }
                 let excluded = record.presence == Presence::Excluded;
                 if !excluded || !resume::is_there(&record.url, &self.config.store, secrets).await? {
                     return Err(vanished(&record.url));
@@ -221,14 +254,26 @@ impl Scanner {
                 tracing::warn!(file = %record.url, "the path now excludes a partly read file: it is not resumed");
                 continue;
             };
-            let begun: Vec<Piece> =
-                record.parts.iter().filter_map(|part| part.piece.as_deref().copied()).collect();
-            let splits = resume::splits(file, &self.config, self.context.ordered, &begun).await?;
-            self.shared.records.lock().enqueue(&id, file, splits, self.context.ordered);
+            self.queue_rest(&id, &record, file).await?;
         }
         subtasks
             .zip(new)
             .for_each(|(subtask, new)| self.shared.records.lock().queue(subtask).rotate_left(new));
+        Ok(())
+    }
+
+    pub(super) async fn queue_rest(
+        &self,
+        id: &Arc<str>,
+        record: &Record,
+        file: &Arc<SourceFile>,
+    ) -> Result<()> {
+        let begun: Vec<Piece> =
+            record.parts.iter().filter_map(|part| part.piece.as_deref().copied()).collect();
+        let splits = resume::splits(file, &self.config, self.context.ordered, &begun).await?;
+        let mut records = self.shared.records.lock();
+        records.update(id, |record| record.damaged = false);
+        records.enqueue(id, file, splits, self.context.ordered);
         Ok(())
     }
 
@@ -278,39 +323,6 @@ fn has_records(positions: &Positions) -> bool {
     positions.keys().any(|split| split.starts_with(RECORDS_POSITION))
 }
 
-/// Converts what was saved to one position for each file, under its current name, as followed logs have it.
-///
-/// # Errors
-/// When files cannot be listed, or it cannot be determined which were read.
-pub(crate) async fn as_positions(
-    context: &SourceContext,
-    config: &SourceConfig,
-    saved: Option<&SavedRecords>,
-    secrets: &dyn Secrets,
-) -> Result<Positions> {
-    let positions = context.restore.clone();
-    let renamed = positions.values().any(|state| state.position.0.get("url").is_some());
-    if !renamed && !has_records(&positions) && !Summaries::are_in(&positions) {
-        return Ok(positions);
-    }
-    let mut scanner = Scanner::new(context, config, secrets, Arc::default())?;
-    let listing = scanner.first_listing(true).await?;
-    let mut positions = Positions::new();
-    for (id, record) in scanner.restore(context.restore.clone(), saved, &listing, secrets).await?.files {
-        let id = if *record.url == *url_of(&id) { id } else { record.url.clone() };
-        for part in &record.parts {
-            let state = SplitState {
-                event_time_max_us: part.event_time_us,
-                ..record.progress(part).state(part.done)
-            };
-            if record.presence == Presence::Here {
-                positions.insert(part.split(&id).to_string(), state);
-            }
-        }
-    }
-    Ok(positions)
-}
-
 /// Whether a path that does not exist is an empty input: a prefix in an object store, or the name of a file in an
 /// existing folder. A missing folder is more likely a disk that is not mounted.
 pub(crate) fn may_be_absent(url: &str) -> bool {
@@ -320,7 +332,7 @@ pub(crate) fn may_be_absent(url: &str) -> bool {
 }
 
 /// Whether a file that the paths do not match still exists. Objects in a store are assumed to.
-fn exists(url: &str) -> bool {
+pub(super) fn exists(url: &str) -> bool {
     url.strip_prefix("file://").is_none_or(|path| Path::new(&unescape(path)).exists())
 }
 

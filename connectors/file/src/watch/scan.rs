@@ -1,6 +1,6 @@
 //! The loop that repeatedly scans a source's files.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,8 +15,10 @@ use super::quiescence::{OPEN_END, Quiescence};
 use super::remote::Remote;
 use super::{Changes, Found, Shared};
 use crate::base::config::SourceConfig;
+use crate::base::folder::on_disk;
 use crate::base::store::Location;
 use crate::codes;
+use crate::read::quarantine::{Reasons, reason};
 
 /// The pause between scans, as a multiple of their duration, so that they use at most 2 % of a core.
 const REST: u64 = 50;
@@ -36,6 +38,8 @@ pub(super) struct Scanner {
     /// Files that the next scan looks at again, mostly because they may still be being written.
     pub(super) undecided: Vec<Found>,
     pub(super) settling: Quiescence,
+    /// The files that the last scan could not open.
+    pub(super) denied: Reasons,
     next_all_us: u64,
     /// Durations of the last incremental scans. The minimum is used, since others were interrupted.
     took_us: [u64; 4],
@@ -59,7 +63,7 @@ impl Scanner {
             config.locations(secrets)?.into_iter().partition(|location| location.store.local);
         let mut locals = Vec::new();
         for location in here {
-            let local = Local::new(&location, &locals, context.mode == Mode::Streaming)?;
+            let local = Local::new(&location, &locals, context.mode == Mode::Streaming && !config.follow)?;
             locals.push(local);
         }
         Ok(Self {
@@ -70,6 +74,7 @@ impl Scanner {
             remote: Remote::new(afar)?,
             undecided: Vec::new(),
             settling: Quiescence::default(),
+            denied: Reasons::new(),
             next_all_us: 0,
             took_us: [0; 4],
             looks: 0,
@@ -133,14 +138,25 @@ impl Scanner {
     /// Ends a round of decisions.
     pub(super) fn settle(&mut self) {
         let undecided: BTreeSet<Arc<str>> = self.undecided.iter().map(Found::url).collect();
+        *self.shared.unreadable.lock() = self.unreadable();
         self.settling.keep_only(&undecided);
         self.shared.records.lock().settle(&undecided, self.context.clock.wall_us());
+    }
+
+    /// What cannot be listed or opened.
+    pub(super) fn unreadable(&self) -> Reasons {
+        let listed = self.locals.iter().flat_map(|local| &local.unreadable);
+        listed.map(|(url, error)| (url.clone(), reason(error))).chain(self.denied.clone()).collect()
     }
 
     /// Scans what may have changed, or everything when due. Changes found are valid even if the scan fails.
     /// `absent` allows a location in an object store not to exist.
     pub(super) async fn look(&mut self, absent: bool) -> (Changes, Option<Error>) {
         let began_us = self.context.clock.monotonic_us();
+        if self.config.follow {
+            // Appending changes no folder, and causes no notification behind a link.
+            (self.next_all_us, self.remote.next_us) = (0, 0);
+        }
         let all = began_us >= self.next_all_us;
         let (files, objects): (Vec<Found>, Vec<Found>) =
             std::mem::take(&mut self.undecided).into_iter().partition(|found| found.store.local);
@@ -189,12 +205,13 @@ impl Scanner {
 
 /// Drops extra names of files that have several. The file itself is preferred to links to it.
 fn one_name(come: &mut Vec<Found>) {
-    if come.iter().any(|found| found.entry.linked) {
-        let mut seen = HashSet::new();
-        come.sort_by_cached_key(|found| (found.entry.linked, found.url()));
-        come.retain(|found| {
-            let is_first = seen.insert((found.known.node, found.entry.inode, found.known.version));
-            is_first || !found.entry.linked || found.known.node == 0
-        });
+    let file = |found: &Found| (found.entry.inode, found.entry.device, found.known.version);
+    let is_same = |a: &Found, b: &Found| a.entry.inode != 0 && file(a) == file(b);
+    let links =
+        |found: &Found| on_disk(found.path().as_ref()).ancestors().filter(|path| path.is_symlink()).count();
+    come.sort_by_key(file);
+    for names in come.chunk_by_mut(is_same).filter(|names| names.len() > 1) {
+        names.sort_by_cached_key(|found| (links(found), found.url()));
     }
+    come.dedup_by(|a, b| is_same(a, b));
 }

@@ -8,8 +8,8 @@ use conveyor_model::Result;
 use conveyor_model::secret::Secrets;
 use object_store::path::Path;
 
-use super::matcher::Matcher;
 use crate::base::config::SourceConfig;
+use crate::base::matcher::Matcher;
 use crate::base::store::{Location, unescape};
 
 /// One path.

@@ -1,5 +1,5 @@
 //! One subtask of the file source: reads the splits that the [`Watch`] has queued for it. Files that grow are read
-//! by [`LogSource`](crate::tail::LogSource).
+//! by [`LogSource`](super::follow::LogSource).
 //!
 //! In job mode the files are listed once, when the source opens; a file that appears later is read by the next run.
 
@@ -13,12 +13,11 @@ use conveyor_model::origin::RowIds;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::source::{
-    BacklogGauge, FirstEventTime, RECORDS_POSITION, Read, RecordChange, SavedRecords, SetAside, Source,
-    SourceContext, SourceRows,
+    BacklogGauge, FirstEventTime, Read, RecordChange, SavedRecords, SetAside, Source, SourceContext,
+    SourceRows,
 };
-use conveyor_model::{Batch, Error, Origin, Position, Positions, Result, SplitState};
+use conveyor_model::{Batch, Error, Origin, Positions, Result};
 use parking_lot::MutexGuard;
-use serde_json::json;
 
 use super::quiescence::OPEN_END;
 use super::record::Presence;
@@ -65,8 +64,6 @@ pub(crate) struct FileSource {
     /// Target number of rows per read.
     batch_rows: usize,
     watch: Arc<Watch>,
-    /// Finished splits are saved as records, not as positions.
-    keyed: bool,
     current: Option<Current>,
     first_time: Option<FirstEventTime>,
     /// The last read found nothing to do.
@@ -74,9 +71,7 @@ pub(crate) struct FileSource {
     aside: Quarantine,
     /// The splits that were skipped, and the revision of the records at which they were last checked.
     skipped: (Vec<Work>, u64),
-    /// Files skipped before this start stay skipped, even in a job.
-    was_aside: quarantine::Known,
-    /// A file whose beginning cannot be read is skipped, as in a stream.
+    /// A file that cannot be read is skipped, as in a stream.
     pub(crate) skips_unreadable: bool,
     draining: bool,
     total_bytes: u64,
@@ -94,9 +89,9 @@ impl FileSource {
         saved: Option<SavedRecords>,
         secrets: &dyn Secrets,
     ) -> Result<Self> {
-        let (wanted, keyed) = (wanted(&context, false)?, saved.is_some());
+        let wanted = wanted(&context, false)?;
         let watch = Watch::open(&context, &config, saved, secrets).await?;
-        let was_aside = quarantine::Known::of(&std::mem::take(&mut context.restore));
+        context.restore.clear();
         let total_bytes =
             watch.shared.records.lock().queue(context.subtask).iter().map(|work| work.split.bytes()).sum();
         Ok(Self {
@@ -106,13 +101,11 @@ impl FileSource {
             batch_rows: wanted.batch_rows,
             wanted,
             watch,
-            keyed,
             current: None,
             first_time: None,
             idle: false,
             aside: Quarantine::default(),
             skipped: (Vec::new(), 0),
-            was_aside,
             draining: false,
             total_bytes,
             read_bytes: 0,
@@ -236,10 +229,11 @@ impl FileSource {
                 return Ok(None);
             }
         }
-        let may_skip = !begun && (self.skips_unreadable || self.was_aside.has(&work.split.file));
-        if may_skip && quarantine::is_content_error(&error) {
+        if self.skips_unreadable
+            && (quarantine::is_content_error(&error) || error.code() == codes::FILE_NOT_ACCESSIBLE)
+        {
             self.records().skip(&work.id);
-            self.aside.add(&work.split.file.url, &error);
+            self.aside.add(&work.split.file.url, quarantine::reason(&error));
             self.skipped.0.push(work);
             return Ok(None);
         }
@@ -281,13 +275,16 @@ impl FileSource {
 
     /// Stops reporting skipped files that were removed or replaced.
     fn forget_skipped(&mut self) {
+        if self.context.subtask == 0 {
+            self.aside.set_scanned(&self.watch.shared.unreadable.lock());
+        }
         let records = self.watch.shared.records.lock();
         if std::mem::replace(&mut self.skipped.1, records.revision) == records.revision {
             return;
         }
         self.skipped.0.retain(|work| {
-            let is_here = records.get(&work.id).is_some_and(|record| record.presence == Presence::Here);
-            let stays = is_here && records.is_wanted(work);
+            let here = records.get(&work.id).filter(|record| record.presence == Presence::Here);
+            let stays = here.is_some_and(|record| record.damaged || records.is_wanted(work));
             if !stays {
                 self.aside.remove(&work.split.file.url);
             }
@@ -344,21 +341,16 @@ impl Source for FileSource {
     fn positions(&self) -> Positions {
         let (records, subtask) = (self.records(), self.context.subtask);
         let mut positions = records.positions(subtask);
-        self.skipped.0.iter().for_each(|work| quarantine::remember(&mut positions, &work.split));
-        if self.keyed {
-            // Earlier releases can parse this, and then report its id as a missing file.
-            let position = Position(json!({"next": 0, "size": 0, "modifiedUs": 0}));
-            let event_time_max_us = records.event_times.get(&subtask).copied();
-            positions.insert(
-                format!("{RECORDS_POSITION}{subtask}"),
-                SplitState { position, done: true, event_time_max_us },
-            );
-        }
+        self.skipped
+            .0
+            .iter()
+            .filter(|work| records.is_wanted(work))
+            .for_each(|work| quarantine::remember(&mut positions, &work.split));
         positions
     }
 
     fn keeps_records(&self) -> bool {
-        self.keyed
+        self.records().keyed
     }
 
     fn take_record_changes(&mut self) -> Vec<RecordChange> {

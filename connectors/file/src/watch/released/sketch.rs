@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use conveyor_model::hash::splitmix64;
 use serde::Deserialize;
 
-use crate::watch::folder::Known;
+use crate::base::folder::Known;
 
 /// Parts of the table; each file is in one cell of each.
 const PARTS: usize = 4;

@@ -3,7 +3,7 @@
 use conveyor_model::Result;
 use glob::Pattern;
 
-use crate::base::listing::{MATCH, RESERVED, is_marker, is_pattern, means, pattern};
+use crate::base::listing::{MATCH, RESERVED, is_internal, is_marker, is_pattern, means, pattern};
 
 /// One part of a path.
 enum Segment {
@@ -16,11 +16,11 @@ enum Segment {
 }
 
 /// A path pattern, relative to its base folder.
-pub(super) struct Matcher {
+pub(crate) struct Matcher {
     /// The folder, or the one file, without wildcards.
-    pub(super) base: String,
+    pub(crate) base: String,
     /// There are no wildcards: it may also be the name of one file.
-    pub(super) plain: bool,
+    pub(crate) plain: bool,
     rest: Vec<Segment>,
     /// Some part of the pattern matches hidden names.
     hidden: bool,
@@ -31,7 +31,7 @@ impl Matcher {
     ///
     /// # Errors
     /// `BadInput` for a malformed glob.
-    pub(super) fn new(path: &str) -> Result<Self> {
+    pub(crate) fn new(path: &str) -> Result<Self> {
         let mut parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
         let literal = parts.iter().take_while(|part| !is_pattern(part)).count();
         let base = parts[..literal].join("/");
@@ -59,25 +59,25 @@ impl Matcher {
     }
 
     /// The components from the base to a path; `None` if the path is not below it.
-    pub(super) fn below<'a>(&self, path: &'a str) -> Option<Vec<&'a str>> {
+    pub(crate) fn below<'a>(&self, path: &'a str) -> Option<Vec<&'a str>> {
         let rest = path.strip_prefix(&*self.base)?;
         let below = self.base.is_empty() || rest.is_empty() || rest.starts_with('/');
         below.then(|| rest.split('/').filter(|name| !name.is_empty()).collect())
     }
 
     /// Whether the pattern matches the file at a path.
-    pub(super) fn names_path(&self, path: &str) -> bool {
+    pub(crate) fn names_path(&self, path: &str) -> bool {
         self.below(path).is_some_and(|names| names.is_empty() && self.plain || self.names(&names))
     }
 
     /// Whether files below this folder, given as components from the base, may match.
-    pub(super) fn enters(&self, names: &[&str]) -> bool {
+    pub(crate) fn enters(&self, names: &[&str]) -> bool {
         for (at, name) in names.iter().enumerate() {
             let last = at + 1 == self.rest.len();
             match self.rest.get(at) {
-                Some(Segment::Below(_, open)) => {
+                Some(Segment::Below(pattern, open)) => {
                     return names[at..].iter().all(|name| {
-                        *name != RESERVED
+                        !is_internal(name, pattern)
                             && !(*open && is_marker(name))
                             && (self.hidden || !name.starts_with('.'))
                     });
@@ -92,7 +92,7 @@ impl Matcher {
     }
 
     /// Whether this file, given as components from the base, matches.
-    pub(super) fn names(&self, names: &[&str]) -> bool {
+    pub(crate) fn names(&self, names: &[&str]) -> bool {
         for (at, part) in self.rest.iter().enumerate() {
             let Some(name) = names.get(at) else { return false };
             let is_last = at + 1 == self.rest.len() && names.len() > at + 1;
@@ -102,7 +102,7 @@ impl Matcher {
             }
             match part {
                 Segment::Below(pattern, open) => {
-                    let hidden = |name: &&str| *name == RESERVED || *open && is_marker(name);
+                    let hidden = |name: &&str| is_internal(name, pattern) || *open && is_marker(name);
                     return !names[at..].iter().any(hidden)
                         && pattern.matches_with(&names[at..].join("/"), MATCH);
                 }

@@ -42,6 +42,9 @@ fn check(mut rest: &[u8], limit: usize) -> Result<usize> {
             return Ok(after.len());
         }
         let message = arrow_ipc::root_as_message(head).map_err(|_| damaged())?;
+        if message.header_as_schema().is_some_and(|schema| !schema.endianness().equals_to_target_endianness()) {
+            return Err(damaged().because("it has a different byte order").help("send it little-endian"));
+        }
         let length = usize::try_from(message.bodyLength()).map_err(|_| damaged())?;
         let (buffers, after) = after.split_at_checked(length).ok_or_else(damaged)?;
         let size = decompressed(&message, buffers, left).ok_or_else(damaged)?;

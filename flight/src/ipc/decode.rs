@@ -22,6 +22,9 @@ pub(crate) fn schema_of(header: &[u8]) -> Result<Schema, String> {
     guarded(|| {
         let message = root_as_message(header).map_err(|e| format!("invalid IPC message: {e}"))?;
         let schema = message.header_as_schema().ok_or("an IPC message without a schema")?;
+        if !schema.endianness().equals_to_target_endianness() {
+            return Err("the stream has a different byte order: send it little-endian".to_owned());
+        }
         Ok(fb_to_schema(schema))
     })
 }

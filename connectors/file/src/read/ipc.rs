@@ -63,6 +63,21 @@ async fn footer(file: &SourceFile) -> Result<Footer> {
     guarded(url, || parse_footer(file, &bytes))
 }
 
+fn check_byte_order(schema: arrow_ipc::Schema<'_>, url: &str) -> Result<()> {
+    if schema.endianness().equals_to_target_endianness() {
+        return Ok(());
+    }
+    Err(Error::bad_input(codes::IPC_ENDIANNESS, "the file was written with a different byte order")
+        .in_split(url)
+        .help("read it and write it again with pyarrow on this machine"))
+}
+
+/// Checks the byte order in a stream's first message, which the library ignores. It reports any other fault itself.
+pub(super) fn check_stream_schema(message: &[u8], url: &str) -> Result<()> {
+    let schema = arrow_ipc::root_as_message(message).ok().and_then(|message| message.header_as_schema());
+    schema.map_or(Ok(()), |schema| check_byte_order(schema, url))
+}
+
 fn parse_footer(file: &SourceFile, bytes: &[u8]) -> Result<Footer> {
     let url = &*file.url;
     let mut options = default_of(root_as_footer_with_opts);
@@ -70,13 +85,7 @@ fn parse_footer(file: &SourceFile, bytes: &[u8]) -> Result<Footer> {
     let footer = root_as_footer_with_opts(&options, bytes)
         .map_err(|e| corrupt(url, "the footer cannot be read").because(e.to_string()))?;
     let schema = footer.schema().ok_or_else(|| corrupt(url, "the footer has no schema"))?;
-    if !schema.endianness().equals_to_target_endianness() {
-        return Err(Error::bad_input(
-            codes::IPC_ENDIANNESS,
-            "the file was written with a different byte order",
-        )
-        .in_split(url));
-    }
+    check_byte_order(schema, url)?;
     let blocks =
         |list: Vec<&Block>| -> Result<Vec<Block>> {
             list.into_iter()

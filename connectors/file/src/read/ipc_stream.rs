@@ -22,12 +22,27 @@ use crate::base::chunks::{Chunks, get};
 use crate::base::listing::SourceFile;
 use crate::base::store::file_changed;
 
-/// Whether a file is in the stream format: it starts with a message marker rather than the file magic.
+/// Longest schema in a stream without markers. Text or the file magic, read as a length, is far more.
+const LEGACY_SCHEMA_BYTES: u64 = 1 << 24;
+
+/// Whether a file is in the stream format: it starts with a message rather than the file magic.
 ///
 /// # Errors
-/// As [`get`].
+/// As [`get`]; `ipc-endianness` for a stream in another byte order.
 pub(crate) async fn is_stream(file: &SourceFile) -> Result<bool> {
-    Ok(file.size >= 8 && get(file, 0..4, false).await?[..] == [0xFF; 4])
+    if file.size < 8 {
+        return Ok(false);
+    }
+    let head = get(file, 0..8, false).await?;
+    // Before Arrow 0.15 there was no marker before a message's length.
+    let has_marker = head.starts_with(&[0xFF; 4]);
+    let start = if has_marker { 8 } else { 4 };
+    let length = head[..start].last_chunk().map_or(0, |bytes| u64::from(u32::from_le_bytes(*bytes)));
+    let message = start as u64..start as u64 + length;
+    if length == 0 || message.end > file.size || !has_marker && length > LEGACY_SCHEMA_BYTES {
+        return Ok(has_marker);
+    }
+    super::ipc::check_stream_schema(&get(file, message, false).await?, &file.url).map(|()| true)
 }
 
 enum Item {

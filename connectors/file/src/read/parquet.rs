@@ -3,8 +3,10 @@
 
 mod hints;
 pub(crate) mod intervals;
+mod legacy;
 mod pages;
 mod prune;
+mod thrift;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use arrow::error::ArrowError;
 use async_trait::async_trait;
 use bytes::Bytes;
 use conveyor_formats::columnar::{Columns, ROW};
-use conveyor_formats::convert::canonical_field;
+use conveyor_formats::convert::{Meaning, canonical_field};
 use conveyor_formats::guard::{corrupt, guarded, guarded_async};
 use conveyor_formats::predicate::evaluate;
 use conveyor_formats::read::{Piece, ReadRequest};
@@ -81,7 +83,12 @@ impl AsyncFileReader for Ranges {
         let size = self.file.size;
         async move {
             let reader = ParquetMetaDataReader::new().with_arrow_reader_options(options);
-            Ok(Arc::new(reader.load_and_finish(self, size).await?))
+            let found = match reader.load_and_finish(&mut *self, size).await {
+                Ok(found) => found,
+                Err(e @ ParquetError::External(_)) => return Err(e),
+                Err(e) => legacy::essential(self, size).await.ok_or(e)?,
+            };
+            Ok(Arc::new(legacy::corrected(found, self, size).await?))
         }
         .boxed()
     }
@@ -378,10 +385,10 @@ fn first_rows(metadata: &ArrowReaderMetadata) -> Vec<u64> {
     rows
 }
 
-/// Whether a column has the planned type, or converts to it infallibly.
+/// Whether a column has the planned type, or a plain cast gives it. That is not so for a UUID's bytes.
 fn same_type(found: &ArrowReaderMetadata, wanted: &ReadRequest, column: &str) -> bool {
     match (found.schema().field_with_name(column), wanted.full_schema.field_with_name(column)) {
-        (Ok(file), Ok(planned)) => &canonical_field(file) == planned.data_type(),
+        (Ok(file), Ok(planned)) => &canonical_field(file) == planned.data_type() && matches!(Meaning::of(file), None | Some(Meaning::Json)),
         _ => false,
     }
 }

@@ -65,6 +65,9 @@ impl Decoder {
 
     fn read(&mut self, message: &Message<'_>, body: &Buffer) -> Result<Option<RecordBatch>, ArrowError> {
         if let Some(schema) = message.header_as_schema() {
+            if !schema.endianness().equals_to_target_endianness() {
+                return Err(ArrowError::IpcError("the stream has a different byte order".to_owned()));
+            }
             self.schema = Some(Arc::new(convert::fb_to_schema(schema)));
             return Ok(None);
         }

@@ -4,11 +4,10 @@
 use std::io::Read;
 
 use super::PAGE_BYTES;
+use super::thrift::Thrift;
 
 /// Maximum expansion ratio of deflate.
 const DEFLATE_RATIO: u64 = 1032;
-/// Maximum struct nesting in a header; the format uses three levels.
-const MAX_DEPTH: u32 = 8;
 
 /// The sizes that a page's header gives.
 #[derive(Debug, Default, PartialEq)]
@@ -52,9 +51,6 @@ fn check_up_to(most: u64, mut bytes: &[u8], gzip: bool) -> Result<(), u64> {
     Ok(())
 }
 
-/// The subset of Thrift's compact protocol that headers use. `None` means not a valid header.
-struct Thrift<'a>(&'a [u8]);
-
 impl Thrift<'_> {
     fn page(&mut self) -> Option<Page> {
         let mut page = Page::default();
@@ -69,80 +65,6 @@ impl Thrift<'_> {
             }
             id = next;
         }
-    }
-
-    /// The next field's number and type; type 0 ends a structure.
-    fn field(&mut self, before: i64) -> Option<(i64, u8)> {
-        let head = self.byte()?;
-        let kind = head & 0x0f;
-        match head >> 4 {
-            _ if head == 0 => Some((before, 0)),
-            0 => Some((self.long()?, kind)),
-            delta => Some((before + i64::from(delta), kind)),
-        }
-    }
-
-    fn skip(&mut self, kind: u8, depth: u32) -> Option<()> {
-        match kind {
-            // Booleans are encoded in the field type.
-            1 | 2 => {}
-            3 => self.take(1)?,
-            4..=6 => self.long().map(drop)?,
-            7 => self.take(8)?,
-            8 => {
-                let length = self.varint()?;
-                self.take(length)?;
-            }
-            9 | 10 if depth < MAX_DEPTH => {
-                let head = self.byte()?;
-                let count = if head >> 4 == 15 { self.varint()? } else { u64::from(head >> 4) };
-                let kind = head & 0x0f;
-                for _ in 0..count {
-                    // In a list, unlike in a structure, a boolean is a byte of its own.
-                    if kind <= 2 { self.take(1)? } else { self.skip(kind, depth + 1)? }
-                }
-            }
-            12 if depth < MAX_DEPTH => {
-                let mut id = 0;
-                loop {
-                    let (next, kind) = self.field(id)?;
-                    if kind == 0 {
-                        break;
-                    }
-                    self.skip(kind, depth + 1)?;
-                    id = next;
-                }
-            }
-            _ => return None,
-        }
-        Some(())
-    }
-
-    fn byte(&mut self) -> Option<u8> {
-        let (first, rest) = self.0.split_first()?;
-        self.0 = rest;
-        Some(*first)
-    }
-
-    fn take(&mut self, count: u64) -> Option<()> {
-        self.0 = self.0.get(usize::try_from(count).ok()?..)?;
-        Some(())
-    }
-
-    fn varint(&mut self) -> Option<u64> {
-        let mut value = 0;
-        for index in 0..10 {
-            let byte = self.byte()?;
-            value |= u64::from(byte & 0x7f) << (7 * index);
-            if byte < 0x80 {
-                return Some(value);
-            }
-        }
-        None
-    }
-
-    fn long(&mut self) -> Option<i64> {
-        self.varint().map(|value| (value >> 1) as i64 ^ -((value & 1) as i64))
     }
 }
 

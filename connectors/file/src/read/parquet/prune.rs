@@ -5,14 +5,16 @@
 
 use std::ops::Range;
 
-use arrow::array::{Array, ArrayRef, BooleanArray, UInt64Array};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, UInt64Array};
 use arrow::compute::cast;
-use arrow::datatypes::SchemaRef;
+use arrow::datatypes::{Float32Type, Float64Type, SchemaRef};
 use conveyor_formats::convert::canonical;
 use conveyor_formats::predicate::compare;
 use conveyor_model::predicate::{Comparison, Condition, Literal, Predicate};
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::arrow::arrow_reader::statistics::StatisticsConverter;
+use parquet::basic::{SortOrder, Type};
+use parquet::file::metadata::ColumnChunkMetaData;
 
 /// Minimum, maximum, null count and row count of some containers.
 struct Statistics {
@@ -58,10 +60,17 @@ fn may_compare(statistics: &Statistics, op: Comparison, value: &Literal) -> Vec<
     let mut keep = all;
     for (bound, op) in ruled_out {
         if let Ok(out) = compare(bound, *op, value) {
-            keep.iter_mut().enumerate().for_each(|(i, k)| *k &= !certain(&out, i));
+            let is_usable = |i| !is_nan(&statistics.min, i) && !is_nan(&statistics.max, i);
+            keep.iter_mut().enumerate().for_each(|(i, k)| *k &= !(certain(&out, i) && is_usable(i)));
         }
     }
     keep
+}
+
+/// Some writers let a NaN become a bound, which then says nothing about the other values.
+fn is_nan(bound: &ArrayRef, i: usize) -> bool {
+    bound.as_primitive_opt::<Float64Type>().is_some_and(|all| all.value(i).is_nan())
+        || bound.as_primitive_opt::<Float32Type>().is_some_and(|all| all.value(i).is_nan())
 }
 
 fn certain(mask: &BooleanArray, i: usize) -> bool {
@@ -99,10 +108,23 @@ pub(crate) fn groups(
         let rows = groups.iter().map(|&g| u64::try_from(all[g].num_rows()).ok()).collect();
         if let Some(statistics) = in_canonical_types(min, max, nulls, rows) {
             let may = may_match(condition, &statistics);
-            keep.iter_mut().zip(may).for_each(|(k, m)| *k &= m);
+            for ((keep, may), group) in keep.iter_mut().zip(may).zip(of()) {
+                *keep &= may || !converter.parquet_column_index().is_some_and(|at| is_ordered(group.column(at)));
+            }
         }
     }
     groups.into_iter().zip(keep).filter_map(|(g, k)| k.then_some(g)).collect()
+}
+
+/// Whether a chunk's bounds follow the order of its values. Old writers compared all types as signed numbers or signed bytes.
+fn is_ordered(column: &ColumnChunkMetaData) -> bool {
+    let is_old = column.statistics().is_some_and(|of| of.is_min_max_deprecated() && of.min_bytes_opt().is_some());
+    let is_bytes = matches!(column.column_type(), Type::BYTE_ARRAY | Type::FIXED_LEN_BYTE_ARRAY);
+    match column.column_descr().sort_order() {
+        SortOrder::SIGNED => !(is_old && is_bytes),
+        SortOrder::UNSIGNED => !is_old,
+        SortOrder::UNDEFINED => false,
+    }
 }
 
 fn in_canonical_types(
@@ -149,6 +171,9 @@ fn pages_of(metadata: &ArrowReaderMetadata, condition: &Condition, group: usize)
     let index = converter.parquet_column_index()?;
     if offsets.get(group)?.get(index)?.page_locations().is_empty() || columns.get(group)?.get(index).is_none()
     {
+        return None;
+    }
+    if !is_ordered(metadata.metadata().row_group(group).column(index)) {
         return None;
     }
     let one = [group];
@@ -210,6 +235,21 @@ mod tests {
         let null = |negated| may_match(&Condition::IsNull { column: "a".into(), negated }, &statistics);
         assert_eq!(null(false), [false, true, true]);
         assert_eq!(null(true), [true, false, true]);
+    }
+
+    #[test]
+    fn old_bounds_count_only_for_signed_numbers() {
+        use parquet::file::statistics::Statistics;
+        let schema = "message m { required int32 a; required int32 b (UINT_32); required binary c (UTF8); \
+                      required binary d (DECIMAL(9, 2)); }";
+        let schema = parquet::schema::parser::parse_message_type(schema).unwrap();
+        let schema = parquet::schema::types::SchemaDescriptor::new(Arc::new(schema));
+        let usable = |at, is_old| {
+            let bounds = Statistics::int32(Some(1), Some(2), None, None, is_old);
+            is_ordered(&ColumnChunkMetaData::builder(schema.column(at)).set_statistics(bounds).build().unwrap())
+        };
+        assert_eq!([0, 1, 2, 3].map(|at| usable(at, true)), [true, false, false, false]);
+        assert!((0..4).all(|at| usable(at, false)));
     }
 
     #[test]

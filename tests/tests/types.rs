@@ -200,3 +200,10 @@ fn readers_of_today_and_of_2023_filter_sort_and_join_what_is_written() {
         succeed(&mut read).unwrap_or_else(|e| panic!("{tools}: {e:#}"));
     }
 }
+
+#[test]
+fn damaged_and_unusual_binary_files_give_the_right_rows_or_an_error() {
+    let mut script = Command::new(python::with(TOOLS).expect("Python"));
+    script.arg(conveyor_tests::workspace::root().join("tests/oracle/integrity.py"));
+    conveyor_tests::failure::succeed(script.arg(binary::conveyorctl().expect("a binary"))).expect("all checks pass");
+}

@@ -36,6 +36,7 @@ pub(crate) const SINGLE_FILE_STREAMING: &str = "single-file-streaming";
 pub(crate) const SINK_BROKEN: &str = "sink-broken";
 pub(crate) const SINK_LOST_FILE: &str = "sink-lost-file";
 pub(crate) const SPLIT_LAYOUT_CHANGED: &str = "split-layout-changed";
+pub(crate) const STAGED_OBJECT_DAMAGED: &str = "staged-object-damaged";
 pub(crate) const STAGED_OBJECT_LOST: &str = "staged-object-lost";
 pub(crate) const TABLE_FOLDER: &str = "table-folder";
 pub(crate) const TARGET_BUSY: &str = "target-busy";

@@ -229,6 +229,7 @@ impl FileCommitter {
         if self.target.exists(&self.layout.manifest(epoch)).await? {
             self.ledger.check_same(epoch, staged).await?;
         }
+        self.verify(staged.iter().map(|object| object.staged.as_str()).collect()).await?;
         self.note_earlier().await?;
         publish(&self.target, staged).await?;
         self.replace_earlier(last).await?;
@@ -244,6 +245,18 @@ impl FileCommitter {
             self.clean_parts().await?;
         }
         self.clean_staging(staged, last).await
+    }
+
+    /// Checks the staged objects or parts that an earlier incarnation left. Reading our own again would only test the page cache.
+    async fn verify(&self, names: Vec<&str>) -> Result<()> {
+        for name in names {
+            let file = name.rsplit('/').next().unwrap_or_default();
+            let of_part = || file.split('-').nth(3)?.parse().ok().map(Incarnation);
+            if self.layout.incarnation_of(file).or_else(of_part) != Some(self.context.incarnation) {
+                crate::write::checksum::verify(&self.target, name).await?;
+            }
+        }
+        Ok(())
     }
 
     /// The parts of the finishing run (those since the last entry that ended a run) and their total size.
@@ -296,6 +309,7 @@ impl FileCommitter {
         let Some(name) = self.plan.single.clone() else { return Ok(None) };
         let continued = self.has_made(&name).await?;
         let (parts, size) = self.parts(staged).await?;
+        self.verify(parts.iter().map(String::as_str).collect()).await?;
         self.leave(&parts).await?;
         if continued
             && self.replace_before.is_none()

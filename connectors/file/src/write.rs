@@ -1,5 +1,6 @@
 //! One subtask of the file sink: writes rows to staged objects, invisible until the committer publishes them.
 
+pub(crate) mod checksum;
 pub(crate) mod config;
 pub(crate) mod encode;
 pub(crate) mod layout;
@@ -49,6 +50,7 @@ struct Open {
     encoder: Box<dyn Encoder>,
     writer: Writer,
     buffer: Vec<u8>,
+    crc: flate2::Crc,
     staged: String,
     number: u64,
     rows: u64,
@@ -68,6 +70,7 @@ impl Open {
         if self.buffer.len() < FLUSH {
             return Ok(0);
         }
+        self.crc.update(&self.buffer);
         self.writer.write(&mut self.buffer).await?;
         self.bytes += written;
         Ok(written)
@@ -83,10 +86,23 @@ impl Open {
 /// An object that is complete.
 struct Closed {
     staged: String,
+    sum: u32,
     folder: String,
     number: u64,
     rows: u64,
     bytes: u64,
+}
+
+impl Closed {
+    /// Puts the checksum into a local file's name. An object store keeps checksums itself, and would have to copy the object.
+    async fn with_checksum(self, target: &Target) -> Result<Self> {
+        if !target.is_local() {
+            return Ok(self);
+        }
+        let staged = checksum::named(&self.staged, self.sum);
+        let is_there = target.rename(&self.staged, &staged, self.bytes).await?;
+        if is_there { Ok(Self { staged, ..self }) } else { Err(unreachable_folder()) }
+    }
 }
 
 /// Writes files.
@@ -162,6 +178,7 @@ impl FileSink {
             encoder,
             writer,
             buffer: Vec::new(),
+            crc: flate2::Crc::new(),
             staged,
             number,
             rows: 0,
@@ -223,18 +240,15 @@ impl FileSink {
         open.note(0.0, &mut self.pace);
         let left = open.buffer.len() as u64;
         if left > 0 {
+            open.crc.update(&open.buffer);
             open.writer.write(&mut open.buffer).await?;
             open.bytes += left;
             self.bytes += left;
         }
         open.writer.finish().await?;
-        self.closed.push(Closed {
-            staged: open.staged,
-            folder: folder.to_owned(),
-            number: open.number,
-            rows: open.rows,
-            bytes: open.bytes,
-        });
+        let Open { staged, crc, number, rows, bytes, .. } = open;
+        let closed = Closed { staged, sum: crc.sum(), folder: folder.to_owned(), number, rows, bytes };
+        self.closed.push(closed.with_checksum(&self.target).await?);
         Ok(())
     }
 }
@@ -336,6 +350,8 @@ impl FileSink {
                 self.context.subtask,
                 closed.number,
             );
+            let publish =
+                if self.plan.single.is_some() { checksum::named(&publish, closed.sum) } else { publish };
             refs.push(StagedRef { staged: closed.staged, publish, rows: closed.rows, bytes: closed.bytes });
         }
         // Parts of a single file are merged at the end, whatever the delivery guarantee.

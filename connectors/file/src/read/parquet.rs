@@ -388,7 +388,10 @@ fn first_rows(metadata: &ArrowReaderMetadata) -> Vec<u64> {
 /// Whether a column has the planned type, or a plain cast gives it. That is not so for a UUID's bytes.
 fn same_type(found: &ArrowReaderMetadata, wanted: &ReadRequest, column: &str) -> bool {
     match (found.schema().field_with_name(column), wanted.full_schema.field_with_name(column)) {
-        (Ok(file), Ok(planned)) => &canonical_field(file) == planned.data_type() && matches!(Meaning::of(file), None | Some(Meaning::Json)),
+        (Ok(file), Ok(planned)) => {
+            &canonical_field(file) == planned.data_type()
+                && matches!(Meaning::of(file), None | Some(Meaning::Json))
+        }
         _ => false,
     }
 }

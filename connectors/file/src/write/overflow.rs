@@ -28,6 +28,7 @@ struct OverflowFile {
     staged: String,
     encoder: Box<dyn Encoder>,
     buffer: Vec<u8>,
+    crc: flate2::Crc,
     writer: Option<Writer>,
     rows: u64,
     /// Bytes handed to the writer.
@@ -42,6 +43,7 @@ impl OverflowFile {
             None => self.writer.insert(target.create(&self.staged, self.buffer.len() as u64).await?),
         };
         self.bytes += self.buffer.len() as u64;
+        self.crc.update(&self.buffer);
         writer.write(&mut self.buffer).await
     }
 
@@ -54,7 +56,7 @@ impl OverflowFile {
             writer.finish().await?;
         }
         let Self { staged, folder, number, rows, bytes, .. } = self;
-        Ok(Closed { staged, folder, number, rows, bytes })
+        Closed { staged, sum: self.crc.sum(), folder, number, rows, bytes }.with_checksum(&target).await
     }
 }
 
@@ -150,6 +152,7 @@ impl FileSink {
             staged: self.layout.staged(self.context.incarnation, self.context.subtask, number),
             encoder: self.tables.encoder(folder, &self.plan)?,
             buffer: Vec::new(),
+            crc: flate2::Crc::new(),
             writer: None,
             rows: 0,
             bytes: 0,

@@ -91,7 +91,8 @@ pub(super) async fn corrected(
 }
 
 fn correct_chunk(column: &mut ColumnChunkMetaData, end: Option<i64>) -> Result<()> {
-    let (dictionary, stated) = (column.dictionary_page_offset().filter(|at| *at != 0), column.compressed_size());
+    let (dictionary, stated) =
+        (column.dictionary_page_offset().filter(|at| *at != 0), column.compressed_size());
     let size = end.map(|end| end.saturating_sub(dictionary.unwrap_or(column.data_page_offset())));
     let size = size.filter(|size| (1..HEADER_BYTES).contains(&size.saturating_sub(stated)));
     if size.is_some() || dictionary != column.dictionary_page_offset() {
@@ -104,7 +105,11 @@ fn correct_chunk(column: &mut ColumnChunkMetaData, end: Option<i64>) -> Result<(
 /// Whether the writer is parquet-mr before 1.2.9.
 fn omits_dictionary_headers(writer: &str) -> bool {
     let Some(version) = writer.strip_prefix("parquet-mr") else { return false };
-    version.split(|c: char| !c.is_ascii_digit()).filter_map(|part| part.parse::<u32>().ok()).take(3).lt([1, 2, 9])
+    version
+        .split(|c: char| !c.is_ascii_digit())
+        .filter_map(|part| part.parse::<u32>().ok())
+        .take(3)
+        .lt([1, 2, 9])
 }
 
 #[cfg(test)]
@@ -139,7 +144,9 @@ mod tests {
         let found = corrected(wrong, &mut Cursor::new(file), size).await.unwrap();
         assert_eq!(found.file_metadata().num_rows(), 3);
         assert_eq!(found.row_groups(), right.row_groups());
-        assert!(omits_dictionary_headers("parquet-mr") && !omits_dictionary_headers("parquet-mr version 1.12.0"));
+        assert!(
+            omits_dictionary_headers("parquet-mr") && !omits_dictionary_headers("parquet-mr version 1.12.0")
+        );
     }
 
     #[test]

@@ -109,7 +109,8 @@ pub(crate) fn groups(
         if let Some(statistics) = in_canonical_types(min, max, nulls, rows) {
             let may = may_match(condition, &statistics);
             for ((keep, may), group) in keep.iter_mut().zip(may).zip(of()) {
-                *keep &= may || !converter.parquet_column_index().is_some_and(|at| is_ordered(group.column(at)));
+                *keep &=
+                    may || !converter.parquet_column_index().is_some_and(|at| is_ordered(group.column(at)));
             }
         }
     }
@@ -118,7 +119,8 @@ pub(crate) fn groups(
 
 /// Whether a chunk's bounds follow the order of its values. Old writers compared all types as signed numbers or signed bytes.
 fn is_ordered(column: &ColumnChunkMetaData) -> bool {
-    let is_old = column.statistics().is_some_and(|of| of.is_min_max_deprecated() && of.min_bytes_opt().is_some());
+    let is_old =
+        column.statistics().is_some_and(|of| of.is_min_max_deprecated() && of.min_bytes_opt().is_some());
     let is_bytes = matches!(column.column_type(), Type::BYTE_ARRAY | Type::FIXED_LEN_BYTE_ARRAY);
     match column.column_descr().sort_order() {
         SortOrder::SIGNED => !(is_old && is_bytes),
@@ -246,7 +248,9 @@ mod tests {
         let schema = parquet::schema::types::SchemaDescriptor::new(Arc::new(schema));
         let usable = |at, is_old| {
             let bounds = Statistics::int32(Some(1), Some(2), None, None, is_old);
-            is_ordered(&ColumnChunkMetaData::builder(schema.column(at)).set_statistics(bounds).build().unwrap())
+            is_ordered(
+                &ColumnChunkMetaData::builder(schema.column(at)).set_statistics(bounds).build().unwrap(),
+            )
         };
         assert_eq!([0, 1, 2, 3].map(|at| usable(at, true)), [true, false, false, false]);
         assert!((0..4).all(|at| usable(at, false)));

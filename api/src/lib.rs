@@ -8,6 +8,7 @@
 //!   reads the aliases of [`open`], which also accept values that a newer router has added.
 
 pub mod activity;
+pub mod apply;
 pub mod client;
 mod codes;
 pub mod graph;

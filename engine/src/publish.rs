@@ -166,6 +166,12 @@ impl Publisher {
             };
             committer.set_level(part.level);
             committer.set_waiting(waits.place());
+            if part.forgotten.is_some()
+                && let Some(source) = conveyor_epoch::reset::one_time_source(plan, node, registry)
+                && let Some(held) = committer.holdings().await?.filter(|held| held.replaced)
+            {
+                conveyor_epoch::reset::check_replace(source, &held.place, held.rows.saturating_sub(held.new))?;
+            }
             let meters = metrics.sink_meters(&node.name);
             let (node, name) = (node.name.clone(), sink.name.clone());
             targets.push(Target { node, name, retry: sink.retry, waits, meters, committer });

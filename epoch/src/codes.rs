@@ -6,5 +6,6 @@ pub(crate) use conveyor_model::codes::*;
 pub(crate) const CRASH_POINT: &str = "crash-point";
 pub(crate) const MANIFEST_MISMATCH: &str = "manifest-mismatch";
 pub(crate) const MEMBERS_GONE: &str = "members-gone";
+pub(crate) const RESET_LOSES_ROWS: &str = "reset-loses-rows";
 pub(crate) const ROWS_NOT_CONSERVED: &str = "rows-not-conserved";
 pub(crate) const STORE_TAKEN: &str = "store-taken";

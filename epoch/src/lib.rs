@@ -13,6 +13,8 @@ mod epoch_size;
 mod failpoints;
 mod hold;
 mod metrics;
+#[doc(hidden)]
+pub mod reset;
 mod start;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

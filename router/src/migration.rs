@@ -1,6 +1,7 @@
 //! Decides which state a changed plan inherits and which it discards. Used by `apply` and `conveyorctl run`.
 
 use conveyor_api::windows::StepWindows;
+use conveyor_epoch::reset::{loses_rows, one_time_source};
 use conveyor_model::connector::Registry;
 use conveyor_model::log::{Phase, PipelineState, What};
 use conveyor_model::manifest::{Manifest, Manifests as _};
@@ -27,6 +28,77 @@ pub async fn diff(
     old: Option<&Plan>,
     new: &Plan,
 ) -> Result<PlanDiff> {
+    let mut diff = diff_from(store, registry, state, old, new).await?;
+    if let Some(lossless) = from_checkpoint(store, registry, state, new).await? {
+        diff.states = lossless.states;
+    }
+    Ok(diff)
+}
+
+/// The diff from the plan of the last checkpoint, if the versions since then have committed nothing and `new` can use all its state.
+async fn from_checkpoint(
+    store: &Store,
+    registry: &Registry,
+    state: &PipelineState,
+    new: &Plan,
+) -> Result<Option<PlanDiff>> {
+    let Some(committed) = &state.committed else { return Ok(None) };
+    // A reset is the way out of a damaged checkpoint, and asks for a diff too.
+    let Ok(manifest) = store.read(&new.pipeline, &committed.manifest).await else { return Ok(None) };
+    let started = state.history.iter().rev().find(|change| change.what == What::Start);
+    if can_commit(state) && started.is_none_or(|start| start.version != manifest.plan_version) {
+        return Ok(None);
+    }
+    let Some(plan) = manifest.plan.filter(|_| manifest.plan_version < state.version) else { return Ok(None) };
+    let Ok(plan) = store.get_plan(&plan).await else { return Ok(None) };
+    let diff = diff_from(store, registry, state, Some(&plan), new).await?;
+    Ok(diff.loses_state().is_empty().then_some(diff))
+}
+
+fn can_commit(state: &PipelineState) -> bool {
+    matches!(state.phase, Phase::Running | Phase::Draining | Phase::Degraded)
+}
+
+/// Refuses a reset while the checkpoint has the only copy of rows: in a step's state, or staged for a sink.
+pub(crate) async fn check_reset(
+    store: &Store,
+    registry: &Registry,
+    state: &PipelineState,
+    plan: &Plan,
+) -> Result<()> {
+    let Some(committed) = &state.committed else { return Ok(()) };
+    let exposed = plan.nodes.iter().filter_map(|node| Some((node, one_time_source(plan, node, registry)?)));
+    let exposed: Vec<_> = exposed.collect();
+    if exposed.is_empty() {
+        return Ok(());
+    }
+    let manifest = match store.read(&plan.pipeline, &committed.manifest).await {
+        Err(error) if error.kind() == conveyor_model::Kind::Corrupt => return Ok(()),
+        manifest => manifest?,
+    };
+    for task in &manifest.tasks {
+        let Some((node, source)) = exposed.iter().find(|(node, _)| node.name == task.node) else { continue };
+        let (what, first) = if task.ack.status.is_some_and(|held| held.rows_held > 0) {
+            ("the state of", "write open windows first with `drain --final` or `run --final`")
+        } else if !task.ack.staged.is_empty() && !state.is_settled() && !can_commit(state) {
+            ("rows that may not have reached", "start it without a reset first, so that they are published")
+        } else {
+            continue;
+        };
+        return Err(loses_rows(source, &format!("{what} {}", node.name))
+            .in_pipeline(&plan.pipeline)
+            .help(format!("nothing was reset; {first}, or add --accept-state-loss")));
+    }
+    Ok(())
+}
+
+async fn diff_from(
+    store: &Store,
+    registry: &Registry,
+    state: &PipelineState,
+    old: Option<&Plan>,
+    new: &Plan,
+) -> Result<PlanDiff> {
     let mut diff = conveyor_planner::diff(old, new, registry);
     if let (Some(old), Some(committed)) = (old, &state.committed) {
         let mut unfinished = diff.clone();
@@ -39,7 +111,7 @@ pub async fn diff(
             }
             diff.weigh(old, new, &manifest.totals, registry);
             // A step that still runs may take rows before the edit applies.
-            if !matches!(state.phase, Phase::Running | Phase::Draining | Phase::Degraded) {
+            if !can_commit(state) {
                 diff.spare_empty_steps(old, new, |step| holds_nothing(&manifest, step));
             }
             diff.note_partial_results(old, new, &manifest);
@@ -77,11 +149,17 @@ pub async fn migrate(
     accept: Accept,
 ) -> Result<Plan> {
     let Some(old) = old else { return Ok(plan) };
+    if accept.reset && !accept.state_loss {
+        check_reset(store, registry, state, old).await?;
+    }
     if without_forget(old)? == without_forget(&plan)? {
         return Ok(old.clone());
     }
     let Some(committed) = state.committed.as_ref().filter(|_| !accept.reset) else { return Ok(plan) };
-    let diff = diff(store, registry, state, Some(old), &plan).await?;
+    if let Some(lossless) = from_checkpoint(store, registry, state, &plan).await? {
+        return Ok(Plan { forget: lossless.forgets(), ..plan });
+    }
+    let diff = diff_from(store, registry, state, Some(old), &plan).await?;
     let lost = diff.loses_state();
     if !lost.is_empty() && !accept.state_loss {
         let (id, lost) = (&plan.pipeline, lost.join("\n  - "));

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use conveyor_epoch::reset::{check_replace, one_time_source};
 use conveyor_model::connector::Registry;
 use conveyor_model::log::PipelineState;
 use conveyor_model::plan::{Node, NodeOutput, Plan, SinkPlan};
@@ -77,12 +78,21 @@ impl Targets<'_> {
         Ok(None)
     }
 
-    /// Rejects a reset after which the pipeline could not start, before anything is discarded. An unreachable
+    fn one_time_source<'p>(&self, plan: &'p Plan, node: &str) -> Option<&'p str> {
+        one_time_source(plan, plan.nodes.iter().find(|one| one.name == node)?, self.registry)
+    }
+
+    /// Rejects a reset that would delete the only copy of rows or leave the pipeline unable to start, before anything is discarded. An unreachable
     /// target passes, because the start waits for it.
     ///
     /// # Errors
     /// The error that the start would fail with, such as `target-exists`.
     pub async fn take_reset(&self, plan: &Plan, state: &PipelineState) -> Result<()> {
+        for (node, held) in self.holdings(plan, state).await {
+            if let Some(source) = self.one_time_source(plan, &node).filter(|_| held.replaced) {
+                check_replace(source, &held.place, held.rows)?;
+            }
+        }
         let after = PipelineState { forgotten: state.newest_published(), committed: None, ..state.clone() };
         match self.ahead(plan, &after).await {
             Ok(Some(Ahead { sink, epoch, place, start_over })) => {
@@ -163,7 +173,8 @@ impl Targets<'_> {
         old: Option<&Plan>,
         state: &PipelineState,
     ) -> Vec<(String, String)> {
-        let now = self.holdings(plan, state).await;
+        let mut now = self.holdings(plan, state).await;
+        now.retain(|(node, _)| self.one_time_source(plan, node).is_none());
         let mut all: Vec<_> =
             now.iter().filter_map(|(_, held)| Some((stays(held)?, REPLACE.to_owned()))).collect();
         let Some(old) = old else { return all };

@@ -33,6 +33,7 @@ VALUES: dict[str, Any] = {"namespace": "default", "name": "guarded", "kind": "Si
 # Bodies, by the last segment of the path.
 BODIES = {
     "{name}": {"manifest": MANIFEST.read_text()},
+    "apply": {"manifest": MANIFEST.read_text()},
     "plan": {"manifest": MANIFEST.read_text()},
     "objects": {"manifest": "{apiVersion: etl.router/v1, kind: Sink, metadata: {name: guarded}, spec: {blackhole: {}}}"},
     "schemas": {"name": "999", "columns": [{"name": "a", "type": "int64"}]},

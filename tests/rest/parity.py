@@ -45,7 +45,7 @@ def within_limit(operation: Operation, name: str) -> bool:
     path = operation.path.removeprefix("/v1/")
     if name not in LIMITS or path.startswith("session"):
         return True
-    if "{namespace}" in path or (operation.method == "POST" and path in ("plan", "objects")):
+    if "{namespace}" in path or (operation.method == "POST" and path in ("plan", "apply", "objects")):
         return "default" in LIMITS[name]
     return operation.method == "GET" and (path in OPEN or path.startswith("schemas"))
 

@@ -146,8 +146,8 @@ impl Cluster {
     /// # Errors
     /// When that takes too long.
     pub fn upgraded(&self) -> Result<()> {
-        self.wait("format level 3", |c| {
-            (c.get("/v1/cluster").ok()?["logVersion"].as_u64()? >= 3).then_some(())
+        self.wait("the newest format level", |c| {
+            (c.get("/v1/cluster").ok()?["logVersion"] == conveyor_model::level::NEWEST).then_some(())
         })
     }
 

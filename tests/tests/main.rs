@@ -4,6 +4,7 @@
 mod activity;
 mod again;
 mod answers;
+mod applies;
 mod bad_input;
 mod beside;
 mod branches;

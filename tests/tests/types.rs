@@ -205,5 +205,6 @@ fn readers_of_today_and_of_2023_filter_sort_and_join_what_is_written() {
 fn damaged_and_unusual_binary_files_give_the_right_rows_or_an_error() {
     let mut script = Command::new(python::with(TOOLS).expect("Python"));
     script.arg(conveyor_tests::workspace::root().join("tests/oracle/integrity.py"));
-    conveyor_tests::failure::succeed(script.arg(binary::conveyorctl().expect("a binary"))).expect("all checks pass");
+    conveyor_tests::failure::succeed(script.arg(binary::conveyorctl().expect("a binary")))
+        .expect("all checks pass");
 }

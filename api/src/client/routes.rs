@@ -10,11 +10,13 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{Client, Rejection};
+use crate::apply::ApplyAllBody;
 use crate::codes;
 use crate::objects::{ObjectsBody, StoredObject};
 use crate::open::{AppliedObjects, AppliedPipeline, History, Overview, PipelineStatus, PipelineSummary};
 use crate::rows::Rows;
 use crate::status::{ClusterStatus, LineFilter, LogLine, Restored, SidecarStatus};
+use crate::versions::VersionDiff;
 use crate::views::{ApplyBody, ObjectKind, PlanBody, PlanDocument, PlanObject, RollbackBody, RouterBody};
 
 /// A response. Dereferences to its typed value.
@@ -134,6 +136,21 @@ impl Client {
         options: ChangeOptions,
     ) -> Result<Typed<AppliedPipeline>, Rejection> {
         self.change(Method::PUT, &path(id, ""), Some(json!(body)), options).await
+    }
+
+    /// Creates or changes all pipelines of a manifest, or none.
+    pub async fn apply_all(
+        &self,
+        body: &ApplyAllBody,
+        validate_only: bool,
+    ) -> Result<Typed<AppliedObjects>, Rejection> {
+        let options = ChangeOptions { validate_only, if_version: None };
+        self.change(Method::POST, "/v1/apply", Some(json!(body)), options).await
+    }
+
+    /// How two versions of a pipeline differ.
+    pub async fn diff(&self, id: &PipelineId, from: u64, to: u64) -> Result<Typed<VersionDiff>> {
+        Typed::parse(self.get(&path(id, &format!("/diff?from={from}&to={to}"))).await?)
     }
 
     /// Pauses, resumes or drains a pipeline, and returns it as it is afterwards.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use conveyor_api::apply::{ApplyAllBody, ExpectedPlan};
 use conveyor_api::client::{ChangeOptions, ManifestOrigin as _, Typed};
 use conveyor_api::open::{AppliedPipeline, Open};
 use conveyor_api::views::ApplyBody;
@@ -17,13 +18,15 @@ use super::plan_file::{ApplySet, Candidate};
 use crate::args::{ApplyArgs, Format, Global};
 use crate::cluster::Client;
 use crate::codes;
-use crate::manifests::{self, Bundle, Checked, Failure, ObjectTexts};
+use crate::manifests::{self, Bundle, Failure, ObjectTexts};
 use crate::output::{self, talk};
 
-/// Applies all pipelines, continuing after a failure, and returns the first error.
+/// The answers of earlier releases and of `run`, which take one pipeline at a time.
+const UNSUPPORTED: [&str; 3] = [codes::ROUTE_UNKNOWN, codes::UPGRADE_UNDER_WAY, codes::NOT_A_CLUSTER];
+
+/// Applies all pipelines or none.
 pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) -> Result<(), Failure> {
-    let mut done = Done::default();
-    let wanted = match args.named.as_slice() {
+    let (wanted, texts) = match args.named.as_slice() {
         [path] if args.files.files.is_empty() && ApplySet::is_in(path) => {
             if args.files.pipeline.is_some() || args.files.namespace.is_some() {
                 let why = "a saved plan is applied as a whole, so `--pipeline` and `--namespace` cannot be used with it";
@@ -33,32 +36,24 @@ pub(super) async fn run(global: &Global, args: &ApplyArgs, registry: &Registry) 
                     .into());
             }
             args.files.values.refuse_for("a saved plan")?;
-            ApplySet::read(path, registry)?
+            (ApplySet::read(path, registry)?, ObjectTexts::default())
         }
         // Find errors that need no source access here, before using the network.
         named => {
             let (checked, texts) = manifests::with_objects(&args.files.files(named.to_vec()), registry)?;
-            done = apply_objects(global, args, &checked, &texts).await?;
-            ApplySet::of(checked)
+            (ApplySet::of(checked), texts)
         }
     };
     let client = super::client(&args.cluster)?;
-    let (Done { mut documents, mut applied, mut warnings }, mut first) = (done, None);
-    warnings.extend(wanted.warnings);
-    for pipeline in &wanted.pipelines {
-        match apply(&client, args, pipeline).await {
-            Ok(done) => {
-                if args.output == Format::Text && !global.quiet {
-                    talk(outcome(&pipeline.id, &done, args));
-                }
-                warnings.extend(pipeline.manifest.relevant_warnings(&done.warnings));
-                documents.push(done.json);
-                applied.push(pipeline.id.clone());
-            }
-            Err(failure) if first.is_none() => first = Some(failure),
-            Err(failure) => drop(super::report(global, failure)),
-        }
-    }
+    let done = match apply_together(global, args, &wanted, &texts).await.transpose() {
+        Some(done) => done,
+        None => apply_in_turn(global, args, &wanted, &texts).await,
+    };
+    let (Done { documents, applied, mut warnings }, mut first) = match done {
+        Ok(done) => (done, None),
+        Err(failure) => (Done::default(), Some(failure)),
+    };
+    warnings.splice(0..0, wanted.warnings);
     if !global.quiet {
         manifests::show_warnings(&warnings);
     }
@@ -88,43 +83,101 @@ struct Done {
     warnings: Vec<Diagnostic>,
 }
 
+impl Done {
+    fn add(&mut self, global: &Global, args: &ApplyArgs, manifest: &Bundle, pipeline: &AppliedPipeline) {
+        let id = PipelineId::new(&pipeline.namespace, &pipeline.name);
+        if args.output == Format::Text && !global.quiet {
+            talk(outcome(&id, pipeline, args));
+        }
+        self.warnings.extend(manifest.relevant_warnings(&pipeline.warnings));
+        self.applied.push(id);
+    }
+}
+
+/// Applies several pipelines and their stored objects as one change. `None` for fewer, or if the server cannot do that.
+async fn apply_together(
+    global: &Global,
+    args: &ApplyArgs,
+    wanted: &ApplySet,
+    texts: &ObjectTexts,
+) -> Result<Option<Done>, Failure> {
+    if wanted.pipelines.len() < 2 {
+        return Ok(None);
+    }
+    let manifest = Bundle::of(wanted.parts.iter().chain(texts.values()).collect::<BTreeSet<_>>());
+    let mut body = ApplyAllBody::default();
+    (body.manifest, body.accept_state_loss, body.reset) =
+        (manifest.text.clone(), args.accept_state_loss, args.reset);
+    body.expect.extend(wanted.pipelines.iter().filter_map(|Candidate { id, seen, .. }| {
+        let version = seen.as_ref().map(|seen| seen.from_version).or(args.if_version)?;
+        Some(ExpectedPlan::new(id.clone(), version, seen.as_ref().map(|seen| seen.plan_sha256.clone())))
+    }));
+    let answer = super::client(&args.cluster)?.apply_all(&body, args.validate_only).await;
+    let stored = match answer.map_err(|rejection| manifest.locate(rejection)) {
+        Err(Failure::Error(error)) if UNSUPPORTED.contains(&error.code()) => return Ok(None),
+        Err(Failure::Error(error)) => return Err(super::with_flags(error).into()),
+        answer => answer?,
+    };
+    let (talks, mut done) = (args.output == Format::Text && !global.quiet, Done::default());
+    stored.objects.iter().filter(|_| talks).for_each(|one| talk(objects::outcome(one, args.validate_only)));
+    stored.pipelines.iter().for_each(|pipeline| done.add(global, args, &manifest, pipeline));
+    // The pipelines of the manifests come before other users of their objects.
+    done.documents.extend((0..wanted.pipelines.len()).map(|at| stored.json["pipelines"][at].clone()));
+    done.documents.sort_by_key(|one| ["namespace", "name"].map(|key| one[key].as_str().map(str::to_owned)));
+    Ok(Some(done))
+}
+
+/// Applies pipelines one by one, after the server has validated all of them.
+async fn apply_in_turn(
+    global: &Global,
+    args: &ApplyArgs,
+    wanted: &ApplySet,
+    texts: &ObjectTexts,
+) -> Result<Done, Failure> {
+    let client = super::client(&args.cluster)?;
+    let mut done = apply_objects(global, args, wanted, texts).await?;
+    if wanted.pipelines.len() > 1 && !args.validate_only {
+        for pipeline in &wanted.pipelines {
+            apply(&client, args, pipeline, true).await?;
+        }
+    }
+    for pipeline in &wanted.pipelines {
+        let applied = apply(&client, args, pipeline, args.validate_only).await?;
+        done.add(global, args, &pipeline.manifest, &applied);
+        done.documents.push(applied.json);
+    }
+    Ok(done)
+}
+
 /// Stores the objects of manifests without pipelines. With pipelines, updates stored objects first where applying the pipelines one by one
 /// would not: objects that none of them uses, and objects that have to change together with several of them.
 async fn apply_objects(
     global: &Global,
     args: &ApplyArgs,
-    checked: &Checked,
+    wanted: &ApplySet,
     texts: &ObjectTexts,
 ) -> Result<Done, Failure> {
     let client = super::client(&args.cluster)?;
-    let (alone, mut done) = (checked.pipelines.is_empty(), Done::default());
+    let (alone, mut done) = (wanted.pipelines.is_empty(), Done::default());
     if alone && args.reset {
         let why = "--reset applies to pipelines, and the manifests contain none";
         return Err(Error::bad_input(codes::APPLY_FLAGS, why).help("apply the pipeline with --reset").into());
     }
     if !alone {
-        let used: BTreeSet<_> = checked.pipelines.values().flatten().collect();
-        let shared = texts.iter().filter(|(_, text)| checked.pipelines.len() > 1 || !used.contains(text));
+        let shared =
+            texts.iter().filter(|(_, text)| wanted.pipelines.len() > 1 || !wanted.parts.contains(*text));
         let shared: Vec<_> = shared.map(|(key, _)| key.clone()).collect();
         let one_by_one = args.reset || args.if_version.is_some() || shared.is_empty();
         if one_by_one || !objects::any_is_stored(&client, &shared).await? {
             return Ok(done);
         }
     }
-    let manifest =
-        Bundle::of(checked.pipelines.values().flatten().chain(texts.values()).collect::<BTreeSet<_>>());
+    let manifest = Bundle::of(wanted.parts.iter().chain(texts.values()).collect::<BTreeSet<_>>());
     let options = ChangeOptions { validate_only: args.validate_only, if_version: args.if_version };
     let stored = objects::apply(&client, &manifest, args.accept_state_loss, options).await?;
     let talks = args.output == Format::Text && !global.quiet;
     stored.objects.iter().filter(|_| talks).for_each(|one| talk(objects::outcome(one, args.validate_only)));
-    for pipeline in &stored.pipelines {
-        let id = PipelineId::new(&pipeline.namespace, &pipeline.name);
-        if talks {
-            talk(outcome(&id, pipeline, args));
-        }
-        done.warnings.extend(manifest.relevant_warnings(&pipeline.warnings));
-        done.applied.push(id);
-    }
+    stored.pipelines.iter().for_each(|pipeline| done.add(global, args, &manifest, pipeline));
     if alone {
         done.warnings.extend(manifest.relevant_warnings(&stored.warnings));
         done.documents.push(stored.json);
@@ -136,6 +189,7 @@ async fn apply(
     client: &Client,
     args: &ApplyArgs,
     wanted: &Candidate,
+    validate_only: bool,
 ) -> Result<Typed<AppliedPipeline>, Failure> {
     let Candidate { id, manifest, seen } = wanted;
     let body = ApplyBody {
@@ -145,7 +199,7 @@ async fn apply(
         plan_sha256: seen.as_ref().map(|seen| seen.plan_sha256.clone()),
     };
     let if_version = seen.as_ref().map(|seen| seen.from_version).or(args.if_version);
-    let done = client.apply(id, &body, ChangeOptions { validate_only: args.validate_only, if_version }).await;
+    let done = client.apply(id, &body, ChangeOptions { validate_only, if_version }).await;
     done.map_err(|rejection| match manifest.locate(rejection) {
         Failure::Error(error) => super::with_flags(error).in_pipeline(id).into(),
         found => found,

@@ -1,12 +1,13 @@
 //! Saved plans: after `plan --out FILE`, `apply FILE` applies exactly that, unless the cluster has changed.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use conveyor_api::client::Typed;
 use conveyor_api::open::AppliedPipeline;
 use conveyor_model::connector::Registry;
 use conveyor_model::{Error, PipelineId, Result};
-use conveyor_planner::{Diagnostic, Document};
+use conveyor_planner::{Diagnostic, Document, ManifestText};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -20,6 +21,8 @@ const FORMAT: u64 = 2;
 pub(super) struct ApplySet {
     /// Each pipeline.
     pub(super) pipelines: Vec<Candidate>,
+    /// The manifests of all of them.
+    pub(super) parts: BTreeSet<ManifestText>,
     /// Warnings about the manifests as a whole.
     pub(super) warnings: Vec<Diagnostic>,
 }
@@ -58,7 +61,8 @@ impl ApplySet {
     pub(super) fn of(checked: Checked) -> Self {
         let one =
             |(id, parts): (PipelineId, Vec<_>)| Candidate { id, manifest: Bundle::of(&parts), seen: None };
-        Self { pipelines: checked.pipelines.into_iter().map(one).collect(), warnings: checked.unused }
+        let parts = checked.pipelines.values().flatten().cloned().collect();
+        Self { parts, pipelines: checked.pipelines.into_iter().map(one).collect(), warnings: checked.unused }
     }
 
     /// Whether a file is a saved plan, from any version of this program, rather than a manifest.
@@ -93,13 +97,14 @@ impl ApplySet {
         let file = PlanFile::deserialize(value).map_err(|_| no_plan())?;
         let document = Document { name: path.display().to_string(), text: file.manifest };
         let mut checked = manifests::check(&[document], registry)?;
-        let mut pipelines = Vec::new();
+        let (mut pipelines, mut all) = (Vec::new(), BTreeSet::new());
         for seen in file.pipelines {
             let id = PipelineId::new(&seen.namespace, &seen.name);
             let parts = checked.pipelines.remove(&id).ok_or_else(no_plan)?;
             pipelines.push(Candidate { id, manifest: Bundle::of(&parts), seen: Some(seen) });
+            all.extend(parts);
         }
-        Ok(Self { pipelines, warnings: Vec::new() })
+        Ok(Self { pipelines, parts: all, warnings: Vec::new() })
     }
 
     /// Writes the plans that a router made of the manifest's `own` pipelines.

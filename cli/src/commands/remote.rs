@@ -100,8 +100,16 @@ pub(super) async fn rollback(global: &Global, args: &RollbackArgs) -> Result<(),
     let client = super::client(&args.act.cluster)?;
     let body =
         RollbackBody { version: args.to, accept_state_loss: args.accept_state_loss, reset: args.reset };
-    let done = client.rollback(&args.act.pipeline.id(), &body, options(&args.act)).await;
-    show(global, &args.act, "rollback", done.map_err(super::with_flags)?)
+    let id = args.act.pipeline.id();
+    // Earlier releases have no such route, and the rollback reports any other error.
+    let diff = async { client.diff(&id, client.status(&id).await?.summary.version, args.to).await }.await;
+    let done = client.rollback(&id, &body, options(&args.act)).await;
+    show(global, &args.act, "rollback", done.map_err(super::with_flags)?)?;
+    let states = diff.iter().filter(|_| !args.reset && !global.quiet).flat_map(|diff| &diff.changes.state);
+    for state in states.filter(|state| state.kind == "step" && !state.reason.is_empty()) {
+        talk(format_args!("warning: {id}: {}: {}", state.what, state.reason));
+    }
+    Ok(())
 }
 
 fn options(args: &ActArgs) -> ChangeOptions {

@@ -42,7 +42,8 @@ fn check(mut rest: &[u8], limit: usize) -> Result<usize> {
             return Ok(after.len());
         }
         let message = arrow_ipc::root_as_message(head).map_err(|_| damaged())?;
-        if message.header_as_schema().is_some_and(|schema| !schema.endianness().equals_to_target_endianness()) {
+        if message.header_as_schema().is_some_and(|schema| !schema.endianness().equals_to_target_endianness())
+        {
             return Err(damaged().because("it has a different byte order").help("send it little-endian"));
         }
         let length = usize::try_from(message.bodyLength()).map_err(|_| damaged())?;

@@ -77,6 +77,10 @@ impl TypedSource for KafkaSource {
         InputInfo { identity: Some(identity), ..InputInfo::default() }
     }
 
+    fn is_rereadable(&self, config: &Self::Settings) -> bool {
+        config.start != "latest" && config.start_group.is_none()
+    }
+
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {
         let topics = |config: &Value| BTreeSet::<String>::parse(&config["topics"]).unwrap_or_default();
         let new = Vec::from_iter(&topics(after) - &topics(before));

@@ -109,7 +109,7 @@ pub(super) struct Settings {
     string_columns: Vec<String>,
     /// With `mode: changes`: first reads the existing rows of each table, as inserts.
     #[setting(default = true)]
-    snapshot: bool,
+    pub(crate) snapshot: bool,
     /// With `mode: changes`: name of the replication slot. By default it is derived from the names of the pipeline and the source.
     slot: Option<String>,
     /// With `mode: changes`: an existing publication of the tables. By default one is created with the name of the slot.

@@ -157,6 +157,10 @@ impl TypedSource for PostgresSource {
         InputInfo { identity: Some(identity), ..InputInfo::default() }
     }
 
+    fn is_rereadable(&self, config: &Config) -> bool {
+        config.changes.as_ref().is_none_or(|changes| changes.snapshot)
+    }
+
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {
         let differs = |setting: &str| before[setting] != after[setting];
         let server = |config| Server::new(&server::Settings::parse(config).ok()?, READER).ok();

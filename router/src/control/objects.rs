@@ -3,6 +3,7 @@
 //! A change has three phases: [`work`] finds what it affects, each affected pipeline is planned, and one log entry takes the objects,
 //! the plans and the [`record`]s. A pipeline that has all its objects in its own manifest needs none of this, and gets a plain `PutPlan`.
 
+mod conditions;
 pub(crate) mod record;
 mod waiting;
 mod work;
@@ -19,7 +20,7 @@ pub(super) use self::waiting::{DISABLED, show as show_waiting};
 pub(crate) use self::work::Scope;
 use self::work::{Role, Target, Work};
 use super::phases::TRIES;
-use super::plans::{Prepared, plan_mismatch};
+use super::plans::Prepared;
 use super::stored::{CONFLICT_TRIES, busy};
 use super::{Apply, Control, PlanProposal, owners, refused, unknown};
 use crate::codes;
@@ -280,6 +281,10 @@ impl Control {
             let version = self.put(proposal.plan.clone(), expect, apply.accept, apply.validate_only).await?;
             return Ok(Some(vec![Some(version)]));
         }
+        if apply.accept.reset && !apply.validate_only {
+            // Preparing a reset may drain a pipeline, so all are checked first.
+            self.check_plans(work, planned, apply).await?;
+        }
         let (mut commands, mut prepared) = (Vec::new(), Vec::new());
         for (target, planned) in work.targets.iter().zip(planned.iter_mut()) {
             let one = self.prepare_target(target, planned, apply).await?;
@@ -307,47 +312,6 @@ impl Control {
             versions.push(self.follow_up(target, planned, prepared).await?);
         }
         Ok(Some(versions))
-    }
-
-    /// Checks the caller's conditions on a selected pipeline.
-    async fn check_request(
-        &self,
-        stored: &StoredObjects,
-        target: &Target,
-        planned: &Planned,
-        apply: &Apply,
-    ) -> Result<()> {
-        if target.role != Role::Selected {
-            return Ok(());
-        }
-        let (id, seen) = (&target.id, apply.seen.get(&target.id));
-        let has_plan = match planned {
-            Planned::Ready(proposal) => proposal.version > 0,
-            Planned::Waits(_) => self.plan_version(id).await? > 0,
-        };
-        if apply.must_exist && !has_plan && stored.newest(&record::key(id)).is_none() {
-            return Err(unknown(id));
-        }
-        let acts_once = apply.accept.reset || !self.requester().once.is_empty();
-        match planned {
-            Planned::Ready(proposal) if seen.is_some_and(|seen| *seen != proposal.sha256) => {
-                Err(plan_mismatch(id))
-            }
-            Planned::Ready(proposal) if !apply.validate_only => {
-                self.check_identity(&target.documents, proposal, apply.accept).await
-            }
-            // Consent is for the plan at hand, not for one that is made later.
-            Planned::Waits(waits) if seen.is_some() || (acts_once && has_plan) => {
-                let why = format!(
-                    "a request id, a reset or a saved plan cannot be applied later: {}",
-                    waits.reason
-                );
-                Err(Error::bad_input(codes::PIPELINE_WAITS, why)
-                    .in_pipeline(id)
-                    .help("nothing was changed; repeat it once the pipeline can be planned"))
-            }
-            _ => Ok(()),
-        }
     }
 
     /// The commands for a target's plan. If a pipeline that was waiting cannot take its plan, it waits again.

@@ -46,10 +46,11 @@ pub(super) fn delete(stored: &StoredObjects, key: ObjectKey) -> Option<ObjectWri
 }
 
 /// Adds a pipeline's owner to its summary.
-pub(super) fn show(stored: &StoredObjects, summary: &mut PipelineSummary) -> Result<()> {
-    let Owner { manager, done } = Owner::of(stored, &record::key(&summary.id()))?;
-    (summary.managed_by, summary.done) = (manager, done);
-    Ok(())
+pub(super) fn show(stored: &StoredObjects, summary: &mut PipelineSummary) {
+    match Owner::of(stored, &record::key(&summary.id())) {
+        Ok(Owner { manager, done }) => (summary.managed_by, summary.done) = (manager, done),
+        Err(error) => summary.reason = Some(error.to_string()),
+    }
 }
 
 impl Owner {

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use conveyor_epoch::reset::one_time_source;
 use conveyor_model::log::{Command, Expected, Outcome, Phase, PipelineState, Refusal};
+use conveyor_model::plan::Plan;
 use conveyor_model::{Error, Kind, PipelineId, Result};
 
 use super::objects::record;
@@ -15,6 +17,9 @@ pub(super) const TRIES: usize = 8;
 const PUBLISHED_WITHIN: Duration = Duration::from_secs(20);
 /// Polling interval during [`PUBLISHED_WITHIN`].
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// The reason of a pipeline that starts again after its reset.
+pub(super) const RESETTING: &str = "drained to be reset";
 
 impl Control {
     /// Pauses a pipeline: its sources stop, what they have read is committed and published, then nothing runs.
@@ -95,7 +100,7 @@ impl Control {
         if !force {
             // Before the drain, so that a refusal leaves it running, and after it, since its last rows may open one.
             self.check_windows_closed(id).await?;
-            self.publish_all(id, expect).await?;
+            self.publish_all(id, "drained to be deleted", expect).await?;
             self.check_windows_closed(id).await?;
         }
         let state = self.state(id).await?;
@@ -109,8 +114,27 @@ impl Control {
         }
     }
 
+    /// Publishes all acknowledged rows of a running pipeline whose sources cannot be read again, and returns its state afterwards.
+    pub(super) async fn drain_for_reset(&self, plan: &Plan, state: PipelineState) -> Result<PipelineState> {
+        let (id, registry) = (&plan.pipeline, &self.0.registry);
+        let runs = matches!(state.phase, Phase::Running | Phase::Draining | Phase::Degraded);
+        // A standalone process drains before any change.
+        if self.is_standalone()
+            || !runs
+            || plan.nodes.iter().all(|node| one_time_source(plan, node, registry).is_none())
+        {
+            return Ok(state);
+        }
+        self.publish_all(id, RESETTING, Some(state.version)).await.map_err(|error| {
+            error.help("nothing was reset, as its source cannot be read again: fix the cause and repeat it, or add --accept-state-loss")
+        })?;
+        let drained = self.state(id).await?;
+        crate::migration::check_reset(&self.0.store, registry, &drained, plan).await?;
+        Ok(drained)
+    }
+
     /// Drains a pipeline until all that it has committed is published.
-    async fn publish_all(&self, id: &PipelineId, expect: Option<u64>) -> Result<()> {
+    async fn publish_all(&self, id: &PipelineId, reason: &str, expect: Option<u64>) -> Result<()> {
         let clock = &self.0.clock;
         let until_us = clock.monotonic_us() + PUBLISHED_WITHIN.as_micros() as u64;
         loop {
@@ -122,7 +146,7 @@ impl Control {
             if stands || clock.monotonic_us() >= until_us {
                 return Err(not_published(id, state));
             }
-            match self.request_stop(id, "drained to be deleted", expect).await {
+            match self.request_stop(id, reason, expect).await {
                 // It has ended meanwhile; check again.
                 Err(error) if error.code() == codes::NOT_RUNNING => {}
                 done => done?,

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::ledgers::Ahead;
 use super::objects::DISABLED;
 use super::owners::RELEASED;
-use super::phases::TRIES;
+use super::phases::{RESETTING, TRIES};
 use super::schemas::Known;
 use super::{Backend, Control, refused, stale, unknown};
 use crate::manifests::{self, Failure, Selection};
@@ -330,6 +330,10 @@ impl Control {
         if validate_only {
             return Ok(None);
         }
+        let state = match old.filter(|_| accept.reset && !accept.state_loss) {
+            Some(old) => self.drain_for_reset(&old, state).await?,
+            None => state,
+        };
         let reference = self.0.store.put_plan(&plan).await?;
         let same = state.plan.as_ref() == Some(&reference);
         let at_us = self.0.clock.wall_us();
@@ -358,7 +362,7 @@ impl Control {
         let again = |s: &PipelineState| {
             is_untried(s)
                 || same && s.version == version && (s.phase == Phase::Failed || s.paused_itself())
-                || s.phase == Phase::Paused && [DISABLED, RELEASED].contains(&s.reason.as_str())
+                || s.phase == Phase::Paused && [DISABLED, RELEASED, RESETTING].contains(&s.reason.as_str())
         };
         let why = format!("version {version} was applied");
         self.change_phase(id, None, |s| Ok(again(s).then(|| (Phase::Pending, why.clone())))).await

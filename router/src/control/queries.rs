@@ -35,14 +35,14 @@ impl Control {
         let now_us = self.0.clock.wall_us();
         let mut listed: BTreeMap<PipelineId, PipelineSummary> =
             known.map(|(id, state)| (id.clone(), summary(id, state, views.get(id), now_us))).collect();
-        for (id, record) in Record::all(&stored)? {
+        for (id, record) in Record::listed(&stored) {
             if let Some(waits) = record.waiting {
                 let unplanned = summary(&id, &PipelineState::default(), None, now_us);
                 show_waiting(listed.entry(id).or_insert(unplanned), waits);
             }
         }
         listed.retain(|id, _| self.namespaces().has(&id.namespace));
-        listed.values_mut().try_for_each(|summary| owners::show(&stored, summary))?;
+        listed.values_mut().for_each(|summary| owners::show(&stored, summary));
         Ok(listed.into_values().collect())
     }
 
@@ -58,7 +58,7 @@ impl Control {
     pub(super) async fn detail(&self, id: &PipelineId) -> Result<(PipelineStatus, bool)> {
         // The record is read first: one that no longer waits has its plan by then.
         let stored = self.stored().await?;
-        let waiting = Record::of(&stored, id)?.and_then(|record| record.waiting);
+        let waiting = Record::shown(&stored, id).and_then(|record| record.waiting);
         let (state, view): (PipelineState, Option<PipelineView>) =
             match self.backend().applied(id).await?.filter(|state| state.plan.is_some()) {
                 Some(state) => (state, self.backend().ask(&Question::Pipeline(id.clone())).await?),
@@ -69,7 +69,7 @@ impl Control {
         if let Some(waits) = waiting {
             show_waiting(&mut summary, waits);
         }
-        owners::show(&stored, &mut summary)?;
+        owners::show(&stored, &mut summary);
         let has_windows = view.as_ref().is_some_and(|view| view.has_windows);
         let status = PipelineStatus {
             summary,

@@ -61,8 +61,15 @@ impl Control {
     /// # Errors
     /// As [`Control::plan_of`].
     pub async fn diff(&self, id: &PipelineId, from: u64, to: u64) -> Result<PlanDiff> {
+        let current = Some(self.state(id).await?).filter(|state| state.version == from);
         let (from, to) = (self.plan_of(id, Some(from)).await?, self.plan_of(id, Some(to)).await?);
-        Ok(conveyor_planner::diff(Some(&from), &to, &self.0.registry))
+        match current {
+            // That is what a rollback would do, which depends on the checkpoint.
+            Some(state) => {
+                crate::migration::diff(&self.0.store, &self.0.registry, &state, Some(&from), &to).await
+            }
+            None => Ok(conveyor_planner::diff(Some(&from), &to, &self.0.registry)),
+        }
     }
 
     /// Records the manifests of the plans that a change has made, and its author.

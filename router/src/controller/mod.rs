@@ -109,7 +109,7 @@ impl Controller {
                 now_us,
                 us(world.settings.older_away),
                 us(world.settings.lease),
-                !entries.is_empty(),
+                has_run(&entries),
             ),
             gathering: gather(&world, lease, &entries),
             dirty: entries.keys().cloned().collect(),
@@ -185,7 +185,7 @@ impl Controller {
 
     /// Reports the format version that all sidecars support to the log.
     fn report_sidecar_level(&mut self) {
-        let level = self.readers.level(self.now_us(), &self.fleet, !self.entries.is_empty());
+        let level = self.readers.level(self.now_us(), &self.fleet, has_run(&self.entries));
         self.world.log.set_readers(level);
     }
 
@@ -282,4 +282,9 @@ impl Drop for Controller {
             run.stop.cancel();
         }
     }
+}
+
+/// Whether any pipeline has started, so that the cluster has had sidecars.
+fn has_run(entries: &BTreeMap<PipelineId, Entry>) -> bool {
+    entries.values().any(|entry| entry.state.incarnation.0 > 0)
 }

@@ -56,7 +56,7 @@ fn check_namespaces(namespaces: &Namespaces, method: &Method, path: &str) -> Res
         ("GET", ["v1", "pipelines" | "overview" | "events" | "logs" | "objects" | "sidecars"])
         | ("GET", ["v1", "sources" | "transforms" | "lookups" | "sinks"])
         | ("GET", ["metrics"] | ["v1", "cluster", "events"])
-        | ("POST", ["v1", "plan" | "objects"]) => Ok(()),
+        | ("POST", ["v1", "plan" | "apply" | "objects"]) => Ok(()),
         // These show nothing of any namespace.
         ("GET", ["v1", "cluster" | "services" | "schemas"])
         | ("GET", ["v1", "schemas", _, "versions"] | ["v1", "schemas", _, "versions", _])

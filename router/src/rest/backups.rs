@@ -41,13 +41,9 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
 #[serde(deny_unknown_fields)]
 struct BackupQuery {
     /// 1 is readable by the first release; 2 holds the complete state of pipelines; 3 adds stored objects, and gives 2 if there are none.
-    #[serde(default = "first")]
-    #[param(required = false, minimum = 1, maximum = 3, default = 1)]
-    format: u64,
-}
-
-fn first() -> u64 {
-    1
+    /// The default is 3 if there are stored objects, otherwise 1.
+    #[param(required = false, nullable = false, minimum = 1, maximum = 3)]
+    format: Option<u64>,
 }
 
 /// Returns a backup of the control state: plans, assignments, watermarks and commits. Requires an admin.
@@ -59,14 +55,17 @@ async fn backup(
     State(control): State<Control>,
     QueryParams(query): QueryParams<BackupQuery>,
 ) -> Result<Response, Problem> {
-    if !(1..=NEWEST).contains(&query.format) {
-        let sentence = format!("there is no format {} of backups", query.format);
+    let format = query.format.unwrap_or(1);
+    if !(1..=NEWEST).contains(&format) {
+        let sentence = format!("there is no format {} of backups", format);
         return Err(
             Problem::bad_request(codes::QUERY_INVALID, sentence).help(format!("{NEWEST} is the newest one"))
         );
     }
+    let has_objects = query.format.is_none() && !control.stored().await?.all.is_empty();
+    let format = if has_objects { NEWEST } else { format };
     // Readers of the older formats refuse unknown fields, so the document cannot say it.
-    let (backup, omitted) = control.backup_and_omitted(query.format).await?;
+    let (backup, omitted) = control.backup_and_omitted(format).await?;
     Ok(([("conveyor-omitted-objects", omitted.to_string())], Json(backup)).into_response())
 }
 

@@ -4,7 +4,8 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::http::header::ETAG;
 use axum::response::{IntoResponse, Response};
-use conveyor_api::objects::AppliedObject;
+use conveyor_api::apply::{ApplyAllBody, ExpectedPlan};
+use conveyor_api::objects::{AppliedObject, AppliedObjects};
 use conveyor_model::{Error, PipelineId};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -29,6 +30,7 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
     OpenApiRouter::new()
         .routes(routes!(list))
         .routes(routes!(get, put, delete))
+        .routes(routes!(apply_all))
         .routes(routes!(status))
         .routes(routes!(plan))
         .routes(routes!(history))
@@ -127,6 +129,34 @@ async fn put(
     applied.warnings.extend(shared_warning(&done.objects, others));
     let status = if own.existed || query.validate_only { StatusCode::OK } else { StatusCode::CREATED };
     Ok((status, [(ETAG, etag(own.version))], Json(applied)).into_response())
+}
+
+/// Applies all pipelines of a manifest as one change. If one is refused, none changes.
+#[utoipa::path(post, path = "/v1/apply", tag = "pipelines", operation_id = "applyPipelines", params(ChangeQuery),
+    request_body(content = ApplyAllBody, content_type = "application/json"), security(("bearer" = [])),
+    responses((status = 200, description = "What was changed, or would be", body = AppliedObjects), ChangeWithBodyErrors))]
+async fn apply_all(
+    ForCaller(control): ForCaller,
+    Caller(by): Caller,
+    QueryParams(query): QueryParams<ChangeQuery>,
+    JsonBody(body): JsonBody<ApplyAllBody>,
+) -> Result<Json<AppliedObjects>, Problem> {
+    let id = |one: &ExpectedPlan| PipelineId::new(&one.namespace, &one.name);
+    let apply = Apply {
+        documents: documents(&control, body.manifest, &Default::default()).await?,
+        selection: Selection { look_outside: true, ..Selection::default() },
+        validate_only: query.validate_only,
+        expect: body.expect.iter().map(|one| (id(one), one.version)).collect(),
+        seen: body.expect.iter().filter_map(|one| Some((id(one), one.plan_sha256.clone()?))).collect(),
+        accept: Accept { state_loss: body.accept_state_loss, reset: body.reset },
+        must_exist: false,
+    };
+    let done = control.submit(&apply, Scope::Pipelines, None).await?;
+    if !query.validate_only {
+        control.record_change(&done, Some(&by)).await;
+    }
+    let pipelines = done.pipelines.iter().map(affected).collect();
+    Ok(Json(AppliedObjects { objects: done.objects, pipelines, warnings: Vec::new() }))
 }
 
 /// The warning that applying a pipeline also changes stored objects, and through them `others`.

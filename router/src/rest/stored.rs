@@ -107,7 +107,7 @@ async fn get(
         |v: &ObjectVersion| StoredVersion { version: v.version, at_us: v.at_us, manifest: v.text.clone() };
     let versions = stored.versions(&key).iter().map(version).collect();
     let object =
-        StoredObject { versions, ..summary(&control, &stored, &Record::all(&stored)?, &key, newest)? };
+        StoredObject { versions, ..summary(&control, &stored, &Record::listed(&stored), &key, newest)? };
     Ok(([(ETAG, etag(object.version))], Json(object)).into_response())
 }
 
@@ -156,7 +156,7 @@ async fn delete(
 /// All stored objects that pipelines can name, in order.
 pub(super) async fn all(control: &Control) -> Result<Vec<StoredObject>> {
     let stored = control.stored().await?;
-    let records = Record::all(&stored)?;
+    let records = Record::listed(&stored);
     let named = stored.all.iter().filter(|(key, _)| KINDS.contains(&key.kind.as_str()));
     let visible = named.filter(|(key, _)| control.namespaces().has(&key.namespace));
     visible

@@ -27,7 +27,7 @@ impl SidecarLevels {
         Self { away_us, older: Some((until, FIRST)) }
     }
 
-    /// The newest version that all support. `used` means that there are pipelines; a new cluster need not
+    /// The newest version that all support. `used` means that a pipeline has run; a new cluster need not
     /// wait.
     pub(crate) fn level(&mut self, now_us: u64, fleet: &Fleet, used: bool) -> u32 {
         let oldest = fleet.iter().map(|(_, sidecar)| level(&sidecar.hello)).min();

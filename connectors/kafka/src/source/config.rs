@@ -30,7 +30,7 @@ pub struct SourceConfig {
     pub(super) exclude: Vec<String>,
     /// Where to start a topic that has no saved offsets: `earliest`, `latest`, or a time such as `2026-03-01T09:00:00Z`.
     #[setting(default = "earliest", operational)]
-    start: String,
+    pub(super) start: String,
     /// Or offsets by partition: `{0: 17}` or `{orders/0: 17}`. Other partitions start at `earliest`.
     #[setting(name = "start", kind = Map(&u64::KIND), default, operational)]
     start_offsets: BTreeMap<String, i64>,

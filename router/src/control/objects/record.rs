@@ -51,6 +51,23 @@ impl Record {
         Ok(all)
     }
 
+    /// As [`Record::of`], for display: an unreadable record shows as a pipeline that cannot be planned.
+    pub(crate) fn shown(stored: &StoredObjects, id: &PipelineId) -> Option<Self> {
+        Self::of(stored, id).unwrap_or_else(|error| {
+            Some(Self {
+                manifests: Vec::new(),
+                uses: Vec::new(),
+                waiting: Some(super::waiting::failed(&error)),
+            })
+        })
+    }
+
+    /// All records as [`Record::shown`], so that an unreadable one does not hide the others.
+    pub(crate) fn listed(stored: &StoredObjects) -> Vec<(PipelineId, Self)> {
+        let ids = stored.of_kind(KIND).map(|(key, _)| PipelineId::new(&key.namespace, &key.name));
+        ids.filter_map(|id| Self::shown(stored, &id).map(|record| (id, record))).collect()
+    }
+
     fn parse(id: &PipelineId, text: &str) -> Result<Self> {
         serde_json::from_str(text).map_err(|cause| {
             Error::new(
@@ -88,6 +105,19 @@ impl Record {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unreadable_record_is_listed_with_its_error() {
+        let mut stored = StoredObjects::default();
+        for (name, text) in [("bad", "{"), ("good", r#"{"manifests":[],"uses":[]}"#)] {
+            let write = stored.next(key(&PipelineId::new("n", name)), text.to_owned(), 1, 0);
+            stored.write(&[write]);
+        }
+        let all = Record::listed(&stored);
+        assert!(all[0].1.waiting.as_ref().unwrap().reason.contains("cannot be read"));
+        assert_eq!(all[1].1.waiting, None);
+        assert!(Record::all(&stored).is_err(), "a change of an object needs all its users");
+    }
 
     #[test]
     fn the_stored_form_is_fixed() {

@@ -122,8 +122,7 @@ impl Control {
             }
             let stored = self.backend().applied_objects();
             if stored.revision != revision {
-                // An unreadable record is reported by every list of pipelines.
-                let records = Record::all(&stored).unwrap_or_default();
+                let records = Record::listed(&stored);
                 waiting =
                     records.into_iter().filter_map(|(id, record)| Some((id, record.waiting?))).collect();
                 revision = stored.revision;

@@ -21,6 +21,7 @@ pub(super) fn operations() -> Vec<(String, String, Value)> {
 pub(super) fn is_change(method: &str, path: &str) -> bool {
     method != "GET"
         && path != "/v1/plan"
+        && path != "/v1/apply"
         && path != "/v1/cluster/bootstrap"
         && !path.starts_with("/v1/session")
         && !path.contains("/dead-letters/")
@@ -41,7 +42,7 @@ fn everything_promised_is_described() {
     promised.extend(
         ["GET /v1/cluster/backup", "GET /v1/cluster/restore", "POST /v1/cluster/restore"].map(str::to_owned),
     );
-    promised.extend(["GET /v1/objects", "POST /v1/objects"].map(str::to_owned));
+    promised.extend(["GET /v1/objects", "POST /v1/objects", "POST /v1/apply"].map(str::to_owned));
     promised.extend(["GET", "DELETE"].map(|m| format!("{m} /v1/objects/Sink/a/one")));
     promised.extend(["", "/1/versions", "/1/versions/1"].map(|part| format!("GET /v1/schemas{part}")));
     promised.push("POST /v1/schemas".to_owned());

@@ -1,0 +1,46 @@
+//! Protects rows that a reset would destroy although their source cannot deliver them again.
+
+use std::collections::BTreeSet;
+
+use conveyor_model::connector::Registry;
+use conveyor_model::plan::{Node, NodeInput, Plan};
+use conveyor_model::{Error, Result};
+
+use crate::codes;
+
+/// The name of a source at or before this node that cannot be read again.
+pub fn one_time_source<'a>(plan: &'a Plan, node: &Node, registry: &Registry) -> Option<&'a str> {
+    let (mut left, mut seen) = (vec![node.id], BTreeSet::new());
+    while let Some(id) = left.pop() {
+        if let NodeInput::Source(source) = &plan.node(id).input
+            && registry
+                .sources
+                .get(source.connector.as_str())
+                .is_some_and(|of| !of.can_read_again(&source.config))
+        {
+            return Some(&source.name);
+        }
+        left.extend(plan.inputs(id).map(|edge| edge.from).filter(|from| seen.insert(*from)));
+    }
+    None
+}
+
+/// Refuses to replace `rows` rows of such a source in `place`.
+///
+/// # Errors
+/// `reset-loses-rows`, unless there are none.
+pub fn check_replace(source: &str, place: &str, rows: u64) -> Result<()> {
+    if rows == 0 {
+        return Ok(());
+    }
+    let help =
+        "remove `existing: replace` to keep them; or move them away first, if they are no longer needed";
+    Err(loses_rows(source, &format!("the {rows} earlier rows in {place}")).help(help))
+}
+
+/// The error for a reset that would destroy `what`.
+pub fn loses_rows(source: &str, what: &str) -> Error {
+    let why =
+        format!("starting over would delete {what}, and the source {source} cannot read its rows again");
+    Error::bad_input(codes::RESET_LOSES_ROWS, why)
+}

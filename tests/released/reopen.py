@@ -9,7 +9,8 @@ import pathlib
 import re
 import sys
 
-from leave import PIPELINES, ROWS
+import third
+from leave import PIPELINES, ROWS, add_third_level
 from small import PLACE, Cluster, Embedded
 
 
@@ -22,6 +23,8 @@ def rows(output: str) -> collections.Counter[int]:
 
 
 def expected(name: str) -> set[int]:
+    if name in third.STREAMS:
+        return set(range(third.STREAMS[name][2]))
     return set(range(ROWS)) if name == "keys" else {i for i in range(2 * ROWS) if i % 10 != 3}
 
 
@@ -33,6 +36,8 @@ def main() -> None:
     program, left, what = sys.argv[1:]
     but = [f"router-{n}" for n in (1, 2)] if what == "backup" else []
     kind = Embedded if what == "run" else Cluster
+    if "level-3" in left:
+        add_third_level()
     with kind(program, pathlib.Path(__file__).parent / left, but) as cluster:
         if len(rows("out/folder")) in (0, len(expected("folder"))):
             sys.exit("it was not left halfway")
@@ -47,13 +52,19 @@ def main() -> None:
             process.terminate()
             cluster.until("exit code 0", lambda: process.poll() == 0)
         else:
-            for name in ("folder", "keys"):
+            for name in PIPELINES.keys() - {"one"}:
                 cluster.run("pause", name)
             cluster.until("the end of all", lambda: over(cluster))
         for name, (_, _, _, output, _) in PIPELINES.items():
             found = rows(output)
             if set(found) != expected(name) or set(found.values()) != {1}:
                 sys.exit(f"{name}: {sorted(found.items())}")
+        if "level-3" in left:
+            third.run_instances(cluster)
+            if rows("out/nightly") != collections.Counter(range(2 * ROWS)):
+                sys.exit(f"instances: {sorted(rows('out/nightly').items())}")
+            if not process and "stored" not in cluster.run("get", "objects"):
+                sys.exit("the stored object is gone")
         count = "SELECT count(*) AS n, count(DISTINCT row_json) AS rows FROM dead_letters"
         for name in ("folder", "one"):
             [letters] = json.loads(cluster.run("dlq", "query", count, "--path", f"dlq/{name}", "-o", "json"))

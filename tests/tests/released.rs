@@ -1,4 +1,4 @@
-//! Compatibility with releases 0.1.0 and 0.2.0: their unfinished state can be opened and completed, and their
+//! Compatibility with the releases of format levels 1 to 3: their unfinished state can be opened and completed, and their
 //! accepted input and their output are unchanged. `tests/released` has both, with the scripts that made them.
 
 use std::ffi::OsString;
@@ -41,6 +41,14 @@ fn a_backup_of_the_second_release_goes_on_in_a_new_cluster() {
 #[test]
 fn a_run_of_the_second_release_that_was_killed_halfway_goes_on() {
     assert_eq!(script("reopen.py", &["0.2.0/run.tar.xz", "run"]), "every row is there once\n");
+}
+
+#[test]
+fn a_run_a_cluster_and_a_backup_of_the_third_release_go_on() {
+    for (archive, what) in [("run", "run"), ("cluster", "cluster"), ("cluster", "backup")] {
+        let archive = format!("level-3/{archive}.tar.xz");
+        assert_eq!(script("reopen.py", &[&archive, what]), "every row is there once\n");
+    }
 }
 
 #[test]

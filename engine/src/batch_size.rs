@@ -2,8 +2,34 @@
 
 use std::time::Duration;
 
+use conveyor_model::credit::MIN_DRAIN_TIME;
+use conveyor_model::plan::{Delivery, Plan};
+use conveyor_model::step::Op;
+use conveyor_model::transform::RemoteStep;
+
 /// Rows of the first batch, when nothing is known yet.
 const FIRST_ROWS: usize = 256;
+
+/// The fewest rows to which a plan's batches are reduced.
+///
+/// At the shortest drain time, the fixed costs of batches and barriers can exceed it on a busy machine. Smaller batches then look slower
+/// still, down to single rows. Those are needed only where each row may wait for another system.
+pub(crate) fn least_rows(plan: &Plan) -> usize {
+    let sink_waits = crate::publish::sinks(plan).any(|(_, sink)| {
+        sink.delivery == Delivery::AtLeastOnce || sink.config.get("bytesPerSecond").is_some()
+    });
+    if sink_waits || plan.drain_time() > MIN_DRAIN_TIME {
+        return 1;
+    }
+    let of_steps = plan.nodes.iter().flat_map(|node| &node.steps).map(|step| match &step.op {
+        Op::RateLimit { rows_per_second, .. } => {
+            (rows_per_second * MIN_DRAIN_TIME.as_secs_f64() / 4.0) as usize
+        }
+        op if matches!(RemoteStep::of(op), Ok(Some(_))) => 1,
+        _ => FIRST_ROWS,
+    });
+    of_steps.fold(FIRST_ROWS, usize::min).max(1)
+}
 
 /// Tracks the processing time per row and derives a batch size.
 #[derive(Debug)]
@@ -11,6 +37,7 @@ pub(crate) struct BatchSizer {
     /// Target time per batch, in microseconds.
     aim_us: f64,
     rows: usize,
+    least: usize,
     most: usize,
     us_per_row: Option<f64>,
 }
@@ -21,6 +48,7 @@ impl BatchSizer {
         Self {
             aim_us: drain_time.as_micros() as f64 / 4.0,
             rows: FIRST_ROWS.min(most),
+            least: 1,
             most,
             us_per_row: None,
         }
@@ -29,6 +57,11 @@ impl BatchSizer {
     /// Starts with a single row if `small`.
     pub(crate) fn starting_small(self, small: bool) -> Self {
         Self { rows: if small { self.rows.min(1) } else { self.rows }, ..self }
+    }
+
+    /// Never goes below `least` rows; see [`least_rows`].
+    pub(crate) fn at_least(self, least: usize) -> Self {
+        Self { least, ..self }
     }
 
     /// Rows of the next batch: at most twice as many as before.
@@ -47,7 +80,7 @@ impl BatchSizer {
         // A few rows fit into the windows whatever the sink's speed, so they are no reason for larger batches.
         let proven = (4 * rows).clamp(self.rows, 2 * self.rows);
         let rows = (self.aim_us / each).min(proven as f64) as usize;
-        let before = std::mem::replace(&mut self.rows, rows.clamp(1.min(self.most), self.most));
+        let before = std::mem::replace(&mut self.rows, rows.clamp(self.least.min(self.most), self.most));
         before != self.rows
     }
 }
@@ -80,6 +113,13 @@ mod tests {
         let mut batch_size = BatchSizer::new(8192, Duration::from_secs(1)).starting_small(true);
         (0..100).for_each(|_| _ = batch_size.took(1, 0));
         assert_eq!(batch_size.rows(), 4);
+    }
+
+    #[test]
+    fn a_fixed_cost_above_the_aim_does_not_lead_to_single_rows() {
+        let mut batch_size = BatchSizer::new(8192, MIN_DRAIN_TIME).at_least(FIRST_ROWS);
+        (0..100).for_each(|_| _ = batch_size.took(batch_size.rows(), 40_000));
+        assert_eq!(batch_size.rows(), FIRST_ROWS);
     }
 
     #[test]

@@ -212,7 +212,8 @@ impl Builder<'_> {
             }
             Some((source, mut opened)) => {
                 let batch_size = BatchSizer::new(self.shared.config.batch_rows, self.shared.drain_time)
-                    .starting_small(self.shared.starts_small);
+                    .starting_small(self.shared.starts_small)
+                    .at_least(self.shared.least_rows);
                 opened.set_batch_rows(batch_size.rows());
                 opened.set_level(self.part.level);
                 Ok(Task::Source(Box::new(SourceTask {
@@ -373,7 +374,8 @@ impl Builder<'_> {
             let channels = outlets.remove(&(index, id.subtask)).unwrap_or_default();
             let exchange = self.components.exchange.as_ref();
             let watchers = exchange.and_then(|x| x.watchers(&plan.pipeline, &edge.name, &edge.schema));
-            Ok(OutEdge::new(index, edge, plan.node(edge.to), sent, channels)?.watched_by(watchers))
+            Ok(OutEdge::new(index, edge, plan.node(edge.to), sent, channels, self.shared.least_rows)?
+                .watched_by(watchers))
         };
         let all = plan.edges.iter().enumerate();
         let all = all.filter(|(_, e)| e.from == node.id && carries_dead_letters(e) == dead_letters);

@@ -274,6 +274,7 @@ impl Member {
             incarnation: self.part.incarnation,
             level: self.part.level,
             config: self.config.clone(),
+            least_rows: crate::batch_size::least_rows(plan),
             drain_time: plan.drain_time(),
             starts_small: sinks(plan).any(|(_, sink)| sink.delivery == Delivery::AtLeastOnce),
             clock: self.components.clock.clone(),

@@ -170,7 +170,11 @@ impl Publisher {
                 && let Some(source) = conveyor_epoch::reset::one_time_source(plan, node, registry)
                 && let Some(held) = committer.holdings().await?.filter(|held| held.replaced)
             {
-                conveyor_epoch::reset::check_replace(source, &held.place, held.rows.saturating_sub(held.new))?;
+                conveyor_epoch::reset::check_replace(
+                    source,
+                    &held.place,
+                    held.rows.saturating_sub(held.new),
+                )?;
             }
             let meters = metrics.sink_meters(&node.name);
             let (node, name) = (node.name.clone(), sink.name.clone());

@@ -39,6 +39,8 @@ pub(crate) struct Shared {
     /// Whether windows and batches start at one row. A sink that delivers at least once waits for its target in
     /// each write, so a row may take it seconds, and credit cannot be taken back.
     pub(crate) starts_small: bool,
+    /// See [`crate::batch_size::least_rows`].
+    pub(crate) least_rows: usize,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) state: Arc<dyn StateStore>,
     pub(crate) control: Handle,

@@ -61,6 +61,9 @@ impl Default for LastWatermark {
 /// One edge's channels from this task.
 pub(crate) struct OutEdge {
     index: usize,
+    /// A batch within both of these limits is not split, however slow the receiver seems.
+    least_rows: usize,
+    least_bytes: u64,
     name: Arc<str>,
     /// The dead-letter identity for rows whose condition raises an error.
     branch: StepInfo,
@@ -94,6 +97,7 @@ impl OutEdge {
         receiver: &Node,
         schema: &SchemaRef,
         channels: Vec<OutChannel>,
+        least_rows: usize,
     ) -> Result<Self> {
         let when =
             edge.when.as_ref().map(|sql| compile(sql, schema)).transpose().map_err(|e| e.at(&edge.name))?;
@@ -127,6 +131,8 @@ impl OutEdge {
             channels,
             // A window that is small by its limit, and not by its receiver, is no reason for single rows.
             overhead: overhead(edge.schema.fields().len()).min(edge.window_bytes / 16),
+            least_rows,
+            least_bytes: half(edge.window_bytes) / 2,
             sent_rows: 0,
             watchers: None,
         })
@@ -181,6 +187,8 @@ impl OutEdge {
         let rows = batch.num_rows();
         let least = batch.rows().num_columns().min(WIDE.end).saturating_sub(WIDE.start) as u64 * COLUMN_BYTES;
         let of_rows = cost(&batch).saturating_sub(self.overhead);
+        let least =
+            least.max((of_rows.div_ceil(rows.max(1) as u64) * self.least_rows as u64).min(self.least_bytes));
         let mut at = 0;
         while at < rows {
             // The window changes meanwhile, above all at the start.

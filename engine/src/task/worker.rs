@@ -93,7 +93,9 @@ impl Worker {
         // Rows that pass no step have the size that their source or the task before gave them.
         let target = if chain.is_empty() { 0 } else { shared.config.coalesce_rows };
         let gathers = if let Output::Sink(sink) = &output { sink.sink.gathers() } else { 0 };
-        let batch_size = BatchSizer::new(target, shared.drain_time).starting_small(shared.starts_small);
+        let batch_size = BatchSizer::new(target, shared.drain_time)
+            .starting_small(shared.starts_small)
+            .at_least(shared.least_rows);
         let mut coalescer = Coalescer::new(target.max(gathers));
         coalescer.aim(batch_size.rows().max(gathers));
         metrics.watermark(id, floor);

@@ -25,7 +25,7 @@ pub struct RowError {
 impl RowError {
     /// An error without a column.
     pub fn new(code: impl Into<Cow<'static, str>>, message: impl Into<String>) -> Self {
-        Self { code: code.into(), message: message.into(), column: None }
+        Self { code: code.into(), message: crate::redact::redact(message.into()).into_owned(), column: None }
     }
 
     /// Sets the column.

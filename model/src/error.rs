@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
 use crate::codes;
+use crate::redact::redact;
 
 /// Shorthand used by every contract in this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -96,7 +97,7 @@ impl Error {
         Error(Box::new(Inner {
             kind,
             code,
-            message: message.into(),
+            message: redact(message.into()).into_owned(),
             place: Place::default(),
             cause: None,
             help: None,
@@ -123,7 +124,7 @@ impl Error {
     /// Adds a suggested fix.
     #[must_use]
     pub fn help(mut self, help: impl Into<String>) -> Self {
-        self.0.help = Some(help.into());
+        self.0.help = Some(redact(help.into()).into_owned());
         self
     }
 
@@ -174,7 +175,7 @@ impl Error {
     fn write_causes(&self, f: &mut impl fmt::Write) -> fmt::Result {
         let mut cause: Option<&dyn StdError> = self.0.cause.as_ref().map(|c| &**c as &dyn StdError);
         while let Some(c) = cause {
-            write!(f, ": {c}")?;
+            write!(f, ": {}", redact(c.to_string()))?;
             // Our own errors print their causes themselves.
             cause = if c.is::<Error>() { None } else { c.source() };
         }

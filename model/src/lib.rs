@@ -42,6 +42,7 @@ pub mod planted;
 pub mod position;
 pub mod predicate;
 pub mod progress;
+pub mod redact;
 pub mod replica;
 pub mod retry;
 pub mod runs;

@@ -1,4 +1,4 @@
-//! Secrets from the environment and from files, read at the moment of use and never kept.
+//! Secrets from the environment and from files, read at the moment of use, and masked in messages from then on.
 
 use std::path::{Path, PathBuf};
 
@@ -23,20 +23,24 @@ impl EnvSecrets {
 
 impl Secrets for EnvSecrets {
     fn resolve(&self, reference: &SecretRef) -> Result<Vec<u8>> {
-        if let Some(parts) = reference.parts() {
-            return read_named(Self::folder().as_deref(), parts);
-        }
-        match &reference.secret {
-            SecretPlace::Env(name) => match std::env::var_os(name) {
-                Some(value) if !value.is_empty() => Ok(value.into_encoded_bytes()),
-                _ => Err(Error::bad_input(
-                    codes::SECRET_MISSING,
-                    format!("the environment variable `{name}` of a secret is not set"),
-                )
-                .help("set it in the environment of the process that runs the pipeline; in a cluster, start all routers and sidecars with it")),
-            },
-            SecretPlace::File(path) => read_file(path),
-        }
+        read(reference).inspect(|value| conveyor_model::redact::register(value))
+    }
+}
+
+fn read(reference: &SecretRef) -> Result<Vec<u8>> {
+    if let Some(parts) = reference.parts() {
+        return read_named(EnvSecrets::folder().as_deref(), parts);
+    }
+    match &reference.secret {
+        SecretPlace::Env(name) => match std::env::var_os(name) {
+            Some(value) if !value.is_empty() => Ok(value.into_encoded_bytes()),
+            _ => Err(Error::bad_input(
+                codes::SECRET_MISSING,
+                format!("the environment variable `{name}` of a secret is not set"),
+            )
+            .help("set it in the environment of the process that runs the pipeline; in a cluster, start all routers and sidecars with it")),
+        },
+        SecretPlace::File(path) => read_file(path),
     }
 }
 

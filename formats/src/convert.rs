@@ -8,11 +8,12 @@
 //! | [`convert`] | columnar files, Avro and Protobuf messages | any pair of types | becomes null, and its row a dead letter |
 //! | [`typed`] | text in any source | the spelling of CSV: `007` is no number | the same |
 //! | [`for_cast`] | the `parse` step | the spelling of SQL's `CAST`: `007` is 7, and long fractions round | fails the cast |
-//! | [`fit`] | batches that clients send | only types that widen | fails the batch, so that the client can correct it |
+//! | [`fit`] | batches that clients send | types of the same kind, such as any two numbers | fails the batch, so that the client can correct it |
 
 mod batch;
 mod canonical;
 mod digits;
+mod exact;
 mod nested;
 mod size;
 mod text;
@@ -31,7 +32,7 @@ use conveyor_model::{Error, Result};
 pub use self::batch::{fit, pick};
 pub use self::canonical::{Meaning, canonical, canonical_field};
 pub(crate) use self::digits::widened;
-pub(crate) use self::nested::{any_leaf, unplanned, unplanned_values};
+pub(crate) use self::nested::{any_leaf, items, unplanned, unplanned_values};
 pub use self::text::{for_cast, numbers_as_text, typed};
 pub use self::types::common;
 use self::types::{changes_meaning, keeps_all, may_lose};

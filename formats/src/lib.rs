@@ -30,6 +30,7 @@ mod codes;
 pub mod columnar;
 pub mod convert;
 pub mod csv;
+pub mod digest;
 pub mod guard;
 pub mod infer;
 pub mod ipc;

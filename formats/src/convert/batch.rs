@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions};
+use arrow::array::{Array, ArrayRef, NullArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Schema, SchemaRef, TimeUnit};
 use conveyor_model::credit::column_cost;
@@ -10,17 +10,20 @@ use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 
 use super::digits::overflows;
+use super::exact::first_inexact;
 use super::nested::{any_leaf, first_nanoseconds};
 use super::size;
-use super::types::widens_deeply;
+use super::types::is_convertible;
 use crate::codes;
 
 /// Maximum size of a converted column. One that is already larger may grow by [`MOST_GROWTH`] times.
 const MOST_BYTES: u64 = 64 << 20;
 /// One-byte numbers may widen to eight bytes.
 const MOST_GROWTH: u64 = 8;
+/// Up to this many rows, a category or null may become a value of 16 bytes.
+const MOST_ROWS: u64 = 1 << 24;
 
-/// Converts rows to the declared columns, order and types.
+/// Converts rows to the declared columns, order and types. The unnamed index of a pandas frame is dropped.
 ///
 /// # Errors
 /// `BadInput` if a column is missing, undeclared, duplicated, or cannot be converted losslessly.
@@ -37,7 +40,7 @@ pub fn fit(declared: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch> {
         return Ok(rows.clone());
     }
     for field in given.fields() {
-        if declared.index_of(field.name()).is_err() {
+        if declared.index_of(field.name()).is_err() && !field.name().starts_with("__index_level_") {
             return Err(wrong(
                 codes::UNKNOWN_COLUMN,
                 format!("the source has no column `{}`", field.name()),
@@ -85,11 +88,16 @@ fn convert(name: &str, column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Str
     if from == to {
         return Ok(column.clone());
     }
-    if !widens_deeply(from, to) {
+    if !is_convertible(from, to) {
+        // A data frame gives a column without values an arbitrary type.
+        if !column.is_empty() && column.logical_null_count() == column.len() {
+            return convert(name, &(Arc::new(NullArray::new(column.len())) as ArrayRef), to);
+        }
         let (from, to) = (type_name(from), type_name(to));
         return Err(format!("{from} cannot be converted to {to} without changing values"));
     }
     let most = MOST_BYTES.max(MOST_GROWTH.saturating_mul(column_cost(column)));
+    let most = most.max(16 * MOST_ROWS.min(column.len() as u64));
     if let Some(bytes) = size::converted(column, to).filter(|bytes| *bytes > most) {
         return Err(format!(
             "it would take {} MiB as {}, and the limit is {}; put the rows in smaller batches",
@@ -97,6 +105,10 @@ fn convert(name: &str, column: &ArrayRef, to: &DataType) -> Result<ArrayRef, Str
             type_name(to),
             most >> 20
         ));
+    }
+    if let Some(value) = first_inexact(column, to).map_err(|e| e.to_string())? {
+        let (from, to) = (type_name(from), type_name(to));
+        return Err(format!("{from} cannot be converted to {to} without changing values, such as {value}"));
     }
     let options = CastOptions { safe: false, ..CastOptions::default() };
     let converted = cast_with_options(column, to, &options).map_err(|e| e.to_string())?;
@@ -133,8 +145,8 @@ pub fn pick(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
 #[cfg(test)]
 mod tests {
     use arrow::array::{
-        AsArray, DictionaryArray, Int32Array, Int64Array, ListArray, NullArray, StringArray, StructArray,
-        TimestampMillisecondArray, TimestampNanosecondArray,
+        AsArray, DictionaryArray, Float64Array, Int32Array, Int64Array, ListArray, MapArray, StringArray,
+        StructArray, TimestampMillisecondArray, TimestampNanosecondArray,
     };
     use arrow::buffer::OffsetBuffer;
     use arrow::datatypes::{Field, Fields, Int32Type, Int64Type, TimestampMicrosecondType};
@@ -228,6 +240,30 @@ mod tests {
             let error = fit(&declared, &batch(vec![("day", column)])).unwrap_err();
             assert_eq!(error.code(), "column-type");
             assert!(error.to_string().contains("`day[1].whens[1]` has nanoseconds"), "{error}");
+        }
+    }
+
+    #[test]
+    fn numbers_convert_by_value_at_any_depth() {
+        use DataType::{Decimal128, Float32, Float64, Int8, Int64};
+        let float = |value: f64| Arc::new(Float64Array::from(vec![Some(value), None])) as ArrayRef;
+        let whole = |value: i64| Arc::new(Int64Array::from(vec![Some(value), None])) as ArrayRef;
+        for (column, to, fits) in [
+            (float(-0.0), Int64, true),
+            (float(0.5), Int64, false),
+            (float(f64::NAN), Int64, false),
+            (float(2_f64.powi(53)), Int64, false),
+            (float(19.9), Decimal128(12, 2), true),
+            (float(19.999), Decimal128(12, 2), false),
+            (float(0.1), Float32, false),
+            (whole(2), Float64, true),
+            (whole((1 << 53) + 1), Float64, false),
+            (whole(128), Int8, false),
+        ] {
+            assert_eq!(convert("n", &column, &to).is_ok(), fits, "{column:?} as {to}");
+            let map = MapArray::new_from_strings(["a", "b"].into_iter(), &column, &[0, 2]).unwrap();
+            let to = conveyor_model::types::map_of(to);
+            assert_eq!(convert("n", &(Arc::new(map) as ArrayRef), &to).is_ok(), fits, "{column:?} in {to}");
         }
     }
 

@@ -88,8 +88,7 @@ pub(super) fn first_nanoseconds(column: &ArrayRef) -> Option<String> {
     fn within(array: &ArrayRef, row: usize) -> Option<String> {
         let plain = array.as_ref();
         match (array.as_struct_opt(), items(array)) {
-            // Maps are never converted, so they lose nothing.
-            _ if array.is_null(row) || array.as_map_opt().is_some() => None,
+            _ if array.is_null(row) => None,
             (Some(whole), _) => (whole.fields().iter().zip(whole.columns())).find_map(|(field, member)| {
                 within(member, row).map(|path| format!(".{}{path}", field.name()))
             }),
@@ -112,7 +111,7 @@ fn nanoseconds(array: &ArrayRef) -> &[i64] {
 }
 
 /// Maps a row to the range of its items.
-type Places = Box<dyn Fn(usize) -> Range<usize>>;
+pub(crate) type Places = Box<dyn Fn(usize) -> Range<usize>>;
 
 /// The same values before and after.
 struct Pair {
@@ -159,7 +158,7 @@ impl Pair {
 }
 
 /// The items of a list or entries of a map, and each row's range of them.
-fn items(array: &ArrayRef) -> Option<(Places, ArrayRef)> {
+pub(crate) fn items(array: &ArrayRef) -> Option<(Places, ArrayRef)> {
     Some(match array.data_type() {
         DataType::List(_) => {
             let (offsets, values) =

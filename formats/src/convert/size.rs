@@ -17,7 +17,9 @@ pub(super) fn converted(column: &dyn Array, to: &DataType) -> Option<u64> {
 fn may_grow(from: &DataType) -> bool {
     match from {
         DataType::Null | DataType::Dictionary(..) => true,
-        DataType::List(f) | DataType::LargeList(f) | DataType::FixedSizeList(f, _) => may_grow(f.data_type()),
+        DataType::List(f) | DataType::LargeList(f) | DataType::FixedSizeList(f, _) | DataType::Map(f, _) => {
+            may_grow(f.data_type())
+        }
         DataType::Struct(fields) => fields.iter().any(|f| may_grow(f.data_type())),
         _ => false,
     }
@@ -57,9 +59,21 @@ impl Sizes {
                 let ranges = (0..array.len()).map(|row| (row * length, (row + 1) * length));
                 Self::of_lists(array.as_fixed_size_list().values(), to, ranges)
             }
-            DataType::Struct(_) => {
+            DataType::Map(..) => {
+                let map = array.as_map();
+                Self::of_lists(
+                    map.entries(),
+                    to,
+                    map.offsets().windows(2).map(|o| (o[0] as usize, o[1] as usize)),
+                )
+            }
+            DataType::Struct(given) => {
                 let DataType::Struct(fields) = to else { return Self::Same(null_bytes(to)) };
-                let columns = array.as_struct().columns().iter().zip(fields);
+                // Members match by name, a map's key and value by position.
+                let columns = fields.iter().enumerate().filter_map(|(at, f)| {
+                    let at = super::types::same(given, f.name(), at).unwrap_or(at);
+                    Some((array.as_struct().columns().get(at)?, f))
+                });
                 let children: Vec<Self> =
                     columns.map(|(column, f)| Self::of(column, f.data_type())).collect();
                 if children.iter().all(|child| matches!(child, Self::Same(_))) {
@@ -92,7 +106,10 @@ impl Sizes {
         ranges: impl ExactSizeIterator<Item = (usize, usize)>,
     ) -> Self {
         let item = match to {
-            DataType::List(item) | DataType::LargeList(item) => item.as_ref(),
+            DataType::List(item)
+            | DataType::LargeList(item)
+            | DataType::FixedSizeList(item, _)
+            | DataType::Map(item, _) => item.as_ref(),
             _ => &Field::new("item", to.clone(), true),
         };
         let values = Self::of(values, item.data_type());

@@ -125,26 +125,38 @@ pub(super) fn keeps_all(from: &DataType, to: &DataType) -> bool {
     to.is_string() || widens(from, to)
 }
 
-/// Whether a type widens at every depth. Times count as widening: their values have to be checked for nanoseconds.
-pub(super) fn widens_deeply(from: &DataType, to: &DataType) -> bool {
+/// Whether only some values of a flat type have an exact form in another.
+pub(super) fn depends_on_value(from: &DataType, to: &DataType) -> bool {
+    use DataType::{Date32, Date64, Duration, Timestamp};
+    let are_times = matches!((from, to), (Date64 | Timestamp(_, None), Date32) | (Duration(_), Duration(_)));
+    (are_times || from.is_numeric() && to.is_numeric()) && !widens(from, to)
+}
+
+/// Whether two types are of the same kind at every depth. Numbers and times still have to be checked value by value.
+pub(super) fn is_convertible(from: &DataType, to: &DataType) -> bool {
     use DataType as T;
     match (from, to) {
-        (a, b) if widens(a, b) => true,
-        (T::Dictionary(_, values), to) => widens_deeply(values, to),
+        (a, b) if widens(a, b) || depends_on_value(a, b) => true,
+        (T::Dictionary(_, values), to) => is_convertible(values, to),
         (T::Timestamp(_, a), T::Timestamp(TimeUnit::Microsecond | TimeUnit::Nanosecond, b)) => {
             a.is_some() == b.is_some()
         }
-        (T::Time32(_) | T::Time64(_), T::Time64(_)) | (T::Duration(_), T::Duration(TimeUnit::Nanosecond)) => {
-            true
-        }
+        (T::Time32(_) | T::Time64(_), T::Time64(_)) => true,
         (T::List(a) | T::LargeList(a) | T::FixedSizeList(a, _), T::List(b) | T::LargeList(b)) => {
-            widens_deeply(a.data_type(), b.data_type())
+            is_convertible(a.data_type(), b.data_type())
         }
         (T::Struct(a), T::Struct(b)) => {
-            let same = |(a, b): (&FieldRef, &FieldRef)| {
-                a.name() == b.name() && widens_deeply(a.data_type(), b.data_type())
+            let is_given = |(at, b): (usize, &FieldRef)| {
+                same(a, b.name(), at).is_some_and(|at| is_convertible(a[at].data_type(), b.data_type()))
             };
-            a.len() == b.len() && a.iter().zip(b).all(same)
+            a.len() == b.len() && b.iter().enumerate().all(is_given)
+        }
+        (T::List(a) | T::FixedSizeList(a, _), T::FixedSizeList(b, _)) => {
+            is_convertible(a.data_type(), b.data_type())
+        }
+        // Libraries differ in what they call the key and the value.
+        (T::Map(a, _), T::Map(b, _)) if let (T::Struct(a), T::Struct(b)) = (a.data_type(), b.data_type()) => {
+            a.iter().zip(b).all(|(a, b)| is_convertible(a.data_type(), b.data_type()))
         }
         _ => false,
     }

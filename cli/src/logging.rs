@@ -5,7 +5,9 @@ mod journal_layer;
 use std::io::IsTerminal;
 use std::sync::{Arc, OnceLock};
 
+use conveyor_model::redact::redact;
 use conveyor_net::Journal;
+use serde_json::Value;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _};
@@ -31,6 +33,22 @@ pub fn init(global: &Global) {
         .with_ansi(use_color(global));
     let lines = if global.log_json { lines.json().boxed() } else { lines.boxed() };
     tracing_subscriber::registry().with(filter).with(lines).with(JournalLayer(journal())).init();
+}
+
+/// Masks the secrets in a log line. A line of JSON stays valid.
+pub(crate) fn without_secrets(line: Vec<u8>) -> Vec<u8> {
+    fn mask(value: &mut Value) {
+        match value {
+            Value::String(text) => *text = redact(std::mem::take(text)).into_owned(),
+            Value::Array(items) => items.iter_mut().for_each(mask),
+            Value::Object(members) => members.values_mut().for_each(mask),
+            _ => {}
+        }
+    }
+    let std::borrow::Cow::Owned(masked) = redact(String::from_utf8_lossy(&line)) else { return line };
+    let Ok(mut event) = serde_json::from_slice::<Value>(&line) else { return masked.into_bytes() };
+    mask(&mut event);
+    format!("{event}\n").into_bytes()
 }
 
 /// This process's recent log lines, which other processes may request.

@@ -33,7 +33,7 @@ pub fn stderr_writer() -> impl Write {
             Ok(bytes.len())
         }
         fn flush(&mut self) -> io::Result<()> {
-            let bytes = std::mem::take(&mut self.0);
+            let bytes = crate::logging::without_secrets(std::mem::take(&mut self.0));
             match BARS.get() {
                 Some(bars) => bars.suspend(|| io::stderr().write_all(&bytes)),
                 None => io::stderr().write_all(&bytes),

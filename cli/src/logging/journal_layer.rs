@@ -69,7 +69,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for JournalLayer {
             level: event.metadata().level().to_string().to_lowercase(),
             pipeline: said.pipeline,
             step: said.step,
-            text: said.message + &said.rest,
+            text: conveyor_model::redact::redact(said.message + &said.rest).into_owned(),
         });
     }
 }

@@ -123,26 +123,11 @@ impl Part {
         if self.value.is_empty() || !before.ends_with(self.prefix.as_bytes()) {
             return None;
         }
-        let length = self.value.iter().try_fold(0, |at, byte| Some(at + spelling(&rest[at..], *byte)?))?;
+        let length = conveyor_model::redact::escaped_length(rest, &self.value)?;
         let is_break = |byte: Option<&u8>| byte.is_none_or(|byte| !byte.is_ascii_alphanumeric());
         let begins = is_break(before.last()) || matches!(before, [.., b'%', _, _]);
         (self.value.len() >= LONG || begins && is_break(rest.get(length))).then_some(length)
     }
-}
-
-/// The length of `byte` at the start of `text`: as it is, or escaped for a URL (also twice), JSON or HTML.
-fn spelling(text: &[u8], byte: u8) -> Option<usize> {
-    let is = |other: u8| other == byte || matches!((other, byte), (b' ', b'+') | (b'+', b' '));
-    let escaped = |(open, close): (&str, &str)| {
-        let (digits, rest) = text.strip_prefix(open.as_bytes())?.split_at_checked(2)?;
-        let found = u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?;
-        (is(found) && rest.starts_with(close.as_bytes())).then_some(open.len() + 2 + close.len())
-    };
-    [("%25", ""), ("%", ""), ("\\u00", ""), ("&#x", ";")].into_iter().find_map(escaped).or(match text {
-        [b'\\', other, ..] if is(*other) && other.is_ascii_punctuation() => Some(2),
-        [other, ..] if is(*other) => Some(1),
-        _ => None,
-    })
 }
 
 pub(super) fn encoded(value: &[u8]) -> String {

@@ -110,6 +110,6 @@ fn explain(error: &wasmtime::Error, host: &Host, config: &Config) -> RowError {
     if let Some(backtrace) = error.downcast_ref::<WasmBacktrace>() {
         write!(reason.message, "\n{backtrace}").expect("a string takes everything");
     }
-    reason.message = shortened(&reason.message).to_owned();
+    reason.message = shortened(&reason.message);
     reason
 }

@@ -4,6 +4,7 @@
 
 mod codes;
 mod columns;
+mod disk_cache;
 mod function;
 mod host;
 mod instance;
@@ -152,6 +153,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     })
 }
 
-fn shortened(text: &str) -> &str {
-    &text[..text.floor_char_boundary(QUOTED_BYTES)]
+fn shortened(text: &str) -> String {
+    let text = conveyor_model::redact::redact(text);
+    text[..text.floor_char_boundary(QUOTED_BYTES)].to_owned()
 }

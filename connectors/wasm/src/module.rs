@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use conveyor_model::{Error, Result};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
-use wasmtime::{Engine, InstancePre, Module};
+use wasmtime::{Engine, InstancePre};
 
 use crate::codes;
 use crate::host::{self, Host};
@@ -48,7 +48,7 @@ pub(crate) fn load(config: &Config) -> Result<(InstancePre<Host>, String)> {
              has it, and apply the manifest again",
         ));
     }
-    let compiled = entry(&hash).get_or_init(|| compile(&bytes)).clone().map_err(|why| {
+    let compiled = entry(&hash).get_or_init(|| compile(&bytes, &hash)).clone().map_err(|why| {
         Error::bad_input(codes::WASM_MODULE, format!("the module {path} cannot be compiled"))
             .because(why)
             .help("build it as a library for wasm32-unknown-unknown or wasip1; components and the text format are not supported")
@@ -81,10 +81,12 @@ fn entry(hash: &str) -> Entry {
     entry
 }
 
-fn compile(bytes: &[u8]) -> Result<InstancePre<Host>, String> {
+fn compile(bytes: &[u8], hash: &str) -> Result<InstancePre<Host>, String> {
     let engine = ENGINE.as_ref().map_err(String::clone)?;
     if !bytes.starts_with(b"\0asm") {
         return Err("it is no WebAssembly binary".to_owned());
     }
-    Module::from_binary(engine, bytes).and_then(|module| host::link(&module)).map_err(|e| format!("{e:#}"))
+    crate::disk_cache::compile(engine, bytes, hash)
+        .and_then(|module| host::link(&module))
+        .map_err(|e| format!("{e:#}"))
 }

@@ -29,6 +29,7 @@ pub(crate) struct Host {
     pub(crate) routers: Arc<Routers>,
     pub(crate) room: MemoryBudget,
     pub(crate) rows: RowService,
+    pub(crate) slow: crate::inquiry::SlowInquiries,
 }
 
 impl Host {

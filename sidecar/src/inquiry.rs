@@ -1,20 +1,20 @@
 //! Answers the routers' inquiries about users' services and about rows, and limits which processes may be started.
 
+mod slow;
+
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::SystemTime;
 
 use conveyor_model::connector::Registry;
 use conveyor_model::service::ServiceRef;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use conveyor_proto::inquiry::{Request, SourceAnswer};
 use conveyor_proto::v1;
 
+pub(crate) use self::slow::SlowInquiries;
 use crate::codes;
 use crate::config::ServicePolicy;
 use crate::host::Host;
-
-/// Time for a service to answer. It is below the routers' limit, so that this error reaches the user.
-const ANSWER_WITHIN: Duration = Duration::from_secs(18);
 
 impl ServicePolicy {
     /// Removes the connectors that would start a process that is not allowed, so that no plan can open them.
@@ -48,18 +48,28 @@ pub(crate) async fn answer(host: Arc<Host>, inquiry: v1::Inquiry) -> v1::Inquiry
     let answer = if inquiry.connector.is_empty() {
         host.rows.answer(inquiry.request).await
     } else {
-        let asked = ask(&host.components.registry, host.policy, &inquiry);
-        tokio::time::timeout(ANSWER_WITHIN, asked).await.unwrap_or_else(|_| {
-            let why = format!("the service did not describe itself within {ANSWER_WITHIN:?}");
-            Err(Error::new(Kind::Unavailable, codes::DESCRIBE_TIMEOUT, why)
-                .help("check the service's log, then try again"))
-        })
+        let key = (inquiry.connector.clone(), inquiry.request.clone(), modified(&inquiry));
+        let (asker, inquiry) = (host.clone(), inquiry.clone());
+        host.slow
+            .answer(key, async move { ask(&asker.components.registry, asker.policy, &inquiry).await })
+            .await
     };
     let reply = match answer {
         Ok(answer) => v1::reply::Reply::Answer(answer),
         Err(error) => v1::reply::Reply::Error((&error).into()),
     };
     v1::InquiryReply { id: inquiry.id, reply: Some(v1::Reply { reply: Some(reply) }) }
+}
+
+/// When the file of a `python` or `wasm` stage was last changed.
+fn modified(inquiry: &v1::Inquiry) -> Option<SystemTime> {
+    let config = match serde_json::from_slice(&inquiry.request).ok()? {
+        Request::Source(request) => request.config,
+        Request::Transform(request) => request.config,
+        Request::Lookup(request) => request.config,
+        Request::Sink(request) => request.config,
+    };
+    std::fs::metadata(config["file"].as_str().or(config["module"].as_str())?).ok()?.modified().ok()
 }
 
 async fn ask(registry: &Registry, policy: ServicePolicy, inquiry: &v1::Inquiry) -> Result<Vec<u8>> {

@@ -100,7 +100,9 @@ pub async fn run_with(
         scratch: std::env::temp_dir(),
         metrics: Box::new(move |id| members.metrics_of(id)),
     });
-    let host = Arc::new(Host { config, policy, components, store, exchange, status, routers, room, rows });
+    let slow = Default::default();
+    let host =
+        Arc::new(Host { config, policy, components, store, exchange, status, routers, room, rows, slow });
     let (found, services) = watch::channel(Vec::new());
     // Without ports to scan, there are still the services that register.
     let ports = host.config.discovery_ports.clone().unwrap_or(std::ops::RangeInclusive::new(1, 0));

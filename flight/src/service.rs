@@ -23,7 +23,10 @@ use crate::receive::{Registry, serve};
 use crate::settings::Settings;
 
 /// Maximum size of a message from an external client, in bytes.
-pub(crate) const PUBLIC_MESSAGE_BYTES: usize = 16 << 20;
+const PUBLIC_MESSAGE_BYTES: usize = 16 << 20;
+/// The same for `DoPut`, where a client may send a whole data frame at once.
+pub(crate) const PUT_MESSAGE_BYTES: usize = 256 << 20;
+const PUT_PATH: &str = "/arrow.flight.protocol.FlightService/DoPut";
 /// Path of the one call by which processes of the cluster reach each other.
 pub(crate) const EDGE_PATH: &str = "/arrow.flight.protocol.FlightService/DoExchange";
 
@@ -64,6 +67,7 @@ impl Service<http::Request<Body>> for FlightServer {
                 let (registry, settings) = (self.registry.clone(), self.settings.clone());
                 async move { Ok(serve(&registry, &settings, request.into_body()).await) }.boxed()
             }
+            PUT_PATH => self.public.clone().max_decoding_message_size(PUT_MESSAGE_BYTES).call(request),
             _ => self.public.call(request),
         }
     }
@@ -147,11 +151,18 @@ impl FlightService for Calls {
         unknown()
     }
 
-    async fn do_action(&self, _: Request<Action>) -> Answer<Self::DoActionStream> {
-        unknown()
+    async fn do_action(&self, request: Request<Action>) -> Answer<Self::DoActionStream> {
+        let (allowed, action) = (NamespaceCheck::of(&request), request.into_inner());
+        if action.r#type != public::LAST_SEQUENCE {
+            return unknown();
+        }
+        let body = public::last_sequence(self.public()?, allowed, &action.body).await?;
+        Ok(Response::new(stream::iter([Ok(arrow_flight::Result::new(body))]).boxed()))
     }
 
     async fn list_actions(&self, _: Request<Empty>) -> Answer<Self::ListActionsStream> {
-        unknown()
+        let description = "The number of a producer's last batch.".to_owned();
+        let action = ActionType { r#type: public::LAST_SEQUENCE.to_owned(), description };
+        Ok(Response::new(stream::iter([Ok(action)]).boxed()))
     }
 }

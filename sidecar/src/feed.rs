@@ -18,6 +18,15 @@ impl Ingest for Feeds {
         Ok(accepted.map(|accepted| accepted.committed))
     }
 
+    async fn last_sequence(
+        &self,
+        pipeline: &PipelineId,
+        source: &str,
+        producer: &str,
+    ) -> Result<Option<u64>> {
+        self.0.last_sequence(pipeline, source, producer).await
+    }
+
     fn subtask_of(&self, producer: &str, subtasks: u32) -> u32 {
         subtask_of(producer, subtasks)
     }

@@ -19,7 +19,7 @@ use tonic::codegen::http::{HeaderMap, Request, Response, header::AUTHORIZATION};
 use tonic::codegen::{Bytes, Service};
 
 /// The Arrow Flight calls that use a [`NamespaceCheck`]. A token that is limited to namespaces may make no others.
-const NAMESPACED: [&str; 5] = ["ListFlights", "GetFlightInfo", "GetSchema", "DoGet", "DoPut"];
+const NAMESPACED: [&str; 6] = ["ListFlights", "GetFlightInfo", "GetSchema", "DoGet", "DoPut", "DoAction"];
 
 #[derive(Clone)]
 pub(crate) struct GuardLayer(pub(crate) Guard);

@@ -385,3 +385,34 @@ fn one_process_on_loopback_needs_no_certificates_and_other_addresses_do() {
     let error = String::from_utf8_lossy(&open.stderr).into_owned();
     assert!(open.status.code() == Some(2) && error.contains("listen-exposed"), "{error}");
 }
+
+#[test]
+fn frames_are_taken_as_they_are_and_a_restarted_producer_loses_nothing() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let out = folder.path().join("out");
+    let manifest = format!(
+        "apiVersion: etl.router/v1
+kind: Schema
+metadata: {{name: notes}}
+spec: {{columns: {{id: int64, note: string}}, optional: [note]}}
+---
+apiVersion: etl.router/v1
+kind: Pipeline
+metadata: {{name: frames}}
+spec:
+  source: {{name: in, flight: {{}}, schemaRef: notes}}
+  sink: {{name: out, file: {{path: '{}', format: csv}}}}",
+        out.display()
+    );
+    std::fs::write(folder.path().join("frames.yaml"), manifest).expect("it is written");
+    let run = Embedded::start(folder.path(), &[]);
+    let mut client = Command::new(conveyor_tests::python::with("pyarrow==26.0.1").expect("Python"));
+    let script = conveyor_tests::workspace::root().join("tests/flight/frames.py");
+    succeed(client.arg(script).arg(&run.uri)).expect("the client succeeds");
+    run.end();
+    let files = std::fs::read_dir(out).expect("the output").flatten();
+    let text: String = files.filter_map(|file| std::fs::read_to_string(file.path()).ok()).collect();
+    let mut rows: Vec<_> = text.lines().filter(|line| *line != "id,note").collect();
+    rows.sort_unstable();
+    assert_eq!(rows, ["1,", format!("2,{:01000}", 5).as_str(), "3,"]);
+}

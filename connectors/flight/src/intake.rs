@@ -5,15 +5,15 @@ use std::sync::{Arc, Weak};
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
-use conveyor_formats::convert::fit;
+use conveyor_formats::digest::{in_order, row_hashes};
 use conveyor_model::credit::cost;
 use conveyor_model::{Epoch, Error, Kind, PipelineId, Positions, Result};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::ledger::{Ledger, Share, Verdict, subtask_of};
-use crate::codes;
+use super::ledger::{Ledger, Share, Unnamed, Verdict, subtask_of};
+use crate::{Config, codes, columns};
 
 /// Batches of at least this many bytes are converted off the async threads.
 const LARGE: usize = 256 << 10;
@@ -62,14 +62,46 @@ impl Intake {
         desk.put(offered).await.map(Some).map_err(|e| e.in_pipeline(pipeline).at(&key.1))
     }
 
-    /// The queue of the producer's subtask; without a producer, the shortest queue.
+    /// The number of a producer's last batch, or 0, once all its batches are committed. `None` if its subtask is in another
+    /// process.
+    ///
+    /// # Errors
+    /// `BadInput` for an invalid name; `Unavailable` if the source ends first.
+    pub async fn last_sequence(
+        &self,
+        pipeline: &PipelineId,
+        source: &str,
+        producer: &str,
+    ) -> Result<Option<u64>> {
+        let Some(desk) = self.desk(&(pipeline.clone(), source.to_owned()), Some(producer)) else {
+            return Ok(None);
+        };
+        let (last, accepted) = {
+            let mut inner = desk.inner.lock();
+            if inner.closed {
+                return Err(ended());
+            }
+            let split = inner.ledger.split(Some(producer))?;
+            let last = inner.ledger.last(&split);
+            (last, inner.listen(&split, last))
+        };
+        accepted.committed.await.map(|_| Some(last))
+    }
+
+    /// The queue of the producer's subtask. All batches without a producer go to one queue, so that they stay in order.
     fn desk(&self, key: &Key, producer: Option<&str>) -> Option<Arc<Mailbox>> {
-        let desks: Vec<Arc<Mailbox>> = self.open.lock().get(key)?.iter().filter_map(Weak::upgrade).collect();
-        let mut open = desks.into_iter().filter(|desk| !desk.inner.lock().closed);
-        match producer {
-            Some(name) => open.find(|desk| subtask_of(name, desk.share.subtasks) == desk.share.subtask),
-            None => open.min_by_key(|desk| desk.inner.lock().bytes),
+        let sources = self.open.lock();
+        let desks = sources.get(key)?.iter().filter_map(Weak::upgrade);
+        let open: Vec<_> = desks.filter(|desk| !desk.inner.lock().closed).collect();
+        if let Some(name) = producer {
+            return open.into_iter().find(|desk| subtask_of(name, desk.share.subtasks) == desk.share.subtask);
         }
+        let chosen = open.iter().min_by_key(|desk| (desk.inner.lock().ledger.unnamed, desk.share.subtask))?;
+        for desk in &open {
+            desk.inner.lock().ledger.unnamed =
+                if Arc::ptr_eq(desk, chosen) { Unnamed::Taken } else { Unnamed::Unused };
+        }
+        Some(chosen.clone())
     }
 
     /// Opens a subtask of a source.
@@ -87,6 +119,8 @@ impl Intake {
 pub(super) struct Mailbox {
     share: Share,
     schema: SchemaRef,
+    optional: Arc<[String]>,
+    compare_resends: bool,
     /// Capacity in bytes.
     room: u64,
     inner: Mutex<Inner>,
@@ -103,6 +137,18 @@ struct Inner {
     listeners: Listeners,
     draining: bool,
     closed: bool,
+}
+
+impl Inner {
+    /// Waits for the commit of a batch that was taken.
+    fn listen(&mut self, split: &Arc<str>, sequence: u64) -> Accepted {
+        if sequence <= self.ledger.committed(split) {
+            return Accepted { committed: Box::pin(async { Ok(None) }) };
+        }
+        let (tell, told) = oneshot::channel();
+        self.listeners.add(Listener { split: split.clone(), sequence, tell });
+        Accepted { committed: Box::pin(async move { told.await.map(Some).map_err(|_| ended()) }) }
+    }
 }
 
 /// A queued batch.
@@ -143,7 +189,7 @@ impl Listeners {
 }
 
 impl Mailbox {
-    pub(super) fn new(schema: SchemaRef, room: u64, ledger: Ledger) -> Self {
+    pub(super) fn new(schema: SchemaRef, config: &Config, ledger: Ledger) -> Self {
         let share = ledger.share();
         let inner = Inner {
             ledger,
@@ -153,31 +199,48 @@ impl Mailbox {
             draining: false,
             closed: false,
         };
-        Self { share, schema, room, inner: Mutex::new(inner), emptied: Notify::new(), filled: Notify::new() }
+        Self {
+            share,
+            schema,
+            optional: config.optional.clone().unwrap_or_default().into(),
+            compare_resends: config.compare_resends.unwrap_or(true),
+            room: config.buffer_bytes,
+            inner: Mutex::new(inner),
+            emptied: Notify::new(),
+            filled: Notify::new(),
+        }
     }
 
     async fn put(&self, offered: Offered) -> Result<Accepted> {
-        let rows = self.fit(offered.rows).await?;
+        let (rows, checksum) =
+            self.fit(offered.rows, self.compare_resends && offered.producer.is_some()).await?;
         let split = self.inner.lock().ledger.split(offered.producer.as_deref())?;
         loop {
             let emptied = self.emptied.notified();
             tokio::pin!(emptied);
             // Register first, so that no notification is missed.
             emptied.as_mut().enable();
-            if let Some(accepted) = self.try_put(&split, offered.sequence, &rows)? {
+            if let Some(accepted) = self.try_put(&split, offered.sequence, checksum, &rows)? {
                 return Ok(accepted);
             }
             emptied.await;
         }
     }
 
-    /// Converts rows to the source's columns. Large batches are kept off the threads that serve connections.
-    async fn fit(&self, rows: RecordBatch) -> Result<RecordBatch> {
-        if rows.schema_ref() == &self.schema || rows.get_array_memory_size() < LARGE {
-            return fit(&self.schema, &rows);
+    /// Converts rows to the source's columns, and computes their checksum if asked. Large batches are kept off the threads
+    /// that serve connections.
+    async fn fit(&self, rows: RecordBatch, with_checksum: bool) -> Result<(RecordBatch, Option<u32>)> {
+        let is_small = rows.get_array_memory_size() < LARGE;
+        let (schema, optional) = (self.schema.clone(), self.optional.clone());
+        let work = move || -> Result<_> {
+            let rows = columns::declared(&schema, &optional, &rows)?;
+            let checksum = with_checksum.then(|| in_order(&row_hashes(&rows)) as u32);
+            Ok((rows, checksum))
+        };
+        if is_small {
+            return work();
         }
-        let schema = self.schema.clone();
-        let fitted = tokio::task::spawn_blocking(move || fit(&schema, &rows)).await;
+        let fitted = tokio::task::spawn_blocking(work).await;
         fitted.unwrap_or_else(|e| {
             Err(Error::runtime(codes::ROWS_UNFIT, "converting what a client put ended in a panic").because(e))
         })
@@ -188,6 +251,7 @@ impl Mailbox {
         &self,
         split: &Arc<str>,
         sequence: Option<u64>,
+        checksum: Option<u32>,
         rows: &RecordBatch,
     ) -> Result<Option<Accepted>> {
         let mut inner = self.inner.lock();
@@ -196,10 +260,11 @@ impl Mailbox {
         }
         let count = rows.num_rows() as u64;
         let number = match inner.ledger.judge(split, sequence)? {
-            Verdict::Committed => {
-                return Ok(Some(Accepted { committed: Box::pin(async { Ok(None) }) }));
+            Verdict::Committed | Verdict::Pending => {
+                let sequence = sequence.unwrap_or_default();
+                checksum.map_or(Ok(()), |checksum| inner.ledger.compare(split, sequence, checksum))?;
+                sequence
             }
-            Verdict::Pending => sequence.unwrap_or_default(),
             Verdict::Next { sequence, start } => {
                 let cost = cost(rows);
                 // An empty queue accepts a batch larger than its capacity.
@@ -207,16 +272,13 @@ impl Mailbox {
                     return Ok(None);
                 }
                 inner.bytes += cost;
-                inner.ledger.take(split, count);
+                inner.ledger.take(split, count, checksum);
                 inner.queue.push_back(Waiting { split: split.clone(), start, rows: rows.clone(), cost });
                 self.filled.notify_one();
                 sequence
             }
         };
-        let (tell, told) = oneshot::channel();
-        inner.listeners.add(Listener { split: split.clone(), sequence: number, tell });
-        let committed = async move { told.await.map(Some).map_err(|_| ended()) };
-        Ok(Some(Accepted { committed: Box::pin(committed) }))
+        Ok(Some(inner.listen(split, number)))
     }
 
     /// The next batch; `None` at the end. Cancel-safe.

@@ -4,6 +4,7 @@
 //! anonymous batches, numbered on arrival. Each line is a split of the source and belongs to one subtask.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use conveyor_model::hash::fnv1a;
@@ -20,6 +21,12 @@ const PRODUCER: &str = "producer/";
 const MOST_NAME: usize = 128;
 /// Maximum producers per subtask; each has a position in every epoch manifest.
 const MOST_PRODUCERS: usize = 1024;
+/// Checksums in the positions of a subtask, shared equally by its producers.
+const CHECKSUMS: usize = 8192;
+/// The smallest share.
+const MIN_CHECKSUMS: usize = 32;
+/// Hexadecimal digits of a checksum.
+const DIGITS: usize = 8;
 
 /// A line's progress, as stored in positions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,11 +43,30 @@ impl Mark {
     }
 }
 
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Default)]
 struct Line {
     taken: Mark,
     read: Mark,
     committed: u64,
+    /// Those of the last batches that were taken, joined, oldest first.
+    checksums: String,
+}
+
+impl Line {
+    /// Where the checksums of at most `count` batches are, up to the one with this number.
+    fn checksums_to(&self, sequence: u64, count: usize) -> Range<usize> {
+        let later = self.taken.sequence.saturating_sub(sequence) as usize;
+        let end = self.checksums.len().saturating_sub(later * DIGITS);
+        end.saturating_sub(count * DIGITS)..end
+    }
+}
+
+/// Whether a subtask gets the batches without a producer. Of a process's subtasks, the first in this order does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Unnamed {
+    Taken,
+    TakenBeforeRestart,
+    Unused,
 }
 
 /// How an incoming batch is handled.
@@ -101,6 +127,7 @@ impl Share {
 pub(super) struct Ledger {
     share: Share,
     lines: BTreeMap<Arc<str>, Line>,
+    pub(super) unnamed: Unnamed,
 }
 
 /// The split of a producer's rows.
@@ -129,10 +156,17 @@ impl Ledger {
                     .in_split(split)
                     .because(e)
             })?;
-            let line = Line { taken: mark, read: mark, committed: mark.sequence };
+            let checksums = state.position.0["checksums"].as_str().filter(|text| text.is_ascii());
+            let checksums = checksums.unwrap_or_default().to_owned();
+            let line = Line { taken: mark, read: mark, committed: mark.sequence, checksums };
             lines.insert(Arc::from(split.as_str()), line);
         }
-        Ok(Self { share, lines })
+        let was_open = positions.get(&*share.nameless()).is_some_and(|state| !state.done);
+        Ok(Self {
+            share,
+            lines,
+            unnamed: if was_open { Unnamed::TakenBeforeRestart } else { Unnamed::Unused },
+        })
     }
 
     /// The subtask that owns these lines.
@@ -159,7 +193,8 @@ impl Ledger {
             return Err(Error::new(Kind::Exhausted, codes::TOO_MANY_PRODUCERS, what)
                 .help("reuse an earlier name instead of one per session; names are kept until the pipeline is reset"));
         }
-        let line = known.copied().unwrap_or_default();
+        let new = Line::default();
+        let line = known.unwrap_or(&new);
         let next = line.taken.sequence + 1;
         match sequence.unwrap_or(next) {
             s if s == next => Ok(Verdict::Next { sequence: next, start: line.taken.rows }),
@@ -177,10 +212,44 @@ impl Ledger {
         }
     }
 
+    /// Checks that a batch under a used number is the one that was taken. A producer without any checksums is trusted: an
+    /// earlier release took its batches.
+    ///
+    /// # Errors
+    /// `BadInput` if its rows differ, or if it is too old to compare.
+    pub(super) fn compare(&self, split: &str, sequence: u64, checksum: u32) -> Result<()> {
+        let Some(line) = self.lines.get(split).filter(|line| !line.checksums.is_empty()) else {
+            return Ok(());
+        };
+        let why = match u32::from_str_radix(&line.checksums[line.checksums_to(sequence, 1)], 16) {
+            Ok(known) if known == checksum => return Ok(()),
+            Ok(_) => "with other rows",
+            Err(_) => "too long ago to compare its rows",
+        };
+        let next = line.taken.sequence + 1;
+        Err(Error::bad_input(codes::SEQUENCE_REUSED, format!("batch {sequence} of this producer was received before, {why}"))
+            .help(format!(
+                "number new batches from {next}; the action `last-sequence` gives the last number. To drop such batches, set `compareResends: false`"
+            )))
+    }
+
+    /// Number of the last batch of a line that was accepted.
+    pub(super) fn last(&self, split: &str) -> u64 {
+        self.lines.get(split).map_or(0, |line| line.taken.sequence)
+    }
+
+    fn checksums_per_line(&self) -> usize {
+        (CHECKSUMS / self.lines.len().max(1)).max(MIN_CHECKSUMS)
+    }
+
     /// Records that a line's next batch was accepted.
-    pub(super) fn take(&mut self, split: &Arc<str>, rows: u64) {
+    pub(super) fn take(&mut self, split: &Arc<str>, rows: u64, checksum: Option<u32>) {
         let line = self.lines.entry(split.clone()).or_default();
         line.taken = line.taken.after(rows);
+        match checksum {
+            Some(checksum) => line.checksums.push_str(&format!("{checksum:0DIGITS$x}")),
+            None => line.checksums.clear(),
+        }
     }
 
     /// Records that the pipeline has read a line's next batch.
@@ -192,21 +261,29 @@ impl Ledger {
     /// Positions after what has been read.
     pub(super) fn positions(&self) -> Positions {
         let own = self.share.nameless();
-        let state = |split: &Arc<str>, mark: Mark| SplitState {
-            position: Position(serde_json::json!({"sequence": mark.sequence, "rows": mark.rows})),
-            // Started at a higher parallelism: it gets no data until that parallelism returns.
-            done: !split.starts_with(PRODUCER) && *split != own,
-            event_time_max_us: None,
+        let state = |split: &Arc<str>, line: &Line| {
+            let mut position = serde_json::json!(line.read);
+            let checksums = &line.checksums[line.checksums_to(line.read.sequence, self.checksums_per_line())];
+            if !checksums.is_empty() {
+                position["checksums"] = checksums.into();
+            }
+            // A split that gets no rows must not hold back the watermark.
+            let gets_rows = *split == own && self.unnamed != Unnamed::Unused && line.taken.rows > 0;
+            let done = !split.starts_with(PRODUCER) && !gets_rows;
+            SplitState { position: Position(position), done, event_time_max_us: None }
         };
-        self.lines.iter().map(|(split, line)| (split.to_string(), state(split, line.read))).collect()
+        self.lines.iter().map(|(split, line)| (split.to_string(), state(split, line))).collect()
     }
 
     /// Records that everything up to these positions is committed.
     pub(super) fn commit(&mut self, positions: &Positions) {
+        let kept = self.checksums_per_line();
         for (split, state) in positions {
             let sequence = state.position.0["sequence"].as_u64();
             if let (Some(line), Some(sequence)) = (self.lines.get_mut(split.as_str()), sequence) {
                 line.committed = line.committed.max(sequence);
+                let oldest = line.checksums_to(line.committed, kept).start;
+                line.checksums.drain(..oldest);
             }
         }
     }
@@ -236,7 +313,7 @@ mod tests {
         let split = split_of("till-7").unwrap();
         let mut ledger = restored(0, 1, &Positions::new());
         assert_eq!(ledger.judge(&split, Some(1)).unwrap(), next(1, 0));
-        ledger.take(&split, 10);
+        ledger.take(&split, 10, None);
         assert_eq!(ledger.judge(&split, Some(1)).unwrap(), Verdict::Pending);
         assert_eq!(ledger.judge(&split, Some(2)).unwrap(), next(2, 10));
         assert_eq!(ledger.judge(&split, Some(3)).unwrap_err().code(), "sequence-gap");
@@ -245,7 +322,7 @@ mod tests {
         assert_eq!(ledger.positions()["producer/till-7"].position.0["sequence"], 0);
         ledger.read(&split, 10);
         let positions = ledger.positions();
-        ledger.take(&split, 5);
+        ledger.take(&split, 5, None);
         ledger.commit(&positions);
         assert_eq!(ledger.judge(&split, Some(1)).unwrap(), Verdict::Committed);
         assert_eq!(ledger.judge(&split, Some(2)).unwrap(), Verdict::Pending);
@@ -257,12 +334,35 @@ mod tests {
     }
 
     #[test]
+    fn a_used_number_is_accepted_only_with_the_same_rows() {
+        let released = r#"{"producer/a": {"position": {"sequence": 2, "rows": 6}}}"#;
+        let (split, mut ledger) =
+            (split_of("a").unwrap(), restored(0, 1, &serde_json::from_str(released).unwrap()));
+        ledger.compare(&split, 2, 0).unwrap();
+        for checksum in 3..=10_000 {
+            ledger.take(&split, 1, Some(checksum));
+            ledger.read(&split, 1);
+        }
+        ledger.take(&split, 1, Some(7));
+        let positions = ledger.positions();
+        ledger.commit(&positions);
+        ledger.compare(&split, 10_001, 7).unwrap();
+        for ledger in [ledger, restored(0, 1, &positions)] {
+            let accepts = |(sequence, checksum)| ledger.compare(&split, sequence, checksum).is_ok();
+            assert_eq!(
+                [(10_000, 10_000), (1809, 1809), (1808, 1808), (9000, 1)].map(accepts),
+                [true, true, false, false]
+            );
+        }
+    }
+
+    #[test]
     fn batches_without_a_producer_are_numbered_as_they_come() {
         let mut ledger = restored(0, 1, &Positions::new());
         let split = ledger.split(None).unwrap();
         for n in 0..3 {
             assert_eq!(ledger.judge(&split, None).unwrap(), next(n + 1, 4 * n));
-            ledger.take(&split, 4);
+            ledger.take(&split, 4, None);
         }
     }
 
@@ -276,6 +376,7 @@ mod tests {
             let mut all = Positions::new();
             for subtask in 0..subtasks {
                 let mut ledger = restored(subtask, subtasks, &positions);
+                ledger.unnamed = Unnamed::Taken;
                 let here = |name: &Option<&str>| name.is_none_or(|n| subtask_of(n, subtasks) == subtask);
                 assert!(
                     names().flatten().any(|n| here(&Some(n))),
@@ -290,7 +391,7 @@ mod tests {
                         "{split}"
                     );
                     *before += 1;
-                    ledger.take(&split, 5);
+                    ledger.take(&split, 5, None);
                     ledger.read(&split, 5);
                 }
                 for (split, state) in ledger.positions() {

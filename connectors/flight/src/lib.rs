@@ -5,6 +5,7 @@
 //! uncommitted when the task ends are dropped, and their clients are notified so that they can resend.
 
 mod codes;
+mod columns;
 mod intake;
 mod ledger;
 mod source;
@@ -43,6 +44,12 @@ pub struct Config {
     /// makes fewer files.
     #[setting(shown_default = "100ms")]
     commit_delay: Option<Duration>,
+    /// Columns that a batch may lack; they are then null. With `schemaRef`, the schema's optional columns.
+    optional: Option<Vec<String>>,
+    /// Whether a producer's batch under a number that it has used before must have the same rows. If false, such a batch is
+    /// acknowledged and dropped whatever it holds.
+    #[setting(shown_default = "true")]
+    compare_resends: Option<bool>,
 }
 
 /// Takes rows from Arrow Flight clients.
@@ -75,7 +82,7 @@ impl TypedSource for FlightSource {
         Survival::Whole
     }
 
-    async fn discover(&self, _: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
+    async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         if request.declared.is_empty() {
             return Err(Error::bad_input(
                 codes::SCHEMA_NEEDED,
@@ -92,6 +99,13 @@ impl TypedSource for FlightSource {
             .at(&request.name)
             .help("set `mode: streaming`"));
         }
+        let is_declared = |name: &String| request.declared.iter().any(|field| field.name() == name);
+        if let Some(name) = config.optional.iter().flatten().find(|name| !is_declared(name)) {
+            let message = format!("`optional` names the column `{name}`, which is not declared");
+            return Err(Error::bad_input(codes::UNKNOWN_COLUMN, message)
+                .at(&request.name)
+                .help("add it to `schema`"));
+        }
         let notes = vec!["clients put exactly the declared columns".to_owned()];
         Ok(Examined::new(request, Arc::new(Schema::new(request.declared.clone())), notes))
     }
@@ -105,7 +119,7 @@ impl TypedSource for FlightSource {
             .at(&context.name)
             .help("`conveyorctl run` serves it, and so do the sidecars of a cluster")
         })?;
-        source::open(intake, context, config.buffer_bytes, config.commit_delay)
+        source::open(intake, context, &config)
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use super::intake::{Intake, Mailbox};
 use super::ledger::{Ledger, Share};
-use crate::codes;
+use crate::{Config, codes};
 
 /// Longest wait before [`Read::Idle`].
 const IDLE: Duration = Duration::from_millis(100);
@@ -21,12 +21,7 @@ const IDLE: Duration = Duration::from_millis(100);
 const COMMIT_DELAY: Duration = Duration::from_millis(100);
 
 /// Opens a subtask. Each producer belongs to one subtask, so that its batches stay ordered.
-pub(super) fn open(
-    intake: &Intake,
-    context: SourceContext,
-    room: u64,
-    delay: Option<Duration>,
-) -> Result<Box<dyn Source>> {
+pub(super) fn open(intake: &Intake, context: SourceContext, config: &Config) -> Result<Box<dyn Source>> {
     let full = &context.full_schema;
     let fields = context.projection.iter().map(|name| {
         full.field_with_name(name).cloned().map_err(|e| {
@@ -35,13 +30,13 @@ pub(super) fn open(
     });
     let schema = Arc::new(Schema::new(fields.collect::<Result<Vec<_>>>()?));
     let share = Share { subtask: context.subtask, subtasks: context.parallelism };
-    let desk = Arc::new(Mailbox::new(full.clone(), room, Ledger::restore(&context.restore, share)?));
+    let desk = Arc::new(Mailbox::new(full.clone(), config, Ledger::restore(&context.restore, share)?));
     intake.open(&context.pipeline, &context.name, &desk);
     Ok(Box::new(Reader {
         name: context.name,
         schema,
         desk,
-        delay: delay.unwrap_or(COMMIT_DELAY),
+        delay: config.commit_delay.unwrap_or(COMMIT_DELAY),
         last_read: None,
     }))
 }
@@ -67,6 +62,9 @@ impl Source for Reader {
             Ok(Some(next)) => next,
         };
         self.last_read = Some(Instant::now());
+        if next.rows.num_rows() == 0 {
+            return Ok(Read::Idle);
+        }
         // Never split a batch: deduplication needs it to be entirely in one epoch.
         let rows = pick(&next.rows, &self.schema)?;
         let ids = RowIds::Range { start: next.start, len: rows.num_rows() };
@@ -143,6 +141,10 @@ mod tests {
         }
     }
 
+    fn config(buffer_bytes: u64, commit_delay: Option<Duration>) -> Config {
+        Config { buffer_bytes, commit_delay, optional: None, compare_resends: None }
+    }
+
     fn id() -> PipelineId {
         PipelineId::new("default", "p")
     }
@@ -169,8 +171,8 @@ mod tests {
     #[tokio::test]
     async fn a_put_is_answered_once_its_epoch_is_committed_and_not_before() {
         let intake = Intake::default();
-        let mut source = open(&intake, context(Positions::new(), 0), 1 << 20, None).unwrap();
-        let mut idle = open(&intake, context(Positions::new(), 1), 1 << 20, None).unwrap();
+        let mut source = open(&intake, context(Positions::new(), 0), &config(1 << 20, None)).unwrap();
+        let mut idle = open(&intake, context(Positions::new(), 1), &config(1 << 20, None)).unwrap();
         assert!(matches!(idle.read().await.unwrap(), Read::Idle));
         assert!(idle.positions().is_empty());
         let mut first = put(&intake, 1, 3).await.unwrap().committed;
@@ -188,7 +190,7 @@ mod tests {
         drop(source);
         assert_eq!(second.await.unwrap_err().code(), "source-ended");
         assert!(intake.put(&id(), offer(Some("a"), Some(2), 2)).await.unwrap().is_none(), "it is nowhere");
-        let mut source = open(&intake, context(positions, 0), 1 << 20, None).unwrap();
+        let mut source = open(&intake, context(positions, 0), &config(1 << 20, None)).unwrap();
         put(&intake, 2, 2).await.unwrap();
         assert_eq!(rows(&mut *source).await, 2);
     }
@@ -197,7 +199,8 @@ mod tests {
     async fn an_epoch_is_wanted_when_a_client_has_stopped_sending_and_waits() {
         for (delay, wanted) in [(Duration::ZERO, true), (Duration::from_secs(3600), false)] {
             let intake = Intake::default();
-            let mut source = open(&intake, context(Positions::new(), 0), 1 << 20, Some(delay)).unwrap();
+            let mut source =
+                open(&intake, context(Positions::new(), 0), &config(1 << 20, Some(delay))).unwrap();
             let _accepted = put(&intake, 1, 3).await.unwrap();
             assert!(!source.wants_epoch(), "nothing is read");
             rows(&mut *source).await;
@@ -212,7 +215,7 @@ mod tests {
         let context = context(Positions::new(), 0);
         let share = Share { subtask: 0, subtasks: 1 };
         let ledger = Ledger::restore(&context.restore, share).unwrap();
-        let desk = Arc::new(Mailbox::new(context.full_schema, 1 << 20, ledger));
+        let desk = Arc::new(Mailbox::new(context.full_schema, &config(1 << 20, None), ledger));
         let intake = Intake::default();
         intake.open(&id(), "in", &desk);
         let first = put(&intake, 1, 3).await.unwrap();
@@ -228,7 +231,7 @@ mod tests {
     #[tokio::test]
     async fn a_put_waits_for_room_and_a_drain_ends_the_waiting() {
         let intake = Intake::default();
-        let mut source = open(&intake, context(Positions::new(), 0), 100, None).unwrap();
+        let mut source = open(&intake, context(Positions::new(), 0), &config(100, None)).unwrap();
         let taken = put(&intake, 1, 20).await.unwrap();
         let mut waits = Box::pin(put(&intake, 2, 20));
         assert!((&mut waits).now_or_never().is_none());
@@ -247,9 +250,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rows_are_spread_over_the_subtasks() {
+    async fn producers_are_spread_over_the_subtasks_and_other_batches_stay_in_order() {
         let intake = Intake::default();
-        let mut both = [0, 1].map(|n| open(&intake, context(Positions::new(), n), 1 << 20, None).unwrap());
+        let mut both =
+            [0, 1].map(|n| open(&intake, context(Positions::new(), n), &config(1 << 20, None)).unwrap());
         for name in ["a", "b", "c", "d", "a", "b", "c", "d"] {
             intake.put(&id(), offer(Some(name), None, 1)).await.unwrap().expect("its subtask is here");
         }
@@ -257,13 +261,30 @@ mod tests {
             intake.put(&id(), offer(None, None, 1)).await.unwrap().expect("any subtask takes it");
         }
         let mut seen = Positions::new();
-        for source in &mut both {
-            for _ in 0..6 {
+        for (source, batches) in both.iter_mut().zip([8, 4]) {
+            for _ in 0..batches {
                 assert_eq!(rows(&mut **source).await, 1);
             }
             seen.extend(source.positions());
         }
         let taken: Vec<_> = seen.values().map(|state| state.position.0["sequence"].as_u64()).collect();
-        assert_eq!((seen.len(), taken), (6, vec![Some(2); 6]), "{seen:?}");
+        assert_eq!(taken, [2, 2, 2, 2, 4].map(Some), "{seen:?}");
+    }
+
+    #[tokio::test]
+    async fn an_unnamed_split_that_gets_no_rows_holds_back_no_window() {
+        let (intake, config) = (Intake::default(), config(1 << 20, None));
+        let mut source = open(&intake, context(Positions::new(), 0), &config).unwrap();
+        intake.put(&id(), offer(None, None, 0)).await.unwrap();
+        assert!(matches!(source.read().await.unwrap(), Read::Idle));
+        assert!(source.positions()["puts"].done);
+        drop(source);
+
+        let state = serde_json::json!({"position": {"sequence": 1, "rows": 5}});
+        let stored: Positions =
+            serde_json::from_value(serde_json::json!({"puts": state, "puts/1": state})).unwrap();
+        let both = [0, 1].map(|n| open(&intake, context(stored.clone(), n), &config).unwrap());
+        intake.put(&id(), offer(None, None, 1)).await.unwrap();
+        assert!(!both[0].positions()["puts"].done && both[1].positions()["puts/1"].done);
     }
 }

@@ -86,7 +86,7 @@ fn check_batch(batch: Header<'_>, body: &[u8], limits: Limits) -> Result<u64, St
         check_nodes(batch)?;
         return check_buffers(batch, body, limits);
     }
-    Err(format!("a batch of {} rows", batch.length()))
+    Err(format!("a batch of {} rows; the limit is {}", batch.length(), limits.rows))
 }
 
 fn check_nodes(batch: Header<'_>) -> Result<(), String> {

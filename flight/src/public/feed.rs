@@ -15,10 +15,14 @@ use serde::Deserialize;
 use serde_json::json;
 use tonic::{Code, Status, Streaming};
 
+use super::acks::{Ack, buffered};
 use super::rows::Rows;
 use super::{Flight, NamespaceCheck, Public, Put, pipeline_of, status};
 use crate::codes;
-use crate::service::PUBLIC_MESSAGE_BYTES;
+use crate::service::PUT_MESSAGE_BYTES;
+
+/// The action by which a producer asks for the number of its last batch.
+pub(crate) const LAST_SEQUENCE: &str = "last-sequence";
 
 /// Maximum batches awaiting their commit, at about 100 bytes each. For small batches, this and the checkpoint
 /// interval limit a stream's throughput.
@@ -59,6 +63,7 @@ pub(crate) async fn feed(
     allowed.check(&pipeline_of(pipeline))?;
     let intake = Intake {
         public,
+        allowed,
         pipeline: pipeline_of(pipeline),
         source: source.clone(),
         producer,
@@ -67,15 +72,30 @@ pub(crate) async fn feed(
         data,
     };
     let feed = Feed { puts: Some(intake.puts()), waiting: VecDeque::new(), refusal: None };
-    let answers = stream::unfold(Some(feed), |feed| async move {
-        let mut feed = feed?;
-        match feed.next().await? {
-            Ok(answer) => Some((Ok(answer), Some(feed))),
-            // Nothing that comes after an error can be acknowledged.
-            Err(status) => Some((Err(status), None)),
-        }
-    });
-    Ok(answers.boxed())
+    let acks = stream::unfold(feed, |mut feed| async move { feed.next().await.map(|ack| (ack, feed)) });
+    Ok(buffered(acks.boxed()))
+}
+
+/// Handles [`LAST_SEQUENCE`]. The body is the producer's path as a JSON list, and the result is `{"sequence":n}`.
+///
+/// # Errors
+/// As for a put of that producer.
+pub(crate) async fn last_sequence(
+    public: &Public,
+    allowed: NamespaceCheck,
+    body: &[u8],
+) -> Result<String, Status> {
+    let path: [String; 3] = serde_json::from_slice(body).map_err(|e| {
+        let error = Error::bad_input(codes::DESCRIPTOR_UNREADABLE, "the action names no producer").because(e);
+        status(&error.help(r#"its body is ["PIPELINE", "SOURCE", "PRODUCER"]"#))
+    })?;
+    let pipeline = pipeline_of(&path[0]);
+    allowed.check(&pipeline)?;
+    let last = public.ingest.last_sequence(&pipeline, &path[1], &path[2]).await.map_err(|e| status(&e))?;
+    match last {
+        Some(sequence) => Ok(json!({"sequence": sequence}).to_string()),
+        None => Err(status(&elsewhere(public, FlightDescriptor::new_path(path.into())).await)),
+    }
 }
 
 struct Feed {
@@ -98,7 +118,7 @@ struct Waiting {
 
 impl Feed {
     /// The next acknowledgement; `None` after the last.
-    async fn next(&mut self) -> Option<Result<PutResult, Status>> {
+    async fn next(&mut self) -> Option<Result<Ack, Status>> {
         loop {
             let taking = self.waiting.len() < MOST_WAITING;
             let put = tokio::select! {
@@ -128,6 +148,7 @@ async fn next_put(puts: &mut Option<Puts>) -> Option<Result<Waiting, Status>> {
 /// Reads what a client sends, and puts it.
 struct Intake {
     public: Public,
+    allowed: NamespaceCheck,
     pipeline: PipelineId,
     source: String,
     producer: Option<String>,
@@ -159,6 +180,8 @@ impl Intake {
 
     /// Puts the rows of a message, if it has any.
     async fn put(&mut self, mut data: FlightData) -> Result<Option<Waiting>, Status> {
+        // A revoked token must also stop a client that reads no responses.
+        self.allowed.check(&self.pipeline)?;
         let label = std::mem::take(&mut data.app_metadata);
         let rows = self.read_rows(data).await.map_err(|what| {
             status(&Error::bad_input(codes::ROWS_UNREADABLE, format!("the rows cannot be read: {what}")))
@@ -211,16 +234,11 @@ impl Intake {
 }
 
 /// Waits for the commit of the oldest pending batch; `None` if there is none.
-async fn answer(waiting: &mut VecDeque<Waiting>) -> Option<Result<PutResult, Status>> {
+async fn answer(waiting: &mut VecDeque<Waiting>) -> Option<Result<Ack, Status>> {
     let first = waiting.front_mut()?;
     let (committed, sequence) = ((&mut first.committed).await, first.sequence);
     waiting.pop_front();
-    Some(committed.map_err(|e| status(&e)).map(|epoch| {
-        let mut answer = serde_json::Map::new();
-        answer.extend(epoch.map(|e| ("epoch".to_owned(), json!(e.0))));
-        answer.extend(sequence.map(|s| ("sequence".to_owned(), json!(s))));
-        PutResult { app_metadata: serde_json::Value::Object(answer).to_string().into() }
-    }))
+    Some(committed.map_err(|e| status(&e)).map(|epoch| Ack { epoch, sequence }))
 }
 
 /// Explains why a source takes no rows here: it runs elsewhere, is starting, or does not exist.
@@ -244,8 +262,8 @@ fn told(broken: Status) -> Status {
     if broken.code() != Code::OutOfRange {
         return broken;
     }
-    let what = format!("a message has more than {} MiB", PUBLIC_MESSAGE_BYTES >> 20);
-    status(&Error::bad_input(codes::MESSAGE_TOO_LARGE, what).help("put the rows in smaller batches"))
+    let what = format!("a message has more than {} MiB", PUT_MESSAGE_BYTES >> 20);
+    status(&Error::bad_input(codes::MESSAGE_TOO_LARGE, what).help("put the rows in smaller batches. A slice of a frame keeps all of its categories and string views: cast those to plain strings"))
 }
 
 async fn read(data: &mut Streaming<FlightData>) -> Result<Option<FlightData>, Status> {

@@ -2,6 +2,7 @@
 //!
 //! Calls are authorized before they get here, except for the namespace that they name.
 
+mod acks;
 mod feed;
 mod flights;
 mod rows;
@@ -16,7 +17,7 @@ use conveyor_model::{Epoch, Error, Kind, PipelineId, Result};
 use futures::future::BoxFuture;
 use tonic::Status;
 
-pub(crate) use feed::feed;
+pub(crate) use feed::{LAST_SEQUENCE, feed, last_sequence};
 pub use flights::{Directory, Flight};
 pub(crate) use flights::{describe, list};
 pub use taps::{EdgeTap, Taps};
@@ -49,6 +50,20 @@ pub trait Ingest: Send + Sync {
     /// # Errors
     /// `BadInput` if the rows do not have the source's columns.
     async fn put(&self, pipeline: &PipelineId, put: Put) -> Result<Option<Committed>>;
+
+    /// The number of a producer's last batch, or 0, once all its batches are committed. `None` if its subtask is not in this
+    /// process.
+    ///
+    /// # Errors
+    /// `Unavailable` if the source ends first.
+    async fn last_sequence(
+        &self,
+        _pipeline: &PipelineId,
+        _source: &str,
+        _producer: &str,
+    ) -> Result<Option<u64>> {
+        Ok(None)
+    }
 
     /// The source subtask that is assigned to a producer.
     fn subtask_of(&self, producer: &str, subtasks: u32) -> u32;

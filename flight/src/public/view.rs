@@ -6,6 +6,7 @@ use arrow_array::{RecordBatch, RecordBatchOptions};
 use arrow_flight::{FlightData, FlightDescriptor};
 use arrow_schema::{Schema, SchemaRef};
 use bytes::Bytes;
+use conveyor_model::credit::cost;
 use conveyor_model::types::without_views;
 use conveyor_model::{Error, Kind, Result};
 use futures::stream::{self, BoxStream, StreamExt};
@@ -20,6 +21,8 @@ use crate::settings::Compression;
 
 /// Longest ticket, in bytes.
 const MOST_TICKET: usize = 64 << 10;
+/// Batches are split to this size, since many gRPC clients take at most 4 MiB in a message.
+const BATCH_BYTES: u64 = 2 << 20;
 
 /// Keeps the rows for which a predicate holds.
 pub type Filter = Arc<dyn Fn(&RecordBatch) -> Result<RecordBatch> + Send + Sync>;
@@ -220,8 +223,16 @@ impl Sight {
         let columns = columns.collect::<Result<_, _>>().map_err(unsent)?;
         let count = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
         let rows = RecordBatch::try_new_with_options(self.schema.clone(), columns, &count).map_err(unsent)?;
-        let encoded = self.encoder.encode(&rows).map_err(unsent)?;
-        let messages = encoded.dictionaries.into_iter().chain([encoded.rows]);
+        let (mut pending, mut messages) = (vec![rows.clone()], Vec::new());
+        while let Some(part) = pending.pop() {
+            let half = part.num_rows() / 2;
+            if half > 0 && cost(&part) > BATCH_BYTES {
+                pending.extend([part.slice(half, part.num_rows() - half), part.slice(0, half)]);
+            } else {
+                let encoded = self.encoder.encode(&part).map_err(unsent)?;
+                messages.extend(encoded.dictionaries.into_iter().chain([encoded.rows]));
+            }
+        }
         let message = |message: Message| {
             let mut body = Vec::with_capacity(message.body.iter().map(|piece| piece.len()).sum());
             message.body.iter().for_each(|piece| body.extend_from_slice(piece));
@@ -232,7 +243,7 @@ impl Sight {
                 data_body: body.into(),
             })
         };
-        Ok((rows.num_rows() as u64, messages.map(message).collect()))
+        Ok((rows.num_rows() as u64, messages.into_iter().map(message).collect()))
     }
 }
 
@@ -242,4 +253,23 @@ fn failed() -> Error {
 
 fn unsent(error: arrow_schema::ArrowError) -> Error {
     Error::runtime(codes::ROWS_UNSENT, "rows of the edge cannot be shown").because(error)
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow_array::StringArray;
+
+    use super::*;
+
+    #[test]
+    fn a_large_batch_is_shown_in_small_messages() {
+        let texts = StringArray::from(vec!["x".repeat(1 << 20); 9]);
+        let rows = RecordBatch::try_from_iter([("t", Arc::new(texts) as _)]).unwrap();
+        let encoder = Encoder::new(&rows.schema(), Compression::None).unwrap();
+        let mut sight = Sight { filter: None, columns: None, schema: rows.schema(), encoder };
+        let (shown, messages) = sight.show(&rows, usize::MAX, 0).unwrap();
+        let sizes: Vec<_> =
+            messages.into_iter().map(|message| message.unwrap().data_body.len() >> 20).collect();
+        assert_eq!((shown, sizes), (9, vec![1; 9]));
+    }
 }

@@ -148,7 +148,7 @@ async fn what_cannot_be_taken_is_an_error() {
         assert_eq!(status.code(), Code::InvalidArgument, "{status}");
     }
     let mut long = good();
-    long.last_mut().unwrap().data_body = vec![0; 17 << 20].into();
+    long.last_mut().unwrap().data_body = vec![0; 257 << 20].into();
     let status = refuse(&mut setup.client, long).await;
     let told = status.message();
     assert!(told.contains("[message-too-large]") && told.contains("smaller batches"), "{status}");

@@ -56,6 +56,18 @@ pub(crate) fn bind(graph: &mut Graph, drafts: &Drafts, registered: Option<&[Vers
             *declared = bound.get(reference).map(Version::fields).unwrap_or_default();
         }
     }
+    for def in &mut graph.sources {
+        let version = def.schema_ref.as_ref().and_then(|reference| bound.get(reference));
+        let columns = version.into_iter().flat_map(|version| &version.columns);
+        let optional: Vec<_> =
+            columns.filter(|column| column.optional).map(|column| column.name.as_str()).collect();
+        // The only source that checks each batch for missing columns.
+        if let Some(flight) = def.connector.as_mut().filter(|c| c.name == "flight" && !optional.is_empty())
+            && (flight.config.is_object() || flight.config.is_null())
+        {
+            flight.config["optional"] = optional.into();
+        }
+    }
     graph.schemas = bound;
 }
 

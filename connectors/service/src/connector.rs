@@ -126,6 +126,10 @@ impl SourceConnector for Connector {
         Ok(Examined { config: planned(examined.config, protocol), ..examined })
     }
 
+    fn can_read_again(&self, config: &Value) -> bool {
+        !crate::plain::is_pushed(config)
+    }
+
     fn states_columns(&self) -> bool {
         true
     }

@@ -174,6 +174,46 @@ pub struct Ack {
     pub position: Value,
 }
 
+/// A request with what the plan expects of the service.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Expecting<T> {
+    #[serde(flatten)]
+    pub(crate) request: T,
+    pub(crate) kind: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) output_schema: Option<Base64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) planning: bool,
+}
+
+/// An [`Outcome`] or [`Progress`] with the members that were added to them later.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Extended<T> {
+    #[serde(flatten)]
+    pub(crate) message: T,
+    #[serde(default, deserialize_with = "or_default")]
+    pub(crate) fatal: String,
+    #[serde(default, deserialize_with = "or_default", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) ignores_position: bool,
+}
+
+impl<T> Extended<T> {
+    /// Fails if the service reports a mistake that no row causes and no retry mends.
+    pub(crate) fn check(&self) -> conveyor_model::Result<()> {
+        if self.fatal.is_empty() {
+            return Ok(());
+        }
+        Err(conveyor_model::Error::bad_input(
+            crate::codes::SERVICE_FAILED,
+            "the service cannot work as it is written",
+        )
+        .because(crate::failure::quoted(&self.fatal))
+        .help("correct it; the next start continues from the last checkpoint"))
+    }
+}
+
 /// Bytes, written in base64.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Base64(pub Vec<u8>);

@@ -1,8 +1,12 @@
 //! Why a call failed, and whether its rows can be the cause.
 
+use std::time::Duration;
+
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::plan::Mode;
 use conveyor_model::transform::CallError;
 use conveyor_model::{Error, Kind};
+use tokio::time::Instant;
 
 use crate::codes;
 
@@ -88,9 +92,38 @@ pub(crate) fn unavailable(message: impl Into<String>) -> Error {
     Error::new(Kind::Unavailable, codes::SERVICE_UNAVAILABLE, message)
 }
 
-/// Whether a source or an effect is called again after this error. It has no row to blame for an exception.
-pub(crate) fn is_retried(error: &Error) -> bool {
-    error.kind() == Kind::Unavailable || error.code() == codes::SERVICE_EXCEPTION
+/// Decides whether a source or an effect is called again. It has no row to blame for an exception.
+#[derive(Clone, Copy)]
+pub(crate) struct Retries {
+    /// How long exceptions and crashes may go on. A stream has no limit.
+    limit: Option<Duration>,
+    since: Option<Instant>,
+}
+
+impl Retries {
+    pub(crate) fn new(mode: Mode, service: &crate::Service) -> Self {
+        Self {
+            limit: (mode == Mode::Job).then(|| service.settings.calls.timeout.saturating_mul(2)),
+            since: None,
+        }
+    }
+
+    /// Called when the source has made progress.
+    pub(crate) fn reset(&mut self) {
+        self.since = None;
+    }
+
+    /// Returns the error as the reason of a wait, or fails if the call is not to be repeated.
+    pub(crate) fn allow(&mut self, error: Error) -> Result<Error, Error> {
+        if ![codes::SERVICE_EXCEPTION, codes::SERVICE_CRASHED].contains(&error.code()) {
+            return if error.kind() == Kind::Unavailable { Ok(error) } else { Err(error) };
+        }
+        let lasted = self.since.get_or_insert_with(Instant::now).elapsed();
+        let Some(limit) = self.limit.filter(|limit| lasted > *limit) else { return Ok(error) };
+        Err(Error::runtime(codes::SERVICE_FAILED, format!("the service has failed for {limit:?} without progress"))
+            .because(error)
+            .help("run the job again once it works. To wait longer, raise `timeout`, or let the service answer `Unavailable`"))
+    }
 }
 
 /// The text of a service's exception, without the suffix that Arrow's C++ and Python servers add to it.
@@ -100,9 +133,9 @@ pub(crate) fn exception(text: &str) -> String {
 
 /// Shortens a service's text in the middle: tracebacks have their point at one end or the other.
 pub(crate) fn quoted(text: &str) -> String {
-    let text = text.trim();
+    let text = conveyor_model::redact::redact(text.trim());
     if text.len() <= QUOTED_BYTES {
-        return text.to_owned();
+        return text.into_owned();
     }
     let (head, tail) = (QUOTED_BYTES / 2, text.len() - QUOTED_BYTES / 2);
     format!("{} … {}", &text[..text.floor_char_boundary(head)], &text[text.ceil_char_boundary(tail)..])

@@ -3,6 +3,7 @@
 pub(crate) mod client;
 pub(crate) mod decode;
 pub(crate) mod encode;
+mod history;
 mod ledger;
 mod lookup;
 pub(crate) mod rejected;
@@ -39,6 +40,7 @@ impl Adapter for Flight {
     async fn describe_transform(&self, service: &Service, request: &TransformRequest) -> Result<Described> {
         let client =
             Client::new(service.clone(), Role::Transform, "", &request.name).with_input(&request.input);
+        let client = client.planning(&Schema::new(request.declared.clone()));
         let description = client.description().await?;
         let output = output_schema(service, &description, &request.declared)?;
         let reads = transform::reads(service, &description, &request.input)?;
@@ -51,7 +53,10 @@ impl Adapter for Flight {
         context: TransformContext,
     ) -> Result<Arc<dyn Transform>> {
         let client = Client::new(service, Role::Transform, &context.pipeline, &context.name);
-        Ok(Arc::new(transform::Remote::new(client.with_input(&context.input), context.output)))
+        Ok(Arc::new(transform::Remote::new(
+            client.with_input(&context.input).with_output(&context.output),
+            context.output,
+        )))
     }
 
     async fn examine_source(&self, service: &Service, request: &DiscoverRequest) -> Result<Examined> {

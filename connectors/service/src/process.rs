@@ -19,9 +19,13 @@ use crate::failure::{quoted, unavailable};
 use crate::settings::Target;
 
 /// The Python SDK, so that users need only pyarrow.
-const MODULES: [(&str, &str); 4] = [
+const MODULES: [(&str, &str); 8] = [
     ("__init__.py", include_str!("../../../sdk/python/conveyor_service/__init__.py")),
     ("__main__.py", include_str!("../../../sdk/python/conveyor_service/__main__.py")),
+    ("_calls.py", include_str!("../../../sdk/python/conveyor_service/_calls.py")),
+    ("_columns.py", include_str!("../../../sdk/python/conveyor_service/_columns.py")),
+    ("_positions.py", include_str!("../../../sdk/python/conveyor_service/_positions.py")),
+    ("_tables.py", include_str!("../../../sdk/python/conveyor_service/_tables.py")),
     ("_kinds.py", include_str!("../../../sdk/python/conveyor_service/_kinds.py")),
     ("_server.py", include_str!("../../../sdk/python/conveyor_service/_server.py")),
 ];
@@ -266,9 +270,13 @@ fn observe(mut child: Child, output: PipeReader, name: String) -> io::Result<Arc
     })?;
     std::thread::Builder::new().spawn(move || {
         let (mut output, mut line) = (BufReader::new(output), Vec::new());
-        while output.by_ref().take(LINE_BYTES).read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0) {
-            let text = String::from_utf8_lossy(&line).trim_end().to_owned();
-            line.clear();
+        while output.by_ref().take(LINE_BYTES).read_until(b'\n', &mut line).is_ok() && !line.is_empty() {
+            // A long line is broken between words, so that a secret stays whole and is masked.
+            let is_long = line.len() as u64 >= LINE_BYTES;
+            let space = line.iter().rposition(u8::is_ascii_whitespace).filter(|_| is_long);
+            let end = space.map_or(line.len(), |at| at + 1);
+            let text = String::from_utf8_lossy(&line[..end]).trim_end().to_owned();
+            line.drain(..end);
             tracing::info!(service = %name, "{text}");
             let mut tail = of_output.tail.lock();
             if tail.len() == TAIL_LINES {

@@ -6,7 +6,7 @@
 
     conveyor_service.serve(late)
 
-Functions are called from several threads at once.
+Functions are called from several threads at once. They may be `async`, generators, or classes with `__call__`.
 """
 
 from ._kinds import (

@@ -1,4 +1,4 @@
-"""`python -m conveyor_service FILE FUNCTION` serves a function of a file. An undecorated function is a transform."""
+"""`python -m conveyor_service FILE FUNCTION` serves a function of a file. An undecorated function is a transform or a sink."""
 
 import argparse
 import importlib.util
@@ -27,7 +27,9 @@ def load(file: Path, name: str) -> Service:
     if isinstance(found, Service):
         return found
     if callable(found):
-        return transform(name=name)(found)
+        service = transform(name=name)(found)
+        service.undecorated = True
+        return service
     own = [key for key, value in vars(module).items() if getattr(value, "__module__", None) == module_name]
     sys.exit(f"error: {file} has no function `{name}`; it defines: {', '.join(own) or 'none'}")
 

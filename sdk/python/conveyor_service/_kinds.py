@@ -2,12 +2,15 @@
 
 import functools
 import inspect
+import threading
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypedDict, Unpack, overload
 
 import pyarrow as pa
+
+from ._calls import awaited, completed
 
 ROW = "_row"
 """The last column of a transform's input. A function that drops, adds or reorders rows must return it."""
@@ -69,9 +72,10 @@ class Read:
 class Chunk:
     """Rows of a source. Reading again from a position must give the same rows in the same order."""
 
-    rows: pa.RecordBatch | pa.Table | Mapping[str, Any]
+    rows: Any
+    """Arrow data, a data frame, a dict of columns or a list of dicts."""
     position: Any
-    """Where to continue after these rows: any JSON value but None."""
+    """Where to continue after these rows: any JSON value but None. It may hold datetimes, dates, decimals and UUIDs."""
     rejected: Sequence[tuple[bytes, str]] = ()
     """Records that could not be read, each with the reason. They become dead letters."""
 
@@ -99,15 +103,18 @@ class Service:
     schema: pa.Schema | None = None
     columns: Sequence[str] = ()
     splits: Sequence[str] = ()
-    ack: Callable[[Stage, str, Any], None] | None = None
+    ack: Callable[[Stage, str, Any], Any] | None = None
     options: Options = {}
+    undecorated = False
+    """A plain function is a transform or a sink, as the pipeline uses it."""
 
     def __init__(self, kind: str, function: Function, options: Options) -> None:
         functools.update_wrapper(self, function, updated=())
         self.kind = kind
         self.function = function
         self.options = options
-        self._takes_stage = _required_parameters(function) > 1
+        self._bound: dict[str, tuple[Function, bool]] = {}
+        self._binding = threading.Lock()
 
     @property
     def name(self) -> str:
@@ -118,8 +125,35 @@ class Service:
         return self.function(*args, **kwargs)
 
     def apply(self, batch: pa.RecordBatch, stage: Stage) -> Any:
-        """Calls the function with a batch, and with the stage if it takes one."""
-        return self.function(batch, stage) if self._takes_stage else self.function(batch)
+        """Calls the function with a batch, and with the stage if it takes one, and waits for all its work."""
+        function, takes_stage = self._bind(stage)
+        return completed(function(batch, stage) if takes_stage else function(batch))
+
+    def _bind(self, stage: Stage) -> tuple[Function, bool]:
+        """What to call, and whether it takes the stage. A class has one instance, or one for each stage if it takes one."""
+        with self._binding:
+            key = repr((stage.name, sorted(stage.config.items()))) if self._is_made_for_stage else ""
+            if key not in self._bound:
+                function = self.function
+                if isinstance(function, type):
+                    function = awaited(_instance(function, [stage] if key else []))
+                self._bound[key] = function, _required_parameters(function) > 1
+            return self._bound[key]
+
+    @functools.cached_property
+    def _is_made_for_stage(self) -> bool:
+        return isinstance(self.function, type) and _required_parameters(self.function) > 0
+
+
+def _instance(kind: type, arguments: list[Stage]) -> Any:
+    if "__call__" not in dir(kind):
+        raise TypeError(f"the class {kind.__name__} needs a method `__call__(self, batch)`")
+
+    async def in_loop() -> Any:
+        return kind(*arguments)
+
+    # An asynchronous client may need a running loop when it is created.
+    return in_loop() if inspect.iscoroutinefunction(kind.__call__) or inspect.isasyncgenfunction(kind.__call__) else kind(*arguments)
 
 
 def _required_parameters(function: Function) -> int:
@@ -156,9 +190,10 @@ def transform(
     columns: Sequence[str] = (),
     **options: Unpack[Options],
 ) -> Any:
-    """A function from a RecordBatch to a RecordBatch, or to anything that `pyarrow.table` takes.
+    """A function from a RecordBatch to Arrow data, a data frame, a dict of columns or a list of dicts.
 
-    `schema` is that of the result, without `_row`. By default it is found by calling the function with an empty batch.
+    `schema` is that of the result, without `_row`. By default it is found by calling the function with an empty batch, and
+    with made-up rows if that leaves types open.
     `columns` are those that the function gets; all by default.
     """
     decorate = _decorator("transform", options, schema=schema, columns=columns)
@@ -174,10 +209,10 @@ def source(
     *,
     schema: pa.Schema,
     splits: Sequence[str] = (),
-    ack: Callable[[Stage, str, Any], None] | None = None,
+    ack: Callable[[Stage, str, Any], Any] | None = None,
     **options: Unpack[Options],
-) -> Callable[[Callable[[Read], Iterable[Chunk]]], Service]:
-    """A generator that takes a `Read` and yields `Chunk`s. When it returns, the split is exhausted.
+) -> Callable[[Function], Service]:
+    """A generator that takes a `Read` and yields `Chunk`s. When it returns, the split is exhausted until the next run.
 
     While it waits for data it should return once `read.stage.stopping()` is true; the split is then read again later.
     `ack(stage, split, position)` is called when the rows up to a position are committed.
@@ -196,10 +231,10 @@ def sink(function: Function | None = None, /, **options: Unpack[Options]) -> Any
 
 
 @overload
-def effect(function: Callable[[Stage], None], /) -> Service: ...
+def effect(function: Callable[[Stage], Any], /) -> Service: ...
 @overload
-def effect(**options: Unpack[Options]) -> Callable[[Callable[[Stage], None]], Service]: ...
-def effect(function: Callable[[Stage], None] | None = None, /, **options: Unpack[Options]) -> Any:
+def effect(**options: Unpack[Options]) -> Callable[[Callable[[Stage], Any]], Service]: ...
+def effect(function: Callable[[Stage], Any] | None = None, /, **options: Unpack[Options]) -> Any:
     """A function that takes a `Stage` and runs next to a pipeline. It should return once `stage.stopping()` is true."""
     decorate = _decorator("effect", options)
     return decorate if function is None else decorate(function)
@@ -217,9 +252,9 @@ class LedgerSink(Service, ABC):
         pass
 
     def apply(self, batch: pa.RecordBatch, stage: Stage) -> None:
-        self.check(batch, stage)
+        completed(self.check(batch, stage))
 
-    def check(self, batch: pa.RecordBatch, stage: Stage) -> None:
+    def check(self, batch: pa.RecordBatch, stage: Stage) -> Any:
         """Raises `BadRows` for rows that `commit` could not write. Writes nothing."""
 
     @abstractmethod
@@ -227,7 +262,7 @@ class LedgerSink(Service, ABC):
         """What the last `commit` stored, or `Ledger()`."""
 
     @abstractmethod
-    def commit(self, batches: Iterator[pa.RecordBatch], ledger: Ledger, stage: Stage) -> None:
+    def commit(self, batches: Iterator[pa.RecordBatch], ledger: Ledger, stage: Stage) -> Any:
         """Stores all batches and the ledger in one transaction. The iterator raises if the call is cut short.
 
         Within a process, commits of a stage do not overlap and an epoch that is stored already is skipped. If several processes

@@ -5,17 +5,22 @@ import dataclasses
 import json
 import os
 import signal
+import string
 import sys
 import threading
 import traceback
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import pyarrow as pa
 from pyarrow import flight
 
-from ._kinds import ROW, BadRows, Ledger, LedgerSink, Read, Service, Stage, Unavailable
+from . import _positions
+from ._calls import awaited, completed, items
+from ._columns import infer, is_alike, is_untyped, misfit
+from ._kinds import ROW, BadRows, Chunk, Ledger, LedgerSink, Read, Service, Stage, Unavailable
+from ._tables import conform, keep_integers_in_pandas, with_columns
 
 Json = dict[str, Any]
 
@@ -52,6 +57,21 @@ def serve(service: Service, *, host: str | None = None, port: int | None = None)
         os._exit(1)
 
 
+class _Fatal(Exception):
+    """A mistake in the function that no row causes and no retry mends."""
+
+
+class _WatchedRead(Read):
+    """Notices whether the source looks at its position."""
+
+    position_used = False
+
+    def __getattribute__(self, name: str) -> Any:
+        if name in ("position", "__dict__"):
+            object.__setattr__(self, "position_used", True)
+        return super().__getattribute__(name)
+
+
 class _Trace(flight.ServerMiddleware):
     def __init__(self, parent: str) -> None:
         self.parent = parent
@@ -70,6 +90,10 @@ class Server(flight.FlightServerBase):
     def __init__(self, service: Service, host: str = "127.0.0.1", port: int = 0) -> None:
         if not isinstance(service, Service):
             raise TypeError(f"{service!r} is not a service: decorate it, for example with @transform")
+        keep_integers_in_pandas()
+        if not isinstance(service, LedgerSink) and not service._is_made_for_stage:
+            # Loading a model may take longer than a call may.
+            service._bind(Stage())
         self._service = service
         self._draining = False
         self._ledger_locks: dict[tuple[str, str], threading.Lock] = {}
@@ -95,12 +119,12 @@ class Server(flight.FlightServerBase):
                 return [_encode(_describe(service, request, stage))]
             if isinstance(service, LedgerSink):
                 with self._ledger_lock(stage):
-                    return [_encode(dataclasses.asdict(service.ledger(stage)))]
+                    return [_encode(dataclasses.asdict(awaited(service.ledger(stage))))]
             if action.type == "conveyor.run":
-                service(stage)
+                completed(service._bind(stage)[0](stage))
                 _unless_stopping(stage)
             elif service.ack:
-                service.ack(stage, request.get("split", ""), request.get("position"))
+                completed(service.ack(stage, request.get("split", ""), _positions.from_json(request.get("position"))))
             return []
 
     def do_exchange(
@@ -113,6 +137,8 @@ class Server(flight.FlightServerBase):
         call = json.loads(descriptor.command or b"{}")
         service, op, limit = self._service, call.get("op", ""), _limit(call)
         ops = {"transform": ["transform"], "lookup": ["lookup"], "sink": ["write"]}.get(service.kind, [])
+        if service.undecorated and call.get("kind") == "sink":
+            ops = ["write"]
         self._expect(op, ["check", "commit"] if isinstance(service, LedgerSink) else ops)
         batches = (chunk.data for chunk in reader if chunk.data is not None and chunk.data.num_rows)
         with self._call(context, call.get("stage")) as stage:
@@ -120,8 +146,12 @@ class Server(flight.FlightServerBase):
             if op == "commit":
                 self._commit(call, batches, stage)
             else:
-                # Conveyor may not read before it has sent everything.
-                _respond(service, list(batches), stage, errors, writer, limit)
+                try:
+                    # Conveyor may not read before it has sent everything.
+                    _respond(service, list(batches), stage, errors, writer, call)
+                except _Fatal as error:
+                    writer.write_metadata(_encode({"fatal": _shorten(str(error))}))
+                    raise
             for group in _groups(errors, limit):
                 writer.write_metadata(_encode({"errors": group}))
             writer.write_metadata(b'{"done":true}')
@@ -135,12 +165,18 @@ class Server(flight.FlightServerBase):
         empty, limit = _empty(schema), _limit(request)
         with self._call(context, request.get("stage")) as stage:
             split, rows = request.get("split") or "default", int(request.get("maxRows") or 0) or 8192
-            for chunk in self._service(Read(stage, split, request.get("position"), request.get("mode") == "streaming", rows)):
-                if chunk.position is None:
-                    raise ValueError("a chunk needs a position other than None")
+            position = _positions.from_json(request.get("position"))
+            read = _WatchedRead(stage, split, position, request.get("mode") == "streaming", rows)
+            for chunk in items(self._service._bind(stage)[0](read)):
+                try:
+                    table, after = _unpack(chunk, schema)
+                except _Fatal as error:
+                    yield empty, _encode({"fatal": _shorten(str(error))})
+                    raise
                 rejected = [{"record": _base64(record), "message": _shorten(why)} for record, why in chunk.rejected]
-                progress = _encode({"position": chunk.position})
-                *first, last = list(_split(_conform(_table(chunk.rows), schema), limit - len(progress))) or [empty]
+                # A source that takes acknowledgements may keep its position itself.
+                progress = _encode({"position": after, "ignoresPosition": not (read.position_used or self._service.ack)})
+                *first, last = list(_split(table, limit - len(progress))) or [empty]
                 for group in _groups(rejected, limit):
                     yield empty, _encode({"rejected": group})
                 for part in first:
@@ -166,10 +202,10 @@ class Server(flight.FlightServerBase):
             complete = True
 
         with self._ledger_lock(stage):
-            if sink.ledger(stage).epoch < ledger.epoch:
-                sink.commit(counted(), ledger, stage)
+            if awaited(sink.ledger(stage)).epoch < ledger.epoch:
+                completed(sink.commit(counted(), ledger, stage))
                 # It may stop early if another process has stored the epoch.
-                if not complete and sink.ledger(stage).epoch < ledger.epoch:
+                if not complete and awaited(sink.ledger(stage)).epoch < ledger.epoch:
                     raise RuntimeError("commit returned before it had read all batches")
         for _ in batches:
             pass
@@ -212,11 +248,29 @@ def _unless_stopping(stage: Stage) -> None:
         raise Unavailable("the service is shutting down")
 
 
+def _unpack(chunk: Any, schema: pa.Schema) -> tuple[pa.Table, Any]:
+    """A chunk's rows, and its position as JSON."""
+    if not isinstance(chunk, Chunk):
+        raise _Fatal(f"the source yielded a {type(chunk).__name__} instead of `Chunk(rows, position)`")
+    rows = completed(chunk.rows)
+    if isinstance(rows, list):
+        # The other members of an API's records need no common type.
+        names = set(schema.names)
+        rows = [{name: row[name] for name in names & row.keys()} or row if isinstance(row, dict) else row for row in rows]
+    try:
+        return conform(with_columns(rows, schema), schema), _positions.to_json(chunk.position)
+    except (ValueError, TypeError, KeyError, NotImplementedError) as error:
+        raise _Fatal(f"the chunk with the position {chunk.position!r} cannot be used: {error}") from error
+
+
 def _describe(service: Service, request: Json, stage: Stage) -> Json:
+    kind = "sink" if service.undecorated and request.get("kind") == "sink" else service.kind
+    if request.get("stage") and not isinstance(service, LedgerSink):
+        service._bind(stage)
     description: Json = {
         "contract": CONTRACT,
         "name": service.name,
-        "kind": service.kind,
+        "kind": kind,
         "version": service.options.get("version", ""),
         "settings": [dataclasses.asdict(setting) for setting in service.options.get("settings", ())],
         "inputColumns": list(service.columns),
@@ -225,10 +279,10 @@ def _describe(service: Service, request: Json, stage: Stage) -> Json:
         "splits": list(service.splits),
     }
     schema = service.schema
-    if schema is None and service.kind == "transform" and request.get("inputSchema"):
-        given = pa.ipc.read_schema(pa.py_buffer(base64.b64decode(request["inputSchema"])))
+    if schema is None and kind == "transform" and request.get("inputSchema"):
+        declared = _schema(request.get("outputSchema")) if request.get("planning") else None
         try:
-            schema = _infer(service, given, stage)
+            schema = infer(service, _schema(request["inputSchema"]), stage, declared)
         except Unavailable:
             raise
         except Exception as error:
@@ -239,13 +293,25 @@ def _describe(service: Service, request: Json, stage: Stage) -> Json:
     return description
 
 
-def _infer(service: Service, given: pa.Schema, stage: Stage) -> pa.Schema:
-    fields = [field for field in given if not service.columns or field.name in service.columns]
-    result = _table(service.apply(_empty(pa.schema([*fields, pa.field(ROW, pa.uint32(), False)])), stage))
-    for field in result.schema:
-        if field.name != ROW and pa.types.is_null(field.type):
-            raise TypeError(f"the column `{field.name}` has no type; give it one, as in pa.array(values, pa.string())")
-    return pa.schema([field for field in result.schema if field.name != ROW])
+def _schema(encoded: str | None) -> pa.Schema:
+    return pa.ipc.read_schema(pa.py_buffer(base64.b64decode(encoded))) if encoded else pa.schema([])
+
+
+def _check_inferred(service: Service, given: pa.Schema, stage: Stage, table: pa.Table, planned: pa.Schema) -> None:
+    """Stops the pipeline if a result shows that its columns were inferred wrongly, which is not the rows' fault."""
+    if (field := misfit(table, planned)) is None:
+        return
+    advice = "declare its columns with `@transform(schema=...)`"
+    if field.name not in planned.names:
+        raise _Fatal(f"`{service.name}` returns the column `{field.name}`, which it did not when it was planned; {advice}")
+    kind, was_inferred = planned.field(field.name).type, False
+    with suppress(Exception):
+        was_inferred = is_alike(infer(service, given, stage, pa.schema([])).field(field.name).type, kind)
+    if was_inferred:
+        raise _Fatal(
+            f"`{service.name}` returns `{field.name}` as {field.type}, but it was inferred as {kind}; "
+            f"give the step `schema: {{{field.name}: TYPE}}`, or {advice}"
+        )
 
 
 def _respond(
@@ -254,28 +320,36 @@ def _respond(
     stage: Stage,
     errors: list[Json],
     writer: flight.MetadataRecordBatchWriter,
-    limit: int,
+    call: Json,
 ) -> None:
-    schema, offset = None, 0
+    expected = _schema(call.get("outputSchema")) if service.schema is None else _wire_schema(service.schema)
+    results, offset = [], 0
     for batch in batches:
         rest, result = _apply(service, batch, stage, offset, errors)
         offset += batch.num_rows
-        if service.kind == "sink" or not rest.num_rows:
+        if call["op"] == "write" and service.undecorated and hasattr(result, "__arrow_c_stream__"):
+            raise _Fatal(f"the sink `{service.name}` returns rows, as a step does; if it does store them, decorate it with `@sink`")
+        if call["op"] in ("write", "check") or not rest.num_rows:
             continue
-        table = _table(result)
-        if not table.num_rows and service.kind == "lookup":
-            continue
-        origins = _origins(table, rest) if service.kind == "transform" else None
-        first = schema is None
-        if schema is None:
-            own = [field for field in table.schema if field.name != ROW]
-            schema = _wire_schema(own if service.schema is None else service.schema)
-        table = _conform(table, schema)
+        table = with_columns(result, expected)
+        # An empty list has no place for `_row`.
+        if not table.num_rows and (service.kind == "lookup" or is_untyped(result)):
+            table = expected.append(pa.field(ROW, pa.uint32())).empty_table()
+        if service.schema is None and expected.names and (is_untyped(result) or table.num_columns > len(expected) + 1):
+            _check_inferred(service, batch.schema, stage, table, expected)
+        results.append((table, _origins(table, rest) if service.kind == "transform" else None))
+    results = [result for result in results if result[0].num_rows] or results[:1]
+    schema = expected
+    if service.schema is None and results:
+        own = [_wire_schema(field for field in table.schema if field.name != ROW) for table, _ in results]
+        schema = pa.unify_schemas(own, promote_options="permissive")
+    for index, (table, origins) in enumerate(results):
+        table = conform(table, schema)
         if origins is not None:
             table = pa.Table.from_arrays([*table.columns, origins], schema=schema.append(pa.field(ROW, pa.uint32(), False)))
-        if first:
+        if index == 0:
             writer.begin(table.schema)
-        for part in _split(table, limit):
+        for part in _split(table, _limit(call)):
             writer.write_batch(part)
 
 
@@ -306,14 +380,6 @@ def _origins(result: pa.Table, batch: pa.RecordBatch) -> pa.Array | pa.ChunkedAr
     return batch.column(ROW)
 
 
-def _table(result: Any) -> pa.Table:
-    if isinstance(result, pa.RecordBatch):
-        return pa.Table.from_batches([result])
-    if result is None:
-        raise TypeError("the function returned None instead of a RecordBatch")
-    return result if isinstance(result, pa.Table) else pa.table(result)
-
-
 def _empty(schema: pa.Schema) -> pa.RecordBatch:
     return pa.RecordBatch.from_pylist([], schema=schema)
 
@@ -328,12 +394,6 @@ def _wire_schema(fields: Any) -> pa.Schema:
         return views[kind] if pa.types.is_string_view(kind) or pa.types.is_binary_view(kind) else kind
 
     return pa.schema([field.with_type(plain(field.type)) for field in fields])
-
-
-def _conform(table: pa.Table, schema: pa.Schema) -> pa.Table:
-    """The schema's columns, converted where their type differs. A conversion that would lose data raises."""
-    table = table.select(schema.names)
-    return table if table.schema.equals(schema) else table.cast(schema)
 
 
 def _split(table: pa.Table, limit: int) -> Iterator[pa.RecordBatch]:
@@ -380,7 +440,9 @@ def _shorten(text: str) -> str:
     # gRPC escapes each byte that is not ASCII as three.
     most = ERROR_BYTES if data.isascii() else ERROR_BYTES // 2
     if len(data) > most:
-        data = data[: most // 3] + b"\n...\n" + data[-most * 2 // 3 :]
+        # Conveyor could not mask a secret that is cut in two.
+        word = (string.ascii_letters + string.digits + string.punctuation).encode()
+        data = data[: most // 3].rstrip(word) + b"\n...\n" + data[-most * 2 // 3 :].lstrip(word)
     return data.decode(errors="ignore")
 
 

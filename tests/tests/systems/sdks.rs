@@ -40,6 +40,36 @@ fn both_sdks_serve_a_stock_flight_client() {
 }
 
 #[test]
+fn the_python_sdk_takes_ordinary_functions_and_pandas() {
+    let mut command = Command::new(python::with("pyarrow==26.0.1 pandas==3.1.2").expect("Python"));
+    command.arg("-B").arg(root().join("sdk/tests/test_functions.py"));
+    succeed(command.env("PYTHONPATH", root().join("sdk/python"))).expect("the tests pass");
+}
+
+#[test]
+fn a_python_job_continues_in_its_next_run_and_shows_no_secret() {
+    let python = interpreter();
+    let variables = [("CONVEYOR_PYTHON", &*python.to_string_lossy()), ("DSN", "db://ann:op3n-sesame@h/d")];
+    let rig = Rig::new(Form::Run, &variables);
+    std::fs::copy(root().join("tests/tests/systems/sdks/growing.py"), rig.path("f.py")).expect("a copy");
+    rig.manifest(
+        "mode: job
+source: {name: in, python: {file: f.py, function: numbers}}
+sink: {name: out, python: {file: f.py, function: save, config: {dsn: {secret: {env: DSN}}}}}
+dlq: {maxRatio: 1.0}",
+    );
+    let mut log = String::new();
+    for count in ["3", "5"] {
+        std::fs::write(rig.path("count"), count).expect("it is written");
+        log += &rig.ok(&["run", MANIFEST]).stderr;
+    }
+    assert_eq!(std::fs::read_to_string(rig.path("saved")).expect("the output"), "0234");
+    for text in [log, format!("{:?}", rig.letters())] {
+        assert!(text.contains("login with ***") && !text.contains("sesame"), "{text}");
+    }
+}
+
+#[test]
 fn new_service_writes_projects_that_run() {
     let rig = Rig::new(Form::Run, &[("CONVEYOR_PYTHON", &interpreter().to_string_lossy())]);
     rig.ok(&["new", "service"]);

@@ -16,10 +16,12 @@ use tonic::transport::Channel;
 
 use super::decode::Decoder;
 use super::encode::{Encoder, wire_schema};
-use crate::contract::{self, Base64, Call, DescribeRequest, Description, FailedRow, Outcome, Stage, action};
+use crate::contract::{
+    self, Base64, Call, DescribeRequest, Description, Expecting, Extended, FailedRow, Outcome, Stage, action,
+};
 use crate::failure::{Failure, quoted};
 use crate::pool::Lease;
-use crate::settings::invalid;
+use crate::settings::{Target, invalid};
 use crate::{Service, codes};
 
 /// The size of message that services are asked to keep to.
@@ -58,6 +60,8 @@ pub(super) struct Client {
     pipeline: String,
     name: String,
     input: Option<SchemaRef>,
+    output: Option<Base64>,
+    planning: bool,
 }
 
 /// The complete response to an exchange.
@@ -91,12 +95,39 @@ impl Response {
 
 impl Client {
     pub(super) fn new(service: Service, role: Role, pipeline: impl ToString, name: &str) -> Self {
-        Self { service, role, pipeline: pipeline.to_string(), name: name.to_owned(), input: None }
+        Self {
+            service,
+            role,
+            pipeline: pipeline.to_string(),
+            name: name.to_owned(),
+            input: None,
+            output: None,
+            planning: false,
+        }
     }
 
     /// Sets the columns that the service is told it gets.
     pub(super) fn with_input(self, input: &Schema) -> Self {
         Self { input: Some(wire_schema(input)), ..self }
+    }
+
+    /// Sets the columns that a transform is planned to return.
+    pub(super) fn with_output(self, output: &Schema) -> Self {
+        Self { output: Some(Base64::of_schema(&wire_schema(output))), ..self }
+    }
+
+    /// Asks for a transform's columns, of which the manifest declares these.
+    pub(super) fn planning(self, declared: &Schema) -> Self {
+        Self { planning: true, ..self.with_output(declared) }
+    }
+
+    fn expecting<T>(&self, request: T) -> Expecting<T> {
+        Expecting {
+            request,
+            kind: self.role.kind(),
+            output_schema: self.output.clone(),
+            planning: self.planning,
+        }
     }
 
     pub(super) fn stage(&self) -> Result<Stage> {
@@ -117,7 +148,8 @@ impl Client {
         if let Some(description) = lease.description() {
             return Ok((lease, description));
         }
-        let description = match describe(&lease, Some(self.stage()?), self.input.as_deref()).await {
+        let request = self.expecting(describe_request(Some(self.stage()?), self.input.as_deref()));
+        let description = match ask::<Description>(&lease, action_of(action::DESCRIBE, &request)).await {
             Err(Failure::Raised(error)) if error.code() == codes::SERVICE_EXCEPTION => {
                 return Err(Error::bad_input(
                     codes::SERVICE_EXCEPTION,
@@ -146,8 +178,11 @@ impl Client {
         if description.kind != wanted && !(self.role == Role::SourceOrEffect && description.kind == "effect")
         {
             let message = format!("{service} is of kind `{}`, but is used as `{wanted}`", description.kind);
-            return Err(Error::bad_input(codes::SERVICE_KIND, message)
-                .help("check its address, and its place in the manifest"));
+            let help = match service.settings.target {
+                Target::Python { .. } => format!("decorate the function with `@conveyor_service.{wanted}`"),
+                _ => "check its address, and its place in the manifest".to_owned(),
+            };
+            return Err(Error::bad_input(codes::SERVICE_KIND, message).help(help));
         }
         let (known, given) = (&description.settings, &service.settings.calls.config);
         if let Some(missing) =
@@ -181,7 +216,7 @@ impl Client {
         op: &str,
         rows: &RecordBatch,
     ) -> Result<Response, Failure> {
-        let call = self.call(op, rows.num_rows() as u64)?;
+        let call = self.expecting(self.call(op, rows.num_rows() as u64)?);
         let (mut encoder, first) = Encoder::new(&call, rows.schema_ref(), description.message_bytes());
         let mut messages = vec![first];
         encoder.encode(rows, &mut messages)?;
@@ -208,7 +243,9 @@ pub(super) async fn exchange(
             let mut answers = lease.step(call).await?.into_inner();
             let (mut response, mut done) = (Response { decoder, ..Response::default() }, false);
             while let Some(message) = lease.step(answers.message()).await? {
-                let (rows, outcome) = response.decoder.decode::<Outcome>(message)?;
+                let (rows, outcome) = response.decoder.decode::<Extended<Outcome>>(message)?;
+                outcome.check()?;
+                let outcome = outcome.message;
                 if done && (rows.is_some() || !outcome.errors.is_empty()) {
                     return Err(Failure::invalid("it goes on after `done`"));
                 }
@@ -263,7 +300,9 @@ pub(crate) async fn describe(
     stage: Option<Stage>,
     input: Option<&Schema>,
 ) -> Result<Description, Failure> {
-    let request =
-        DescribeRequest { contract: contract::VERSION, stage, input_schema: input.map(Base64::of_schema) };
-    ask(lease, action_of(action::DESCRIBE, &request)).await
+    ask(lease, action_of(action::DESCRIBE, &describe_request(stage, input))).await
+}
+
+fn describe_request(stage: Option<Stage>, input: Option<&Schema>) -> DescribeRequest {
+    DescribeRequest { contract: contract::VERSION, stage, input_schema: input.map(Base64::of_schema) }
 }

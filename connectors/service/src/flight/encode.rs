@@ -13,7 +13,7 @@ use conveyor_model::{Error, Kind};
 use prost::Message as _;
 
 use crate::codes;
-use crate::contract::{Call, to_json};
+use crate::contract::to_json;
 use crate::failure::Failure;
 
 /// The schema in which rows are sent. Older Arrow libraries lack the engine's view types.
@@ -32,7 +32,7 @@ pub(crate) struct Encoder {
 
 impl Encoder {
     /// Also returns the first message, which has the call and the schema.
-    pub(crate) fn new(call: &Call, schema: &Schema, limit: usize) -> (Self, FlightData) {
+    pub(crate) fn new(call: &impl serde::Serialize, schema: &Schema, limit: usize) -> (Self, FlightData) {
         let (schema, options) = (wire_schema(schema), IpcWriteOptions::default());
         let mut dictionaries = DictionaryTracker::new(false);
         let header = IpcDataGenerator::default().schema_to_bytes_with_dictionary_tracker(

@@ -18,14 +18,15 @@ use conveyor_model::{Batch, Epoch, Error, Kind, Origin, Position, Positions, Res
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, SelectAll};
 use futures::{FutureExt as _, StreamExt as _};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::client::{Client, action_of, run_action};
+use super::client::{Client, Role, action_of, run_action};
+use super::history::Place;
 use super::split::{Chunk, Split};
 use crate::codes;
 use crate::contract::{Ack, DEFAULT_SPLIT, action};
-use crate::failure::{Failure, quoted};
+use crate::failure::{Failure, Retries, quoted};
 use crate::service::until_available;
 
 /// How long a read waits before it reports that the source is idle.
@@ -35,21 +36,9 @@ const OPEN_SPLITS: usize = 4;
 /// [`RowRef::position`] of a split's first rejected record. No row has it, and JSON tools keep all its digits.
 const FIRST_REJECTED: u64 = 1_000_000_000_000_000;
 
-/// The stored position of a split. The counts give each row its identity.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct Place {
-    /// The service's own position.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    at: Option<Value>,
-    rows: u64,
-    rejected: u64,
-    #[serde(skip)]
-    done: bool,
-}
-
 impl Place {
     fn of(split: &str, state: &SplitState) -> Result<Self> {
-        let place = Self::deserialize(&state.position.0).map_err(|e| {
+        let mut place = Self::deserialize(&state.position.0).map_err(|e| {
             Error::new(
                 Kind::Corrupt,
                 codes::POSITION_UNREADABLE,
@@ -59,7 +48,9 @@ impl Place {
             .because(e)
             .help("give the source another name to read it from the beginning")
         })?;
-        Ok(Self { done: state.done, ..place })
+        place.done = state.done;
+        place.ended |= state.done;
+        Ok(place)
     }
 }
 
@@ -145,7 +136,10 @@ impl Reader {
         splits.sort();
         splits.dedup();
         for split in splits.into_iter().filter(|split| self.context.takes(split)) {
-            if !self.places.entry(split.clone()).or_default().done {
+            let place = self.places.entry(split.clone()).or_default();
+            // An exhausted source may have grown since. An effect runs once.
+            place.done &= self.client.role == Role::Effect;
+            if !place.done {
                 self.unopened.push_back(split);
             }
         }
@@ -156,7 +150,8 @@ impl Reader {
         Split {
             client: self.client.clone(),
             schema: self.context.full_schema.clone(),
-            position: self.places.get(&name).and_then(|place| place.at.clone()),
+            place: self.places.get(&name).cloned().unwrap_or_default(),
+            retries: Retries::new(self.context.mode, &self.client.service),
             name,
             mode: self.context.mode,
             rows: self.context.batch_rows,
@@ -179,10 +174,7 @@ impl Reader {
             .collect();
         let origin =
             Origin::new(source, split.clone(), RowIds::Range { start: place.rows, len: rows.num_rows() });
-        place.at = chunk.position.or(place.at.take());
-        place.rows += rows.num_rows() as u64;
-        place.rejected += rejected.len() as u64;
-        place.done = chunk.done;
+        *place = chunk.after;
         if rows.num_rows() == 0 && rejected.is_empty() {
             return Ok(Read::Idle);
         }

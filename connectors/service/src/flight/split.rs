@@ -16,8 +16,9 @@ use tonic::Streaming;
 
 use super::client::{Client, Role, action_of, run_action, stub};
 use super::decode::Decoder;
-use crate::contract::{Progress, ReadRequest, RejectedRecord, action, to_json};
-use crate::failure::{Failure, is_retried, unavailable};
+use super::history::{Place, Resumption};
+use crate::contract::{Extended, Progress, ReadRequest, RejectedRecord, action, to_json};
+use crate::failure::{Failure, Retries, unavailable};
 use crate::pool::Lease;
 use crate::service::Outage;
 
@@ -32,6 +33,30 @@ pub(super) struct Chunk {
     pub(super) rejected: Vec<RejectedRecord>,
     pub(super) position: Option<Value>,
     pub(super) done: bool,
+    /// The service says that it has not used the position that it was asked to continue from.
+    pub(super) ignores_position: bool,
+    /// The split's place after this chunk.
+    pub(super) after: Place,
+}
+
+impl Chunk {
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows.is_empty() && self.rejected.is_empty()
+    }
+
+    /// Removes and returns up to this many rows and rejected records.
+    pub(super) fn split_off_first(&mut self, mut rows: u64, rejected: u64) -> Self {
+        let rejected = self.rejected.len().min(rejected as usize);
+        let mut first = Self { rejected: self.rejected.drain(..rejected).collect(), ..Self::default() };
+        for batch in &mut self.rows {
+            let count = batch.num_rows().min(rows as usize);
+            first.rows.push(batch.slice(0, count));
+            *batch = batch.slice(count, batch.num_rows() - count);
+            rows -= count as u64;
+        }
+        self.rows.retain(|batch| batch.num_rows() > 0);
+        first
+    }
 }
 
 pub(super) struct Split {
@@ -39,7 +64,8 @@ pub(super) struct Split {
     pub(super) schema: SchemaRef,
     pub(super) name: String,
     /// After the last chunk.
-    pub(super) position: Option<Value>,
+    pub(super) place: Place,
+    pub(super) retries: Retries,
     pub(super) mode: Mode,
     pub(super) rows: usize,
     pub(super) waiting: Waiting,
@@ -50,6 +76,7 @@ struct Reading {
     lease: Lease,
     messages: Streaming<FlightData>,
     decoder: Decoder,
+    resumption: Resumption,
 }
 
 impl Split {
@@ -67,14 +94,15 @@ impl Split {
         futures::stream::unfold(Some((self, None)), next).boxed()
     }
 
-    async fn run(&self) -> Result<Chunk> {
+    async fn run(mut self) -> Result<Chunk> {
         let mut outage = None;
         loop {
             match recovering(self.run_once(), &mut outage).await {
-                Err(error) if is_retried(&error) => {
+                Err(error) => {
+                    let error = self.retries.allow(error)?;
                     outage.get_or_insert_with(|| Outage::new(&self.waiting)).pause(error).await;
                 }
-                result => return result,
+                Ok(chunk) => return Ok(self.deliver(chunk)),
             }
         }
     }
@@ -90,27 +118,32 @@ impl Split {
         let mut outage = None;
         loop {
             let error = match self.read(reading, &mut outage).await {
-                Ok(chunk) => {
-                    self.position = chunk.position.clone().or(self.position.take());
-                    return Ok(chunk);
-                }
+                Ok(Some(chunk)) => return Ok(self.deliver(chunk)),
+                Ok(None) => continue,
                 Err(failure) => Error::from(failure),
             };
-            if !is_retried(&error) {
-                return Err(error.in_split(&self.name));
-            }
+            let error = self.retries.allow(error).map_err(|e| e.in_split(&self.name))?;
             *reading = None;
             outage.get_or_insert_with(|| Outage::new(&self.waiting)).pause(error).await;
         }
     }
 
-    /// Reads up to the next position. After a failure the rows before it are dropped, and read again.
+    fn deliver(&mut self, chunk: Chunk) -> Chunk {
+        if !chunk.is_empty() || chunk.position != self.place.at {
+            self.retries.reset();
+        }
+        self.place.advance(&chunk);
+        Chunk { after: self.place.clone(), ..chunk }
+    }
+
+    /// Reads up to the next position; `None` if all of that was delivered before.
+    /// After a failure the rows before it are dropped, and read again.
     async fn read(
         &self,
         reading: &mut Option<Reading>,
         outage: &mut Option<Outage>,
-    ) -> Result<Chunk, Failure> {
-        let Reading { lease, messages, decoder } = match reading {
+    ) -> Result<Option<Chunk>, Failure> {
+        let Reading { lease, messages, decoder, resumption } = match reading {
             Some(reading) => reading,
             None => reading.insert(self.start().await?),
         };
@@ -120,12 +153,15 @@ impl Split {
             let message = recovering(lease.step(messages.message()), outage)
                 .await?
                 .ok_or_else(|| unavailable(format!("{} ended a read without `done`", self.client.service)))?;
-            let (rows, progress) = decoder.decode::<Progress>(message)?;
+            let (rows, progress) = decoder.decode::<Extended<Progress>>(message)?;
+            progress.check()?;
+            chunk.ignores_position = progress.ignores_position;
+            let progress = progress.message;
             chunk.rows.extend(rows.map(|rows| decoder.fit(&self.schema, &rows)).transpose()?);
             chunk.rejected.extend(progress.rejected);
             (chunk.position, chunk.done) = (progress.position, progress.done);
         }
-        Ok(chunk)
+        Ok(resumption.new_part(&self.place, chunk)?)
     }
 
     async fn start(&self) -> Result<Reading, Failure> {
@@ -134,14 +170,18 @@ impl Split {
         let request = ReadRequest {
             stage: self.client.stage()?,
             split: self.name.clone(),
-            position: self.position.clone(),
+            position: self.place.at.clone(),
             mode: if self.mode == Mode::Job { "job" } else { "streaming" }.to_owned(),
             max_rows: self.rows.min(calls.max_batch_rows) as u32,
             max_message_bytes: self.client.message_bytes(),
         };
         let request = lease.endless_request(Ticket { ticket: to_json(&request) });
         let messages = lease.step(stub(&lease).do_get(request)).await?.into_inner();
-        Ok(Reading { lease, messages, decoder: Decoder::new(calls.max_answer_bytes) })
+        // An endless source may be a live feed, whose rows are new whatever their positions.
+        let is_bounded = self.mode == Mode::Job || self.place.ended;
+        let resumption =
+            if is_bounded { Resumption::Unknown(self.place.at.clone()) } else { Resumption::Resumed };
+        Ok(Reading { lease, messages, resumption, decoder: Decoder::new(calls.max_answer_bytes) })
     }
 }
 

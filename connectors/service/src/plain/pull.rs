@@ -17,7 +17,7 @@ use super::wire::source::source_service_client::SourceServiceClient;
 use super::wire::source::{AckRequest, PullRequest, PullResponse};
 use super::{IDLE, RETRY, calls};
 use crate::Service;
-use crate::failure::{Failure, is_retried, row_error, unavailable};
+use crate::failure::{Failure, Retries, row_error, unavailable};
 
 pub(super) const NAME: &str = "SourceService";
 
@@ -38,6 +38,7 @@ pub(super) async fn examine(service: &Service) -> Result<()> {
 pub(super) fn open(service: Service, context: &SourceContext) -> Result<Box<dyn Source>> {
     let split = Split::new(context)?;
     Ok(Box::new(Puller {
+        retries: Retries::new(context.mode, &service),
         service,
         name: context.name.clone(),
         pipeline: context.pipeline.to_string(),
@@ -53,6 +54,7 @@ pub(super) fn open(service: Service, context: &SourceContext) -> Result<Box<dyn 
 
 struct Puller {
     service: Service,
+    retries: Retries,
     name: Arc<str>,
     pipeline: String,
     batch_rows: usize,
@@ -72,6 +74,7 @@ async fn pull(
     request: PullRequest,
     pause: Duration,
     waiting: Arc<Waiting>,
+    mut limit: Retries,
 ) -> Result<PullResponse> {
     if !pause.is_zero() {
         sleep(pause).await;
@@ -79,7 +82,7 @@ async fn pull(
     let mut retries = 0;
     loop {
         match try_pull(&service, request.clone()).await.map_err(Error::from) {
-            Err(error) if is_retried(&error) => waiting.begin(row_error(&error).message),
+            Err(error) => waiting.begin(row_error(&limit.allow(error)?).message),
             other => {
                 waiting.end();
                 return other;
@@ -122,7 +125,7 @@ impl Source for Puller {
                 position: self.split.state.position.clone(),
                 max_records: self.batch_rows.clamp(1, self.service.settings.calls.max_batch_rows) as u32,
             };
-            let call = pull(self.service.clone(), request, self.pause, self.waiting.clone());
+            let call = pull(self.service.clone(), request, self.pause, self.waiting.clone(), self.retries);
             self.pulling = Some(AbortOnDropHandle::new(tokio::spawn(call)));
         }
         let pulling = self.pulling.as_mut().expect("a call was started");

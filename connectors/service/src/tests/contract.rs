@@ -15,17 +15,19 @@ fn members(message: impl Serialize) -> BTreeSet<String> {
 fn the_types_have_the_members_of_the_proto_file() {
     let (bytes, position) = (|| Some(Base64::default()), || Some(Value::from(1)));
     let request = DescribeRequest { contract: 1, stage: Some(Stage::default()), input_schema: bytes() };
+    let call = Call { ledger: Some(Ledger::default()), ..Call::default() };
+    let progress = Progress { position: position(), ..Progress::default() };
     let ours = BTreeMap::from([
         ("Stage", members(Stage::default())),
-        ("DescribeRequest", members(request)),
+        ("DescribeRequest", members(Expecting { request, kind: "", output_schema: bytes(), planning: true })),
         ("Description", members(Description { output_schema: bytes(), ..Description::default() })),
         ("ServiceSetting", members(ServiceSetting::default())),
-        ("Call", members(Call { ledger: Some(Ledger::default()), ..Call::default() })),
-        ("Outcome", members(Outcome::default())),
+        ("Call", members(Expecting { request: call, kind: "", output_schema: bytes(), planning: false })),
+        ("Outcome", members(Extended::<Outcome>::default())),
         ("FailedRow", members(FailedRow::default())),
         ("Ledger", members(Ledger::default())),
         ("ReadRequest", members(ReadRequest { position: position(), ..ReadRequest::default() })),
-        ("Progress", members(Progress { position: position(), ..Progress::default() })),
+        ("Progress", members(Extended { message: progress, fatal: String::new(), ignores_position: true })),
         ("RejectedRecord", members(RejectedRecord::default())),
         ("Ack", members(Ack::default())),
     ]);

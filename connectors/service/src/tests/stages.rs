@@ -99,7 +99,52 @@ async fn a_source_resumes_after_a_broken_read_and_acknowledges_once_after_the_co
     let stored = r#"{"default": {"position": {"at": 2, "rows": 40, "rejected": 2}}}"#;
     let mut resumed = open_source(&endpoint, serde_json::from_str(stored).unwrap()).await;
     assert_eq!(read_all(&mut *resumed).await, show(&rows(40, 20)));
-    assert_eq!(resumed.positions(), positions);
+    let (resumed, whole) = (&resumed.positions()["default"], &positions["default"]);
+    assert_eq!(resumed.position.0, json!({"at": 3, "rows": 60, "rejected": 3, "ended": true}));
+    assert!(resumed.done && whole.done);
+    assert!(["at", "rows", "rejected"].iter().all(|key| resumed.position.0[key] == whole.position.0[key]));
+}
+
+#[tokio::test]
+async fn a_source_that_starts_over_doubles_no_rows() {
+    /// Has ten more rows at each call, and other rows at the third.
+    fn read(state: &mut State, _: &ReadRequest) -> Messages {
+        state.reads += 1;
+        let (base, chunks) = match state.reads {
+            1 => (0, 2),
+            2 => (0, 3),
+            _ => (1, 4),
+        };
+        let chunk = |n: i64| (rows(base + n * 10, 10), json!({"position": n, "done": n + 1 == chunks}));
+        batches((0..chunks).map(chunk).collect())
+    }
+    let fake = Fake { read, ..Fake::new("source", &rows(0, 0)) };
+    let (endpoint, mut positions) = (fake.serve().await, Positions::new());
+    for new in [rows(0, 20), rows(20, 10)] {
+        let mut source = open_source(&endpoint, positions).await;
+        assert_eq!(read_all(&mut *source).await, show(&new));
+        positions = source.positions();
+    }
+    assert_eq!(failure(open_source(&endpoint, positions).await).await, "service-position-ignored");
+}
+
+#[tokio::test]
+async fn a_job_ends_if_its_source_keeps_raising() {
+    let fake =
+        Fake { read: |_, _| vec![Err(Status::unknown("KeyError"))], ..Fake::new("source", &rows(0, 0)) };
+    let mut context = source_context(&fake.serve().await, Positions::new()).await;
+    context.config["timeout"] = "500ms".into();
+    assert_eq!(failure(SourceConnector::open(&*grpc(), context).await.unwrap()).await, "service-failed");
+}
+
+/// The code of the error that a source gives before any row.
+async fn failure(mut source: Box<dyn Source>) -> &'static str {
+    loop {
+        match source.read().await {
+            Ok(read) => assert!(matches!(read, Read::Idle)),
+            Err(error) => return error.code(),
+        }
+    }
 }
 
 #[tokio::test]

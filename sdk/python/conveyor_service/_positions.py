@@ -1,0 +1,47 @@
+"""A source's positions as JSON. Times, decimals and UUIDs are tagged, so that they return with their type."""
+
+import importlib
+import json
+import numbers
+from collections.abc import Callable
+from datetime import date, datetime
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+
+_TAG = "$conveyor."
+_PARSERS: dict[str, Callable[[str], Any]] = {
+    _TAG + "Timestamp": lambda text: importlib.import_module("pandas").Timestamp(text),
+    _TAG + "datetime": datetime.fromisoformat,
+    _TAG + "date": date.fromisoformat,
+    _TAG + "Decimal": Decimal,
+    _TAG + "UUID": UUID,
+}
+
+
+def to_json(position: Any) -> Any:
+    """Raises TypeError or ValueError if the position cannot be stored."""
+    text = json.dumps(position, default=_tagged, allow_nan=False)
+    # Also finds what could not be read back, such as pandas' NaT.
+    if json.loads(text, object_hook=_untagged) is None:
+        raise ValueError("a chunk needs a position other than None")
+    return json.loads(text)
+
+
+def from_json(position: Any) -> Any:
+    return json.loads(json.dumps(position), object_hook=_untagged)
+
+
+def _tagged(value: Any) -> Any:
+    if isinstance(value, numbers.Integral):
+        return int(value)
+    if hasattr(value, "as_py"):
+        return value.as_py()
+    for kind in type(value).__mro__:
+        if _TAG + kind.__name__ in _PARSERS:
+            return {_TAG + kind.__name__: str(value)}
+    raise TypeError(f"a position of type {type(value).__name__} cannot be stored; use JSON values, times, decimals or UUIDs")
+
+
+def _untagged(members: dict[str, Any]) -> Any:
+    return next((_PARSERS[tag](text) for tag, text in members.items() if tag in _PARSERS), members)

@@ -1,0 +1,178 @@
+"""Turns what functions return into Arrow tables, without changing integers."""
+
+import functools
+import itertools
+import math
+import sys
+from collections.abc import Iterator, Mapping, Sized
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+from pyarrow import pandas_compat
+
+from ._calls import Yielded
+
+# From here on, a float of so many bits stands for several integers.
+_EXACT_BELOW = {32: 2**24, 64: 2**53}
+
+
+def is_pandas(result: Any) -> bool:
+    return isinstance(result, getattr(sys.modules.get("pandas"), "DataFrame", ()))
+
+
+def to_table(result: Any, expected: pa.Schema) -> pa.Table:
+    """Takes Arrow data, a frame, a dict of columns, or a list of rows or of these. `expected` says which values are maps."""
+    if isinstance(result, pa.RecordBatch):
+        return pa.Table.from_batches([result])
+    if isinstance(result, pa.Table):
+        return result
+    if result is None:
+        raise TypeError("the function returned None instead of a RecordBatch")
+    if isinstance(result, list):
+        return _from_list(result, expected)
+    if is_pandas(result):
+        return _from_pandas(result, expected)
+    if isinstance(result, Mapping):
+        return _from_columns(result, expected, False)
+    return pa.table(result)
+
+
+def _from_list(parts: list[Any], expected: pa.Schema) -> pa.Table:
+    def is_row(part: Any) -> bool:
+        return isinstance(part, Mapping) and not (isinstance(parts, Yielded) and part and all(map(_is_column, part.values())))
+
+    if not all(map(is_row, parts)):
+        tables = [to_table([part] if is_row(part) else part, expected) for part in parts]
+        return pa.concat_tables([_untyped_nulls(table) for table in tables if table.num_rows] or tables[:1], promote_options="permissive")
+    names = dict.fromkeys(name for row in parts for name in row)
+    if parts and not names:
+        names = dict.fromkeys(expected.names)
+    return _from_columns({name: [row.get(name) for row in parts] for name in names}, expected, False)
+
+
+def _is_column(value: Any) -> bool:
+    return isinstance(value, Sized) and not isinstance(value, (str, bytes, Mapping))
+
+
+def _from_pandas(frame: Any, expected: pa.Schema) -> pa.Table:
+    columns = {str(name): values for name, values in frame.items()}
+    if len(columns) < len(frame.columns):
+        raise ValueError(f"the frame has a column twice: {list(frame.columns)}")
+    for level, name in enumerate(frame.index.names):
+        if name is not None and str(name) not in columns:
+            columns[str(name)] = frame.index.get_level_values(level)
+        elif (unnamed := f"__index_level_{level}__") in expected.names:
+            columns.setdefault(unnamed, frame.index.get_level_values(level))
+    return _from_columns(columns, expected, True)
+
+
+def _from_columns(columns: Mapping[str, Any], expected: pa.Schema, from_pandas: bool) -> pa.Table:
+    kinds, arrays = dict(zip(expected.names, expected.types)), {}
+    for name, values in columns.items():
+        try:
+            arrays[name] = _array(values, kinds.get(name, pa.null()), from_pandas)
+        except (pa.ArrowException, OverflowError) as error:
+            raise ValueError(f"the column `{name}`: {error}") from None
+    return pa.table(arrays)
+
+
+def _array(values: Any, kind: pa.DataType, from_pandas: bool) -> Any:
+    """The values decide the type: given one, `pa.array` would cut 1.5 to 1."""
+    if isinstance(values, (pa.Array, pa.ChunkedArray)):
+        return values
+    if pa.types.is_map(kind) and all(value is None or isinstance(value, (Mapping, list)) for value in values):
+        maps = [list(value.items()) if isinstance(value, Mapping) else value or [] for value in values]
+        pairs = [pair for entries in maps for pair in entries]
+        if not pairs:
+            return pa.array(list(values), kind)
+        if all(isinstance(pair, tuple) for pair in pairs):
+            keys, items = pa.array([key for key, _ in pairs]), _array([item for _, item in pairs], kind.item_type, from_pandas)
+            offsets = list(itertools.accumulate(map(len, maps), initial=0))
+            return pa.MapArray.from_arrays(offsets, keys, items, mask=pa.array([value is None for value in values]))
+    try:
+        return pa.array(values, from_pandas=from_pandas or None)
+    except OverflowError:
+        return pa.array(values, kind if pa.types.is_decimal(kind) else pa.uint64(), from_pandas=from_pandas or None)
+
+
+def with_columns(result: Any, schema: pa.Schema) -> pa.Table:
+    """As `to_table`. Rows that are dicts may lack some of the schema's columns, which are then null."""
+    table = to_table(result, schema)
+    missing = [field for field in schema if field.name not in table.schema.names]
+    if not table.num_rows or isinstance(result, list) and len(missing) < len(schema):
+        nulls = [pa.nulls(table.num_rows, field.type) for field in missing]
+        table = pa.table([*table.columns, *nulls], names=[*table.schema.names, *(field.name for field in missing)])
+    for field in schema:
+        if field.name in table.schema.names and table[field.name].type != field.type:
+            _refuse_rounded(field.name, table[field.name].combine_chunks(), field.type)
+    return table
+
+
+def conform(table: pa.Table, schema: pa.Schema) -> pa.Table:
+    """The schema's columns, converted by Arrow's safe cast where their type differs."""
+    table = table.select(schema.names)
+    return table if table.schema.equals(schema) else _untyped_nulls(table).cast(schema)
+
+
+def _untyped_nulls(table: pa.Table) -> pa.Table:
+    """pandas gives a column without values an arbitrary type."""
+    return pa.table([pa.nulls(len(c)) if c.null_count == len(c) else c for c in table.columns], names=table.schema.names)
+
+
+def _leaves(array: pa.Array, kind: pa.DataType) -> Iterator[tuple[pa.Array, pa.DataType]]:
+    """The flat arrays within an array, each with its counterpart in `kind`."""
+    if pa.types.is_dictionary(array.type):
+        yield from _leaves(array.dictionary, kind)
+    elif pa.types.is_struct(array.type) and pa.types.is_struct(kind):
+        for field, member in zip(array.type, array.flatten()):
+            if kind.get_field_index(field.name) >= 0:
+                yield from _leaves(member, kind.field(field.name).type)
+    elif pa.types.is_map(array.type) and pa.types.is_map(kind):
+        yield from _leaves(array.items, kind.item_type)
+    elif hasattr(array, "values") and hasattr(kind, "value_type"):
+        yield from _leaves(array.values, kind.value_type)
+    else:
+        yield array, kind
+
+
+def _reaches(array: pa.Array, limit: int) -> bool:
+    return any(value is not None and abs(value) >= limit for value in pc.min_max(array).as_py().values())
+
+
+def _refuse_rounded(name: str, array: pa.Array, kind: pa.DataType) -> None:
+    for leaf, wanted in _leaves(array, kind):
+        is_exact = pa.types.is_integer(wanted) or pa.types.is_decimal(wanted)
+        if is_exact and leaf.type in (pa.float32(), pa.float64()) and _reaches(leaf, _EXACT_BELOW[leaf.type.bit_width]):
+            raise ValueError(
+                f"the column `{name}` has floats that are too large to be exact as {wanted}. pandas makes floats of integers "
+                'if one is missing: create the column with dtype="Int64" or dtype=object'
+            )
+
+
+def _would_round(column: pa.ChunkedArray) -> bool:
+    if not column.null_count and not pa.types.is_nested(column.type):
+        return False
+    leaves = (leaf for leaf, _ in _leaves(column.combine_chunks(), column.type))
+    return any(pa.types.is_integer(leaf.type) and leaf.null_count and _reaches(leaf, _EXACT_BELOW[64]) for leaf in leaves)
+
+
+@functools.cache
+def keep_integers_in_pandas() -> None:
+    """Makes `to_pandas` of batches and tables give Python integers and NaN for a column that it would otherwise round.
+
+    pyarrow has no setting for that, and a sink's rounded values could not be noticed afterwards.
+    """
+    convert = pandas_compat.table_to_dataframe
+
+    def exact(options: Any, table: pa.Table, *args: Any, **kwargs: Any) -> Any:
+        at_risk = {name: column for name, column in zip(table.schema.names, table.columns) if _would_round(column)}
+        frame = convert(options, table, *args, **kwargs)
+        for name, column in at_risk.items():
+            if name in frame.columns and frame[name].dtype in (float, object):
+                missing = math.nan if frame[name].dtype == float else None
+                values = [missing if value is None else value for value in column.to_pylist()]
+                frame[name] = sys.modules["pandas"].Series(values, frame.index, dtype=object)
+        return frame
+
+    pandas_compat.table_to_dataframe = exact

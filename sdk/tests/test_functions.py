@@ -112,6 +112,13 @@ class Functions(unittest.TestCase):
             for rows in [table, table.slice(1)]:
                 self.assertEqual(self.step(function, rows), (table.schema, rows.to_pylist()))
 
+    def test_a_frame_may_be_converted_before_it_is_returned(self) -> None:
+        def reordered(batch: pa.RecordBatch) -> pa.Table:
+            return pa.Table.from_pandas(batch.to_pandas().sort_values("id"))
+
+        self.assertEqual(self.step(reordered, IDS)[1], [{"id": 3}, {"id": BIG}, {"id": None}])
+        self.assertEqual(self.step(lambda batch: batch.to_pandas().to_dict("records"), IDS)[1], IDS.to_pylist())
+
     def test_types_are_inferred_from_values(self) -> None:
         def measure(batch: pa.RecordBatch) -> pd.DataFrame:
             frame = batch.to_pandas()

@@ -24,9 +24,10 @@ def is_pandas(result: Any) -> bool:
 def to_table(result: Any, expected: pa.Schema) -> pa.Table:
     """Takes Arrow data, a frame, a dict of columns, or a list of rows or of these. `expected` says which values are maps."""
     if isinstance(result, pa.RecordBatch):
-        return pa.Table.from_batches([result])
+        result = pa.Table.from_batches([result])
     if isinstance(result, pa.Table):
-        return result
+        indexes = [name for name in result.schema.names if name.startswith("__index_level_") and name not in expected.names]
+        return result.drop_columns(indexes) if indexes else result
     if result is None:
         raise TypeError("the function returned None instead of a RecordBatch")
     if isinstance(result, list):
@@ -90,6 +91,8 @@ def _array(values: Any, kind: pa.DataType, from_pandas: bool) -> Any:
             keys, items = pa.array([key for key, _ in pairs]), _array([item for _, item in pairs], kind.item_type, from_pandas)
             offsets = list(itertools.accumulate(map(len, maps), initial=0))
             return pa.MapArray.from_arrays(offsets, keys, items, mask=pa.array([value is None for value in values]))
+    # NaN in a column of other values is pandas' null, also after `to_dict`.
+    from_pandas = from_pandas or not (pa.types.is_floating(kind) or pa.types.is_nested(kind) or pa.types.is_null(kind))
     try:
         return pa.array(values, from_pandas=from_pandas or None)
     except OverflowError:

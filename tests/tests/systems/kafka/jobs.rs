@@ -9,6 +9,9 @@ use crate::systems::rig::MANIFEST;
 
 pub(super) const CASES: &[Case<Servers>] = cases![
     hosted_copies_are_faithful,
+    copies_keep_partitions_and_settings,
+    debezium_updates_keep_values_and_move_keys,
+    debezium_updates_stop_an_aggregate,
     hosted_patterns_follow_topics,
     hosted_groups_and_schemas_are_taken_over,
     hosted_events_of_debezium_are_changes,
@@ -41,6 +44,90 @@ fn hosted_copies_are_faithful(Servers { peer, .. }: &Servers) {
         ["copy", "_", "conveyor"].iter().all(|name| !said.contains(&format!("may read `{name}"))),
         "{said}"
     );
+}
+
+fn copies_keep_partitions_and_settings(Servers { peer, .. }: &Servers) {
+    let settings = json!({"cleanup.policy": "compact", "max.message.bytes": "3000000", "min.compaction.lag.ms": "900000"});
+    peer.call(json!(["create", "crm.people", 3, settings]));
+    peer.create("crm.empty", 2);
+    let to = |partition: i32| json!({"key": "same", "value": "v", "partition": partition});
+    peer.produce("crm.people", json!([to(0), to(1), to(2)]));
+    let rig = job(&example("kafka-copy", &[(BROKERS, &peer.brokers), JOB, ("shop.", "crm.")]));
+    for (name, value) in settings.as_object().unwrap() {
+        assert_eq!(peer.call(json!(["setting", "copy.crm.people", name])), *value);
+    }
+    peer.call(json!(["await_partitions", "copy.crm.empty", 2]));
+    peer.call(json!(["grow", "crm.people", 4]));
+    peer.produce("crm.people", json!([to(3)]));
+    rig.ok(&["run", MANIFEST]);
+    assert_eq!(peer.call(json!(["whole", "copy.crm.people"])), peer.call(json!(["whole", "crm.people"])));
+}
+
+fn debezium_updates_keep_values_and_move_keys(Servers { peer, .. }: &Servers) {
+    let database =
+        Database::with("CREATE TABLE pages (id int PRIMARY KEY, n int, body text NOT NULL, own text)");
+    database.sql("INSERT INTO pages VALUES (1, 0, 'stored', 'a'), (2, 0, 'b', 'b'), (3, 0, 'c', 'c')");
+    let row = |id: i32, n: i32, body: &str| json!({"id": id, "n": n, "body": body});
+    let event =
+        |op: &str, before: Value, after: Value| record(json!({"op": op, "before": before, "after": after}));
+    let mut partial = event("u", row(1, 0, ""), row(1, 1, "SAME"));
+    partial["key"] = r#"{"id":1}"#.into();
+    peer.create("pages", 1);
+    peer.produce(
+        "pages",
+        json!([
+            partial,
+            event("u", row(2, 0, "b"), row(2, 1, "b")),
+            event("u", row(3, 0, "c"), row(4, 0, "c")),
+            event("c", Value::Null, row(5, 0, "new")),
+            event("u", Value::Null, row(5, 1, "SAME")),
+            // The placeholder in an array of UUIDs.
+            event(
+                "u",
+                Value::Null,
+                json!({"id": 5, "n": 2, "body": ["c706ffd8-0b0a-30a4-af60-5c581e95252b"]})
+            ),
+        ]),
+    );
+    let login = database.settings(json!({})).to_string();
+    let replaced = [
+        (BROKERS, peer.brokers.as_str()),
+        ("url: 'postgres://conveyor@127.0.0.1/shop'", &login[1..login.len() - 1]),
+        ("db.public.orders", "pages"),
+        ("reports.orders", "pages"),
+        ("debezium}", "debezium, unavailableValue: SAME}, schema: {id: int32, n: int32, body: string}"),
+        JOB,
+    ];
+    let spec = example("debezium-to-postgres", &replaced);
+    let (rig, expected) = (job(&spec), ["1|1|stored|a", "2|1|b|b", "4|0|c|null", "5|2|new|null"]);
+    assert_eq!(database.sql("TABLE pages ORDER BY id"), expected);
+    let moved = [event("d", row(1, 0, ""), Value::Null), event("c", Value::Null, row(6, 1, "SAME"))];
+    peer.produce("pages", json!(moved));
+    assert_says(&rig.refused(&["run", MANIFEST]), "onIncompleteInsert");
+    assert_eq!(database.sql("TABLE pages ORDER BY id"), expected);
+    rig.manifest(&spec.replace("SAME", "SAME, onIncompleteInsert: dlq"));
+    rig.ok(&["run", MANIFEST]);
+    assert_eq!(codes(&rig), ["debezium-unavailable"]);
+}
+
+fn debezium_updates_stop_an_aggregate(Servers { peer, .. }: &Servers) {
+    let event = |op: &str, table: &str, n: i32| {
+        record(json!({"op": op, "after": {"n": n}, "source": {"table": table}}))
+    };
+    peer.create("sums", 1);
+    peer.produce("sums", json!([event("c", "a", 3), event("u", "b", 50)]));
+    let spec = |filter: &str| {
+        let steps = format!(
+            "steps: [{{filter: \"{filter}\"}}, {{aggregate: {{emit: updates, compute: {{total: sum(n)}}}}}}]"
+        );
+        format!("{}\n{steps}\n", copy(peer, "job", "sums", ["envelope: debezium", "", "schema: {n: int64}"]))
+    };
+    let rig = job(&spec("_table = 'a' AND n > 0 AND _change <> 'delete'"));
+    peer.produce("sums", json!([event("u", "a", -1), event("c", "a", 4)]));
+    assert_says(&rig.refused(&["run", MANIFEST]), "would take an update");
+    rig.manifest(&spec("_change = 'insert'"));
+    rig.ok(&["run", MANIFEST]);
+    assert_eq!(json!(peer.rows("sums-out")), json!([{"total": 3}, {"total": 7}]));
 }
 
 fn hosted_patterns_follow_topics(Servers { peer, .. }: &Servers) {

@@ -301,6 +301,7 @@ def whole(topic: str) -> list[str]:
 
 SECRET = "right-horse-battery"
 TOKENS: dict[str, float] = {}
+THROTTLED = [b"[1]: Too many connects"] * 2
 
 
 class Tokens(http.server.BaseHTTPRequestHandler):
@@ -353,6 +354,9 @@ def relay(client: socket.socket, broker: socket.socket) -> None:
             allowed = accepts(body[4:].decode())
             reply = b'{"version":"2020_10_22","request-id":"1"}' if body[4:5] == b"{" else b""
             answer = struct.pack(f">ihhi{len(reply)}sq", number, 0 if allowed else 58, -1, len(reply), reply, 3000)
+            if allowed and reply and THROTTLED:
+                allowed, why = False, THROTTLED.pop()
+                answer = struct.pack(f">ihh{len(why)}siq", number, 58, len(why), why, 0, 0)
         elif allowed or kind == versions:
             broker.sendall(struct.pack(">i", len(request)) + request)
             answer = answers.read(int.from_bytes(answers.read(4), "big")).replace(theirs, ours)

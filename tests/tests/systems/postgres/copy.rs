@@ -1,6 +1,7 @@
 //! A whole schema through one sink, with the manifest of `examples/postgres-copy`.
 
 mod pagila;
+mod verify;
 
 use std::process::Command;
 

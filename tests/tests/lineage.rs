@@ -116,13 +116,19 @@ fn datasets_have_conventional_names_without_credentials() {
         ("file", json!({"path": "https://host/a.csv?s3cret"}), "https://host a.csv"),
         ("file", json!({"path": "az://box/a.csv?sig=s3cret"}), "az://box a.csv"),
         ("file", json!({"path": "s3://key:s3cret@b/a"}), ""),
-        ("kafka", json!({"brokers": ["k:1", "l:1"], "topics": ["a", "b"]}), "kafka://k:1 a, kafka://k:1 b"),
+        (
+            "kafka",
+            json!({"brokers": ["k:1", "l:1"], "topics": ["a", "b", "c*"]}),
+            "kafka://k:1 a, kafka://k:1 b",
+        ),
         (
             "postgres",
             json!({"url": "postgres://me:s3cret@db/shop", "table": "T"}),
             "postgres://db:5432 shop.public.t",
         ),
         ("postgres", json!({"url": {"secret": {"env": "PATH"}}, "table": "t"}), ""),
+        ("http", json!({"url": "https://host/_bulk", "bulk": {"index": "logs"}}), "https://host logs"),
+        ("http", json!({"url": "https://host/logs/_bulk", "bulk": {}}), "https://host logs"),
         ("http", json!({"url": "https://me:s3cret@host/v1/{id}?key=s3cret"}), "https://host /v1/{id}"),
     ] {
         let all = conveyor_connectors::datasets(connector, &config, false);

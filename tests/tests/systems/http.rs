@@ -1,6 +1,7 @@
 //! The `http` connector against servers and clients on loopback that share no code with it.
 
 mod apis;
+mod failures;
 mod lookup;
 pub(crate) mod peer;
 mod poll;

@@ -223,7 +223,7 @@ fn protected(uses: usize, lifetime: f64) -> Api<Protected> {
 
 #[test]
 fn odata_is_read_with_tokens_that_are_revoked_or_expire() {
-    for (lifetime, refusals) in [(3600.0, 3), (0.000_001, 0)] {
+    for (lifetime, refusals) in [(3600.0, 3), (0.000_001, 0), (0.0, 0)] {
         let api = protected(2, lifetime);
         let rig = example("odata", &api, &[AS_JOB]);
         rig.ok(&RUN);

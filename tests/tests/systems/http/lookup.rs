@@ -77,6 +77,7 @@ fn a_url_without_keys_is_loaded_with_all_its_pages() {
     let rig = job(&[json!(0)], &table.replace(", paging: {by: offset}", ""), "on: {user: id}");
     let said = rig.ok(&["plan", MANIFEST]).stderr;
     assert!(said.contains("users: the answer links to a next page"), "{said}");
+    assert!(rig.refused(&["run", MANIFEST]).contains("allowPartial"));
 }
 
 #[test]
@@ -87,6 +88,7 @@ fn an_error_with_status_200_is_retried_or_a_miss() {
             match request.target() {
                 "/ada" if std::mem::take(is_busy) => json!({"ok": false, "error": "rate_limited"}),
                 "/ada" => json!({"age": 36}),
+                "/eve" => json!({"ok": false, "error": "database_down"}),
                 _ => json!({"ok": false, "error": "user_not_found"}),
             },
         ))
@@ -96,4 +98,6 @@ fn an_error_with_status_200_is_retried_or_a_miss() {
     let rig =
         job(&[json!("ada"), json!("bob")], &table, "on: {user: name}, select: {age: found}, onMiss: drop");
     assert_eq!(found(&rig), json!([36]));
+    let said = job(&[json!("eve")], &table, "on: {user: name}").refused(&["run", MANIFEST]);
+    assert!(said.contains("database_down"), "{said}");
 }

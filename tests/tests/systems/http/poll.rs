@@ -125,6 +125,12 @@ fn settings_that_do_not_fit_the_server_are_named() {
     {
         let rig = Rig::new(Form::Run, &[]);
         rig.manifest(&format!("mode: job\n{}\n{TO_FILES}", source(&api, settings)));
+        let said = rig.refused(&["run", MANIFEST]);
+        assert!(said.contains("allowPartial") && written(&rig).is_empty(), "{said}");
+        rig.manifest(&format!(
+            "mode: job\n{}\n{TO_FILES}",
+            source(&api, &format!("allowPartial: true, {settings}"))
+        ));
         assert!(rig.ok(&["run", MANIFEST]).stderr.contains(warning), "{warning}");
     }
 }
@@ -134,6 +140,7 @@ fn pages_before_a_failure_are_written_and_passing_failures_are_waited_for() {
     let troubles = vec![
         Message::answer(200, json!({"message": "the account is closed"})),
         Message::answer(200, json!({"errors": ["Throttled"], "data": null})),
+        Message::answer(200, json!({"errors": ["timeout"], "data": {"items": [{"id": 3}]}})),
         Message::answer(529, ""),
         Message::answer(403, "").with("x-ratelimit-remaining", 0).with("x-ratelimit-reset", 0),
     ];
@@ -154,6 +161,9 @@ fn pages_before_a_failure_are_written_and_passing_failures_are_waited_for() {
     let said = rig.refused(&["run", MANIFEST]);
     assert!(said.contains("http-error-body") && said.contains("the account is closed"), "{said}");
     assert_each_once(written(&rig).iter().map(id), 3);
+    rig.manifest(&format!("mode: job\n{}\n{TO_FILES}", source.replace("/',", "/?size=3',")));
+    assert!(rig.refused(&["run", MANIFEST]).contains("edited during a poll"));
+    rig.manifest(&format!("mode: job\n{source}\n{TO_FILES}"));
     rig.ok(&["run", MANIFEST]);
     assert_each_once(written(&rig).iter().map(id), 7);
     assert!(written(&rig).iter().all(|row| row["name"] == "Å"));

@@ -67,7 +67,7 @@ impl Target {
     }
 }
 
-fn job<S>(api: &Api<S>, rows: &str, settings: &str) -> Rig {
+pub(super) fn job<S>(api: &Api<S>, rows: &str, settings: &str) -> Rig {
     let rig = Rig::new(Form::Run, &[]);
     put(&rig, "in.ndjson", rows);
     let sink =

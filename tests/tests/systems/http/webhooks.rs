@@ -99,6 +99,10 @@ fn the_examples_share_a_port_and_store_each_signed_event_once() {
     let handshake = r#"{"type":"url_verification","challenge":"abc"}"#;
     assert_eq!(ask(&signed("slack", handshake, 0), address, 200).json(), json!({"challenge": "abc"}));
     assert_eq!(ask(&signed("slack", handshake, 600), address, 401).json()["code"], "http-signature-time");
+    ask(&post("slack", "ssl_check=1&token=t"), address, 200);
+    ask(&signed("slack", "ssl_check=1&token=t", 0), address, 200);
+    ask(&post("slack", "event_id=Ev2"), address, 401);
+    ask(&signed("slack", "event_id=Ev2", 600), address, 401);
     let wrong = post("signups", "email=a").with("authorization", "Basic c2l0ZTp4");
     assert!(ask(&wrong, address, 401).header("www-authenticate").starts_with("Basic"));
     ask(&post("other", "{}"), address, 404);
@@ -106,6 +110,7 @@ fn the_examples_share_a_port_and_store_each_signed_event_once() {
     for (name, column, expected) in [
         ("github", "action", json!(["closed", "opened"])),
         ("github", "event", json!(["issues", "issues"])),
+        ("github", "payload", json!([r#"{"action": "opened", "event": "own"}"#, r#"{"action":"closed"}"#])),
         ("stripe", "id", json!(["evt_1"])),
         ("shopify", "topic", json!(["orders/create", "orders/paid"])),
         ("slack", "event_id", json!(["Ev1"])),

@@ -2,7 +2,7 @@
 
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
-use conveyor_model::plan::{Mode, Node, Plan, Port};
+use conveyor_model::plan::{Mode, Node, NodeOutput, Plan, Port};
 use conveyor_model::runs::{LaterRuns, Role, Roles, SETTING};
 use conveyor_model::step::{Op, Step};
 use conveyor_model::windows::Emit;
@@ -34,7 +34,7 @@ pub(crate) fn store(plan: &mut Plan, setting: &str) {
     }
 }
 
-/// Notes what each step of a job covers, and warns if the job can run only once.
+/// Notes what each step of a job covers, and warns of later runs that will be refused or may surprise.
 pub(crate) fn explain(
     plan: &Plan,
     objects: &Objects,
@@ -59,7 +59,20 @@ pub(crate) fn explain(
                 .push(format!("{}: a later run of the job uses only the rows that it reads itself", step.id));
         }
     }
-    None
+    let has_key = |node: &&Node| match &node.output {
+        NodeOutput::Sink(sink) => registry
+            .sinks
+            .get(sink.connector.as_str())
+            .is_some_and(|of| !of.keeps_together(&sink.config).is_empty()),
+        NodeOutput::Edges => false,
+    };
+    let sink = plan.nodes.iter().filter(|node| roles.get(node.id).grouped[0]).find(has_key)?;
+    let message = format!(
+        "the key of `{}` is not that of the groups, so it gets the results of each run's own rows",
+        sink.name
+    );
+    let help = "for totals over all runs, give it the key and window of the `aggregate`, under the same names; `laterRuns: separate` confirms this";
+    objects.warning(&plan.pipeline, codes::RESULTS_REPLACED, message, help.to_owned())
 }
 
 impl PlanDiff {

@@ -6,10 +6,12 @@ use arrow::array::BooleanArray;
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::Schema;
 use bytes::Bytes;
+use conveyor_expr::Select;
 use conveyor_model::connector::Registry;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::{Node, Plan, SinkPlan};
 use conveyor_model::runs::LaterRuns;
+use conveyor_model::step::{Op, Step};
 use conveyor_model::types::type_name;
 use conveyor_model::windows::{Aggregate, WINDOW_END, WINDOW_START};
 use conveyor_model::{Batch, Error, Result, Watermark};
@@ -84,13 +86,29 @@ pub(super) fn build(
 
 /// The key of the `aggregate` before a sink that leaves the key to its target, if the sink's `columns` have it.
 fn group_key(plan: &Plan, sink: &Node, columns: &[String]) -> Option<Vec<String>> {
-    let step = plan.node(plan.inputs(sink.id).next()?.from).steps.first()?;
-    let mut key = step.grouping().filter(|_| step.op.keyword() == Aggregate::KEYWORD)?.key;
-    let is_bound =
-        |name: &&String| [WINDOW_START, WINDOW_END].contains(&name.as_str()) && !key.contains(name);
-    let bound = columns.iter().find(is_bound).cloned();
+    let (step, later) = plan.node(plan.inputs(sink.id).next()?.from).steps.split_first()?;
+    let groups = step.grouping().filter(|_| step.op.keyword() == Aggregate::KEYWORD)?;
+    let at_sink =
+        |name: &str| later.iter().try_fold(name.to_owned(), name_after).filter(|name| columns.contains(name));
+    let mut key = groups.key.iter().map(|name| at_sink(name)).collect::<Option<Vec<_>>>()?;
+    let bound = [WINDOW_START, WINDOW_END].into_iter().find_map(at_sink).filter(|name| !key.contains(name));
     key.extend(bound);
-    key.iter().all(|name| columns.contains(name)).then_some(key)
+    Some(key)
+}
+
+/// What a column is called after a step.
+fn name_after(name: String, step: &Step) -> Option<String> {
+    match &step.op {
+        Op::Project { columns } => columns.iter().find(|(_, old)| *old == name).map(|(new, _)| new.clone()),
+        Op::Sql { query } => {
+            let select = Select::compile(query, &step.input).ok()?;
+            let mut outputs = step.output.fields().iter().zip(select.outputs());
+            outputs
+                .find(|(_, (expr, _))| expr.as_column() == Some(name.as_str()))
+                .map(|(field, _)| field.name().clone())
+        }
+        _ => Some(name),
+    }
 }
 
 impl Operator for Written {

@@ -134,6 +134,8 @@ class Sequence:
             customer = self.unknown.pop() if table == "customers" else random.choice([*range(8), None])
             row = {"id": self.number, "customer": customer, "region": random.choice(REGIONS), "amount": random.randrange(9),
                    "city": random.choice("abc"), "placed": time, "since": time, "rate": self.number}
+            if self.query.appends and random.random() < 0.1:
+                row["placed"] = None
             lines.append(json.dumps({name: row[name] for name in TABLES[table]}) + "\n")
         if lines:
             path = self.folder / table / f"{self.number}.ndjson"

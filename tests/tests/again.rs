@@ -324,13 +324,15 @@ fn rows_of_an_earlier_single_file_are_not_reported_as_gone() {
 }
 
 #[test]
-fn a_renamed_sink_without_the_data_directory_warns_of_its_earlier_rows() {
+fn a_renamed_sink_without_the_data_directory_is_refused() {
     let folder = Folder::new();
     folder.input("a.ndjson", 0..3);
     let sink = |name: &str| format!("    - {{name: {name}, file: {{path: OUT/all, format: ndjson}}}}\n");
     assert!(!folder.said(KEEP, &sink("old"), &[]).contains("rows-again"));
     fs::remove_dir_all(folder.path().join("data")).expect("it is there");
-    let said = folder.said(KEEP, &sink("new"), &[]);
+    folder.refused(KEEP, &sink("new"), &[], "rows-again");
+    assert_eq!(folder.ids("all"), [0, 1, 2]);
+    let said = folder.said(KEEP, &sink("new"), &["--accept-state-loss"]);
     assert!(said.contains("warning[rows-again]") && said.contains("through the sink old"), "{said}");
 }
 

@@ -309,7 +309,9 @@ fn a_renamed_pipeline_is_warned_of_and_starting_over_works_as_advised() {
     for args in ["plan p.yaml", "plan other-source.yaml", "plan other-target.yaml"] {
         assert!(!place.ok(args).contains("rows-again"), "{args}");
     }
-    for args in ["plan renamed.yaml", "plan renamed.yaml --data-dir new", "run renamed.yaml"] {
+    for args in
+        ["plan renamed.yaml", "plan renamed.yaml --data-dir new", "run renamed.yaml --accept-state-loss"]
+    {
         let said = place.ok(args);
         assert!(
             said.contains("warning[rows-again]") && said.contains("of default/p,") == args.ends_with("new"),

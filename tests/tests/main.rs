@@ -24,6 +24,7 @@ mod json_output;
 mod kill;
 mod kill_s3;
 mod kubernetes;
+mod later_runs;
 mod laws;
 mod layering;
 mod leader;

@@ -72,16 +72,44 @@ fn each_day_is_written_once_in_any_order_and_after_a_kill() {
 }
 
 #[test]
-fn a_new_default_that_repeats_an_instance_gets_a_warning() {
+fn an_instance_keeps_its_values_whatever_the_defaults_are() {
+    let temporary = tempfile::tempdir().expect("a folder");
+    let folder = temporary.path();
+    (1..=3).for_each(|id| deliver(folder, 1, id));
+    let stages = format!("{BY_PATH}, steps: [{{filter: 'id = ${{params.id}}'}}]");
+    let with = |default: u32, id: &str, code: i32| {
+        job(folder, &format!("day: {{type: date}}, id: {{type: int64, default: {default}}}"), &stages, OUT);
+        run(folder, &["--set=day=2026-03-01", "--set", id], code)
+    };
+    with(1, "id=1", 0);
+    // Earlier releases recorded no values.
+    let record = folder.join(".conveyor/store/pipelines/default/p--day-2026-03-01/instance.json");
+    let stored = fs::read_to_string(&record).expect("a record");
+    assert_eq!(stored, r#"{"format":1,"values":{"day":"2026-03-01","id":"1"}}"#);
+    fs::remove_file(record).expect("a record");
+    assert!(with(2, "id=2", 2).contains("default-changed"));
+    assert!(with(2, "id=1", 2).contains("rows-again"));
+    for (default, id) in [(1, "id=1"), (1, "id=3"), (2, "id=1"), (2, "id=2"), (3, "id=3"), (1, "id=2")] {
+        with(default, id, 0);
+    }
+    assert_eq!(column(folder, "id"), json!([1, 2, 3]));
+}
+
+#[test]
+fn another_spelling_or_a_new_required_parameter_repeats_no_rows() {
     let temporary = tempfile::tempdir().expect("a folder");
     let folder = temporary.path();
     deliver(folder, 1, 1);
-    let stages = format!("{BY_PATH}, steps: [{{filter: 'id = ${{params.id}}'}}]");
-    for (default, id, repeats) in [(1, "id=1", false), (1, "id=3", false), (2, "id=1", true)] {
-        job(folder, &format!("day: {{type: date}}, id: {{type: int64, default: {default}}}"), &stages, OUT);
-        let said = run(folder, &["--set=day=2026-03-01", "--set", id], 0);
-        assert_eq!(said.contains("if you changed the default"), repeats, "{said}");
-    }
+    job(folder, "day: {}", BY_PATH, OUT);
+    run(folder, &["--set=day=2026-03-01"], 0);
+    assert!(run(folder, &["--set=day=2026-03-01/"], 2).contains("rows-again"));
+    let labelled = format!("{BY_PATH}, steps: [{{compute: {{label: '${{params.label}}'}}}}]");
+    let values = ["--set=day=2026-03-01", "--set=label=x"];
+    job(folder, "day: {}, label: {}", &labelled, OUT);
+    assert!(run(folder, &values, 2).contains("rows-again"));
+    job(folder, "day: {}, label: {default: x}", &labelled, OUT);
+    run(folder, &values, 0);
+    assert_eq!(column(folder, "id"), json!([1]));
 }
 
 #[test]

@@ -404,7 +404,7 @@ impl Person {
             self.retire(&place)?;
         }
         if !self.taken.is_empty() || self.manifest.sink > 0 {
-            // Rows that were moved out of the target are written again. A renamed sink has a new ledger, so it only gets a warning.
+            // Rows that were moved out of the target are written again. A renamed sink is refused only if its rows are there.
             self.retire(&self.out())?;
             self.taken.clear();
         }

@@ -16,6 +16,7 @@ mod pooler;
 mod queries;
 mod reading;
 mod relay;
+mod reports;
 mod schemas;
 mod sessions;
 mod sinks;

@@ -77,7 +77,8 @@ impl Fingerprint {
         }
         // `VACUUM FULL` changes only the file, and a new default only the column.
         self.file.filter(|_| self.file != now.file)?;
-        let column = table.replicated().find(|column| {
+        let generated = table.columns.iter().filter(|column| column.generated && !is_merged);
+        let column = table.replicated().chain(generated).find(|column| {
             let (before, now) = (self.columns.get(&column.number), now.columns.get(&column.number));
             before != now && (!is_merged || before.map(|of| of.1) == now.map(|of| of.1))
         })?;

@@ -183,6 +183,10 @@ impl Snapshot {
         };
         let (mut texts, mut next) = (Texts::new(columns.len()), rows.next().await?);
         while let Some(row) = next {
+            // The server writes the current label, whatever the snapshot.
+            if described.is_some_and(|described| !described.knows_labels(|at| row.get(order.len() + at))) {
+                return Err(altered(table));
+            }
             texts.push(|at| row.get(order.len() + at));
             next = rows.next().await?;
             // In a table without a key, a position cannot fall between equal rows.
@@ -216,6 +220,11 @@ pub(super) async fn announce(
     for table in &session.tables {
         let (followed, version) = (at.of(table), Some(many.version(table)));
         if followed.copied != Copied::Nothing && followed.announced != version {
+            if phase == Phase::Altered {
+                // The definition must not be newer than the decision against a new snapshot.
+                many.check(&session.connection, &[table.oid].into()).await?;
+                many.check_labels(&session.connection).await?;
+            }
             (followed.announced, any) = (version.filter(|_| phase == Phase::Settled), true);
             let mut framing = Framing { after: Some(phase), ..Framing::default() };
             super::send(

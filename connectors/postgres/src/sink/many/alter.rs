@@ -69,7 +69,7 @@ pub(super) fn stop(table: &TableName, error: Error) -> Error {
         format!("`{table}` cannot follow the source's definition, and keeps its rows: {}", error.message());
     Error::bad_input(codes::POSTGRES_REBUILD, message).help(
         "in the destination, drop what is in the way, such as a view or a foreign key, or create what is missing. \
-         Then run the pipeline again: it continues here",
+         If the table is being copied again, you can also drop it. Then run the pipeline again: it continues here",
     )
 }
 
@@ -211,7 +211,7 @@ impl<'a> Alteration<'a> {
         Ok(())
     }
 
-    async fn drop_and_rename(&self, before: &Original) -> Result<()> {
+    async fn drop_and_rename(&mut self, before: &Original) -> Result<()> {
         let (mut dropped, mut renamed) = (Vec::new(), Vec::new());
         for old in before.layout.columns.iter().filter(|old| self.ours.column(&old.name).is_some()) {
             let is_successor = |now: &&Attribute| self.predecessor(now).is_some_and(|of| of.name == old.name);
@@ -222,7 +222,16 @@ impl<'a> Alteration<'a> {
                 _ => {}
             }
         }
-        // Generated columns depend on the others.
+        // Generated columns depend on the others. So does one whose name another column has taken.
+        for column in &self.now.layout.columns {
+            let Some(old) = self.predecessor(column).filter(|old| old.expression.is_some()) else { continue };
+            let has_ended =
+                column.expression.is_none() || !self.is_same_table() || old.number != column.number;
+            if has_ended && (!dropped.is_empty() || old.expression != column.expression) {
+                self.may(&format!("ALTER {} DROP EXPRESSION IF EXISTS", quoted(&old.name))).await?;
+                self.renewed.insert(&column.name);
+            }
+        }
         dropped.sort_by_key(|old| old.expression.is_none());
         for old in dropped {
             self.may(&format!("DROP IF EXISTS {}", quoted(&old.name))).await?;
@@ -272,10 +281,10 @@ impl<'a> Alteration<'a> {
     async fn convert(&mut self) -> Result<()> {
         for (column, ours) in self.pairs() {
             let (name, kind) = (quoted(&column.name), &column.sql);
-            if *kind == ours.sql
-                || !self.takes(column, |c| &c.sql)
-                || !self.is_empty && is_longer(&ours.sql, kind)
-            {
+            let keeps_values = self.is_empty
+                || is_longer(kind, &ours.sql)
+                || self.has_changed(column, |c| &c.sql) && !is_longer(&ours.sql, kind);
+            if *kind == ours.sql || !self.takes(column, |c| &c.sql) || !keeps_values {
                 continue;
             }
             let mut action = format!("ALTER {name} TYPE {kind}");

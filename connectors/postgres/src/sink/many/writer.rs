@@ -87,15 +87,17 @@ impl Writer {
             self.note_published(self.ledger.read(&connection).await?.epoch);
         }
         let (mut refused, mut markers) = (Refused::new(), Vec::new());
-        let (mut writable, mut doubts) = (Vec::new(), BTreeMap::new());
+        let (mut writable, mut repeated) = (Vec::new(), BTreeSet::new());
         for piece in pieces {
             let table = source(&piece.original.definition);
             match self.doubt(&connection, piece).await? {
                 Ok(doubt) => {
-                    if doubt != Doubt::None && piece.marker.is_none() && !piece.original.is_rebuilt() {
-                        doubts.insert(table.clone(), doubt);
+                    let is_tried =
+                        doubt != Doubt::None && piece.marker.is_none() && !piece.original.is_rebuilt();
+                    if is_tried && doubt == Doubt::Conflicts {
+                        repeated.insert(table.clone());
                     }
-                    writable.push((table, piece));
+                    writable.push((table, piece, is_tried));
                 }
                 Err(why) if piece.original.is_rebuilt() => {
                     return Err(alter::stop(&table, super::misfit(why.message)));
@@ -106,16 +108,10 @@ impl Writer {
                 }
             }
         }
-        if !doubts.is_empty() {
-            // Without the unpublished rows, a rebuild would be incomplete.
-            writable.retain(|(table, piece)| {
-                doubts
-                    .get(table)
-                    .is_some_and(|doubt| *doubt == Doubt::Conflicts || !piece.original.is_rebuilt())
-            });
-            doubts.retain(|_, doubt| *doubt == Doubt::Conflicts);
-            let pieces: Vec<_> = writable.into_iter().map(|(_, piece)| piece).collect();
-            refused.extend(self.dry_run(&connection, &pieces, rows, &doubts.into_keys().collect()).await?);
+        writable.retain(|(table, _, is_tried)| *is_tried || repeated.contains(table));
+        if !writable.is_empty() {
+            let pieces: Vec<_> = writable.into_iter().map(|(_, piece, _)| piece).collect();
+            refused.extend(self.dry_run(&connection, &pieces, rows, &repeated).await?);
         }
         self.connection = Some(connection);
         Ok((refused, markers))

@@ -8,6 +8,9 @@ It decides the statements, but not how they interleave with a running pipeline.
 """
 
 import argparse
+import base64
+import hashlib
+import hmac
 import json
 import os
 import random
@@ -24,6 +27,7 @@ import psycopg
 
 EQUAL, STOPPED, WRONG = "equal", "stopped with the data intact", "wrong"
 PATIENCE = 180
+USER = f"ddl_{os.getpid()}"
 SCHEMA = """
     CREATE TYPE state AS ENUM ('new', 'paid');
     CREATE TABLE accounts (id serial PRIMARY KEY, name varchar(20) NOT NULL, credit int CHECK (credit < 900000), state state DEFAULT 'new');
@@ -126,6 +130,7 @@ class Sequence:
         self.random = random.Random(seed)
         self.log: list[str] = []
         self.names = 0
+        self.has_streamed = False
 
     def value(self, kind: str) -> str:
         """An expression of a row's `id`."""
@@ -153,6 +158,9 @@ class Sequence:
             key="".join(self.source.key(table, "conname")), label=choice(self.source.values("SELECT enumlabel FROM pg_enum ORDER BY 1")),
             insert=self.insert(table, first, first + 9), update=f"UPDATE {table} SET {column} = {self.value(kind)} WHERE {some}",
         )
+        # A partitioned copy cannot follow this. After a kill, it is not known which rows such a stop has to keep.
+        if self.has_streamed and "DROP TABLE events CASCADE" in statements:
+            return
         for statement in statements.split("; "):
             try:
                 self.source.sql(statement)
@@ -187,6 +195,7 @@ class Sequence:
 
     def live(self) -> None:
         """Changes the source under a running stream, and kills that."""
+        self.has_streamed = True
         process, deadline = self.start("streaming"), time.monotonic() + PATIENCE
         try:
             while process.poll() is None and not self.source.sql("SELECT 1 FROM pg_replication_slots WHERE active AND database = current_database()"):
@@ -209,10 +218,10 @@ class Sequence:
             said = self.end(process)
         after = self.copy.contents()
         if code:
-            named = re.search(r"error\[postgres-(?:rebuild|refused-at-commit)\].*?`public\.(\w+)`.*", said, re.DOTALL)
+            named = re.search(r"error: .*?`public\.(\w+)`.*\[postgres-(rebuild|refused-at-commit)\]", said)
             assert named, f"exit {code} without a table"
             assert named[1] not in before or before[named[1]] == after[named[1]], f"the stop has changed {named[1]}"
-            print("  " + named[0].splitlines()[0][:400])
+            print("  " + named[0][:400])
             return STOPPED
         for table, theirs in self.source.contents().items():
             ours = after.get(table, Counter())
@@ -238,19 +247,29 @@ class Sequence:
         outcome = self.job()
         if has_view:
             self.copy.sql("DROP VIEW report")
-        elif outcome == STOPPED:
-            return outcome
+        if "DROP TABLE events CASCADE" in self.log and outcome == STOPPED and "events" in self.source.values(TABLES):
+            self.copy.sql("DROP TABLE events")
         self.live()
         for _ in range(4):
             self.step()
         return outcome if self.job() == EQUAL else STOPPED
 
 
+def create_user(server: Database) -> None:
+    """Its password is hashed once. The usual 4,096 rounds at each login would take most of a debug build's time."""
+    salt = os.urandom(16)
+    salted = hashlib.pbkdf2_hmac("sha256", os.environ["PGPASSWORD"].encode(), salt, 1)
+    parts = salt, hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest(), hmac.digest(salted, b"Server Key", "sha256")
+    secret = "SCRAM-SHA-256$1:{}${}:{}".format(*(base64.b64encode(part).decode() for part in parts))
+    server.sql(f"CREATE USER {USER} SUPERUSER PASSWORD '{secret}'")
+
+
 def run_seed(program: str, server: Database, seed: int) -> str:
-    names = [f"ddl_{os.getpid()}_{seed}_{side}" for side in ("source", "copy")]
+    names = [f"{USER}_{seed}_{side}" for side in ("source", "copy")]
     for name in names:
         server.sql(f"CREATE DATABASE {name}")
-    source, copy = (Database(f"{server.url.rsplit('/', 1)[0]}/{name}") for name in names)
+    address = server.connection.info
+    source, copy = (Database(f"postgres://{USER}@{address.host}:{address.port}/{name}") for name in names)
     with tempfile.TemporaryDirectory() as folder:
         sequence = Sequence(program, seed, Path(folder), source, copy)
         try:
@@ -273,10 +292,14 @@ def main() -> int:
     parser.add_argument("--from", dest="first", type=int, default=0, help="the first seed")
     arguments = parser.parse_args()
     server, outcomes = Database(os.environ["POSTGRES_URL"]), Counter[str]()
-    for seed in range(arguments.first, arguments.first + arguments.seeds):
-        outcome = run_seed(str(arguments.program.resolve()), server, seed)
-        print(f"seed {seed}: {outcome}", flush=True)
-        outcomes[outcome] += 1
+    create_user(server)
+    try:
+        for seed in range(arguments.first, arguments.first + arguments.seeds):
+            outcome = run_seed(str(arguments.program.resolve()), server, seed)
+            print(f"seed {seed}: {outcome}", flush=True)
+            outcomes[outcome] += 1
+    finally:
+        server.sql(f"DROP USER {USER}")
     print(", ".join(f"{outcome}: {outcomes[outcome]}" for outcome in (EQUAL, STOPPED, WRONG)))
     return int(outcomes[WRONG] > 0)
 

@@ -69,7 +69,8 @@ fn each_row_is_written_once_whichever_request_fails() {
         json!({"query": "TABLE t", "incremental": "id", "pollInterval": "30ms", "lateCommits": "0s"}),
     );
     let url = format!("postgres://postgres@{}/postgres", relay.address);
-    let [plain, picky] = ["plain", "picky"].map(|table| db.settings(json!({"url": url, "table": table})));
+    let [plain, picky] = ["plain", "picky"]
+        .map(|table| db.settings(json!({"url": url, "table": table, "setAsideRefused": true})));
     rig.manifest(&format!(
         "mode: streaming\ncheckpoint: {{interval: 100ms}}\ndlq: {{maxRatio: 1}}\nsource: {{name: in, postgres: {source}}}
 sinks: [{{name: plain, postgres: {plain}}}, {{name: picky, postgres: {picky}}}]"

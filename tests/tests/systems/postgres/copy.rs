@@ -193,13 +193,12 @@ fn another_schema_follows_changed_tables_and_keeps_rejected_rows() {
         ["1|ab", "x|1", "x|2", "null|3"]
     );
     (2..tables).for_each(|n| assert_eq!(reports.sql(&format!("TABLE copy.t{n}")), ["1|b"]));
-    let refused = pair.refused();
-    assert!(
-        matches!(&refused[..], [one, other] if one.contains("\"too long") && other.contains("23514")),
-        "{refused:?}"
-    );
-    assert!(rig.refused(&["cutover", MANIFEST]).contains("the copy is incomplete: 2 rows"));
-    let letters = rig.letters();
+    assert_eq!(pair.refused(), [""; 0]);
+    rig.refused(&["cutover", MANIFEST]);
+    let (refused, letters): (Vec<_>, Vec<_>) =
+        rig.letters().into_iter().partition(|letter| letter["message"].to_string().contains("`copy.t0`"));
+    let has = |words| refused.iter().any(|letter| letter["message"].to_string().contains(words));
+    assert!(refused.len() == 2 && has("too long") && has("23514"), "{refused:?}");
     let is_collision =
         |letter: &serde_json::Value| letter["message"].to_string().contains("which is the copy of");
     assert!(!letters.is_empty() && letters.iter().all(is_collision), "{letters:?}");

@@ -1,5 +1,9 @@
-//! A copied schema whose keys or types stop fitting the destination.
+//! A copied schema under migrations, and destinations that reject its rows.
 
+use std::process::Command;
+
+use conveyor_tests::python;
+use conveyor_tests::servers::service::PASSWORD;
 use serde_json::json;
 
 use super::database::{Database, QUICK, Session};
@@ -65,4 +69,95 @@ fn empty_tables_and_composite_types_follow_the_source() {
     db.sql("INSERT INTO t VALUES (3, 'z', ARRAY[(3, 'b')::pair])");
     rig.ok(&RUN);
     assert_eq!(copy.sql("TABLE t ORDER BY id"), db.sql("TABLE t ORDER BY id"));
+}
+
+/// Asserts that these tables have the same rows, columns, `NOT NULL` and defaults.
+#[track_caller]
+fn assert_equal(db: &Database, copy: &Session, tables: &str) {
+    for table in tables.split(' ') {
+        let query = format!(
+            "SELECT to_jsonb(t)::text FROM {table} t ORDER BY 1;
+            SELECT column_name, udt_name, is_nullable, column_default FROM information_schema.columns WHERE table_name = '{table}' ORDER BY 1"
+        );
+        assert_eq!(copy.sql(&query), db.sql(&query), "{table}");
+    }
+}
+
+#[test]
+fn an_existing_schema_follows_migrations() {
+    let schema = include_str!("migrations/schema.sql");
+    let (db, copy, rig) = job(schema);
+    copy.sql(schema);
+    db.sql(include_str!("migrations/rows.sql"));
+    rig.ok(&RUN);
+    include_str!("migrations/changes.sql").lines().for_each(|line| drop(db.sql(line)));
+    rig.ok(&RUN);
+    let tables =
+        "scaled filled derived renamed labelled parted part_2 swapped keyed slim parent child strict added";
+    assert_equal(&db, &copy, tables);
+    assert_eq!(copy.sql("SELECT convalidated FROM pg_constraint WHERE contype = 'f'"), ["t"]);
+    assert_eq!(copy.sql("SELECT enum_range(NULL::colour)"), ["{red,teal}"]);
+    assert_eq!(rig.letters().len(), 0);
+}
+
+#[test]
+fn a_rebuild_that_fails_keeps_the_old_rows_and_can_be_continued() {
+    let (db, copy, rig) =
+        job("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t SELECT generate_series(1, 3000), 1");
+    rig.ok(&RUN);
+    copy.sql("CREATE VIEW total AS SELECT sum(v) FROM t; ALTER TABLE t ADD CONSTRAINT low CHECK (v < 3000)");
+    // The rows take several checkpoints, and only the last one is rejected.
+    db.sql("ALTER TABLE t ALTER v TYPE bigint USING id");
+    for (code, repair) in [
+        ("postgres-rebuild", "DROP VIEW total"),
+        ("postgres-refused-at-commit", "ALTER TABLE t DROP CONSTRAINT low"),
+    ] {
+        let said = rig.refused(&RUN);
+        assert!(said.contains(code) && said.contains("`public.t`"), "{said}");
+        assert_eq!(copy.sql("SELECT count(*), max(v) FROM t"), ["3000|1"]);
+        copy.sql(repair);
+    }
+    db.sql("DELETE FROM t WHERE id > 5");
+    rig.ok(&RUN);
+    assert_equal(&db, &copy, "t");
+
+    db.sql("DELETE FROM t WHERE id = 1");
+    rig.ok(&["run", MANIFEST, "--reset"]);
+    assert_equal(&db, &copy, "t");
+    copy.sql("DROP TABLE t");
+    db.sql("UPDATE t SET v = 0 WHERE id = 2");
+    assert!(rig.refused(&RUN).contains("would lack its earlier rows"));
+}
+
+#[test]
+fn rejected_rows_are_dead_letters_and_can_be_replayed() {
+    let (db, copy, rig) = job(
+        "CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t SELECT n, n % 1500 FROM generate_series(1, 1503) n",
+    );
+    copy.sql("CREATE TABLE t (id int PRIMARY KEY CHECK (id <> 9), v int UNIQUE)");
+    rig.ok(&RUN);
+    assert_eq!(rig.letters().len(), 4);
+    copy.sql("ALTER TABLE t DROP CONSTRAINT t_id_check, DROP CONSTRAINT t_v_key");
+    rig.replay();
+    assert_equal(&db, &copy, "t");
+}
+
+#[test]
+fn a_table_without_an_identity_is_copied_again_after_a_delete() {
+    let (db, copy, rig) = job("CREATE TABLE t AS SELECT generate_series(1, 3) AS n");
+    rig.ok(&RUN);
+    db.session().sql("DELETE FROM t WHERE n = 2");
+    db.wait(&rig, "pg_stat_get_tuples_deleted('t'::regclass) = 1");
+    rig.ok(&RUN);
+    assert_equal(&db, &copy, "t");
+}
+
+#[test]
+fn random_migrations_leave_an_equal_copy_or_stop() {
+    let (db, rig) = (Database::with(""), Rig::new(Form::Run, &[]));
+    let mut script = Command::new(python::with("psycopg==3.3.11 psycopg-binary==3.3.11").unwrap());
+    script.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/sequences/postgres_ddl.py"));
+    script.arg(rig.command(&[]).get_program()).args(["--seeds", "3"]);
+    let output = script.env("POSTGRES_URL", db.service.url()).env("PGPASSWORD", PASSWORD).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
 }

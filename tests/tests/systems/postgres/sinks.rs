@@ -272,7 +272,7 @@ fn new_keys_need_no_trial_and_still_count_for_later_rows() {
 fn rows_that_are_refused_only_at_their_commit_are_kept() {
     let db =
         Database::with("CREATE TABLE t (n serial PRIMARY KEY, _change text, id int NOT NULL, v varchar(9))");
-    let mut writing = Writing::new(db.settings(json!({"table": "t"})));
+    let mut writing = Writing::new(db.settings(json!({"table": "t", "setAsideRefused": true})));
     writing.write("insert 1 a, insert 2 b, insert 3 long", &[]);
     assert_eq!(db.sql("SELECT is_called FROM t_n_seq"), ["f"], "rows that surely fit are not tried");
     db.sql("ALTER TABLE t ADD CHECK (id <> 2), ALTER v TYPE varchar(2)");

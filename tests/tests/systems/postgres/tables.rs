@@ -3,7 +3,7 @@
 use conveyor_model::plan::Mode;
 use serde_json::{Value, json};
 
-use super::database::Database;
+use super::database::{Database, QUICK};
 use super::reading::Reading;
 use crate::systems::rig::{Form, MANIFEST, Rig};
 
@@ -54,7 +54,7 @@ fn large_values_are_fetched_by_the_key_of_the_partitions_or_become_dead_letters(
 
 /// A job that reads these tables and discards their rows.
 fn job(db: &Database, rig: &Rig, tables: &Value) {
-    let source = db.settings(json!({"tables": tables}));
+    let source = db.settings(json!({"tables": tables, "ignoreUnsentChanges": true}));
     rig.manifest(&format!(
         "mode: job\nsource: {{name: in, postgres: {source}}}\nsink: {{name: out, blackhole: {{}}}}"
     ));
@@ -120,7 +120,9 @@ fn schema_changes_that_later_ones_have_undone_do_not_halt() {
     let db = Database::with(
         "CREATE TABLE t (id int PRIMARY KEY, cents int, v text); INSERT INTO t VALUES (1, 2, 'a')",
     );
-    let mut reading = Reading::new(db.settings(json!({"tables": ["t"]})), &["id", "cents", "v"]);
+    // A type that is changed and changed back may have altered values.
+    let settings = db.settings(json!({"tables": ["t"], "ignoreUnsentChanges": true}));
+    let mut reading = Reading::new(settings, &["id", "cents", "v"]);
     reading.rest();
     let mut after = |statements: &str| {
         db.sql(statements);
@@ -162,4 +164,41 @@ fn text_that_is_not_utf8_names_its_table() {
     assert_eq!(reading.rest(), ["3|thé"]);
     assert!(reading.rejected[0].error.message.contains("`v` of `public.names`"), "{:?}", reading.rejected);
     assert_eq!(reading.replayed(), [r"id=2|v=th\xe9"]);
+}
+
+#[test]
+fn merged_columns_stop_when_rows_change_outside_the_stream() {
+    let db = Database::with(
+        "CREATE TYPE size AS ENUM ('s'); CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE b (id size PRIMARY KEY);
+        CREATE TABLE c (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF c DEFAULT",
+    );
+    for (table, statement) in [
+        ("a", "ALTER TABLE a ALTER id TYPE int USING -id"),
+        ("b", "ALTER TYPE size RENAME VALUE 's' TO 'small'"),
+        ("c", "DROP TABLE part"),
+    ] {
+        let mut reading = Reading::new(db.settings(json!({"tables": [table], "slot": table})), &["id"]);
+        reading.rest();
+        db.sql(statement);
+        assert_eq!(reading.failure(), "postgres-unsent-changes");
+        reading.context.config["ignoreUnsentChanges"] = true.into();
+        assert_eq!(reading.rest(), NONE);
+    }
+}
+
+#[test]
+fn no_row_of_a_snapshot_is_late() {
+    let db = Database::with(
+        "CREATE TABLE t (id int PRIMARY KEY, at timestamptz);
+        INSERT INTO t SELECT n, to_timestamp(60 * (3000 - n)) FROM generate_series(1, 3000) n",
+    );
+    let mut rig = Rig::new(Form::Run, &[]);
+    let (source, sink) = (db.settings(json!({"tables": ["t"]})), db.settings(json!({"table": "hours"})));
+    rig.manifest(&format!(
+        "mode: streaming\n{QUICK}\nsource: {{name: in, postgres: {source}, eventTime: {{column: at, allowedLateness: 1m}}}}
+steps: [{{aggregate: {{window: {{size: 1h}}, compute: {{n: count(*)}}}}}}]\nsink: {{name: out, postgres: {sink}}}"
+    ));
+    rig.start();
+    // The end of the snapshot closes all hours but the last.
+    db.wait(&rig, "count(*) = 49 FROM hours WHERE n = 60");
 }

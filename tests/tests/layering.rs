@@ -28,7 +28,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("flight", &["model", "proto"]),
     ("raft", &["model", "proto"]),
     ("api", &["model", "net"]),
-    ("control", &["model", "expr", "engine", "objects", "store", "raft", "api"]),
+    ("control", &["model", "expr", "engine", "formats", "objects", "store", "raft", "api"]),
     (
         "sidecar",
         &["api", "control", "model", "proto", "expr", "engine", "connectors", "store", "flight", "net"],

@@ -47,6 +47,7 @@ mod reference;
 mod released;
 mod repair;
 mod replay;
+mod replay_history;
 mod rest;
 mod rotation;
 mod rows;

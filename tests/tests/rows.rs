@@ -284,3 +284,79 @@ fn a_replay_outlives_the_leader_and_another_sidecar_finishes_it_after_a_kill() {
     assert_eq!(output(at), Vec::from_iter(0..LETTERS));
     wait_for_open(&cluster, 0);
 }
+
+#[test]
+fn pushed_rows_stay_open_over_resets_and_viewers_see_nothing_unmasked() {
+    let (folder, cluster) = start(1, 1);
+    let cluster = &cluster;
+    let address = conveyor_tests::servers::free_address().expect("a port");
+    let spec = |check: &str| {
+        format!(
+            "source: {{name: in, http: {{listen: '{address}'}}, schema: {{id: int64, n: int64, url: string}}}}, \
+             steps: [{check}, {{name: once, dedupe: {{key: [id]}}}}, {{filter: \"url <> 'https://a.invalid/?key=sesame'\"}}, \
+             {{mask: {{url: redact}}}}, {{select: [id, n, url]}}], {FOLDER}"
+        )
+    };
+    let push = |id: u64, n: i64, bytes: usize| {
+        let file = folder.path().join("body");
+        std::fs::write(&file, json!({"id": id, "n": n, "url": "u".repeat(bytes)}).to_string())
+            .expect("a body");
+        let sent = |_: &Cluster| {
+            let mut curl = std::process::Command::new("curl");
+            curl.args([
+                "--silent",
+                "--fail",
+                "--noproxy",
+                "*",
+                "-H",
+                "Content-Type: application/json",
+                "--data-binary",
+            ]);
+            curl.arg(format!("@{}", file.display()))
+                .arg(address.to_string())
+                .output()
+                .ok()
+                .filter(|it| it.status.success())
+        };
+        cluster.wait("an accepted row", sent).expect("it listens");
+    };
+    apply(cluster, "p", &spec(STRICT));
+    for (id, bytes) in [(1, 1), (2, 1 << 20)] {
+        push(id, -1, bytes);
+        wait_for_open(cluster, id);
+        cluster
+            .run(&[
+                "apply",
+                &cluster.folder().join("pipeline.yaml").display().to_string(),
+                "--reset",
+                "--wait",
+                "90s",
+            ])
+            .expect("a reset");
+    }
+    push(3, -1, 1);
+    wait_for_open(cluster, 3);
+    let large = objects(&get(cluster, "rows").expect("rows")).remove(1);
+    assert!(
+        large["status"] == "open" && large["row_json"].is_null() && large["preview"].is_string(),
+        "{large}"
+    );
+    apply(cluster, "p", &spec(LENIENT));
+    for (body, selected) in [(json!({"corrections": [large]}), 1), (json!({}), 2)] {
+        post(cluster, "replay", body).expect("it starts");
+        assert_eq!(wait_for_end(cluster)["selected"], selected);
+    }
+    push(2, 1, 1);
+    push(4, 1, 1);
+    cluster.wait("the last row", |_| output(folder.path()).contains(&4).then_some(())).expect("written");
+    assert_eq!(output(folder.path()), [1, 2, 3, 4]);
+
+    assert_eq!(code(send(cluster, "viewer", "p/tap?link=in-%3Eonce", None)), "permission-denied");
+    let mut tap = cluster.ctl(&["tap", "p", "in->once", "--limit", "1"]).expect("a command");
+    let refused = tap.env("CONVEYOR_TOKEN_FILE", cluster.cert("viewer.token")).output().expect("it runs");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("permission"), "{refused:?}");
+    for (role, route) in [("admin", "p/manifest"), ("viewer", "p/manifest"), ("viewer", "p/plan")] {
+        let shown = send(cluster, role, route, None).expect("an answer").to_string();
+        assert_eq!(shown.contains("sesame"), role == "admin", "{shown}");
+    }
+}

@@ -9,7 +9,6 @@ use conveyor_model::credit::MAX_WINDOW;
 use conveyor_model::plan::{
     BRANCH, Edge, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Port, Retry, SourcePlan,
 };
-use conveyor_model::predicate::Predicate;
 use conveyor_model::transform::RemoteStep;
 use conveyor_model::{Error, NodeId, PipelineId, Result};
 
@@ -128,7 +127,8 @@ pub fn derive(plan: &Plan, entry: &Entry, id: PipelineId, file: String, registry
         config,
         full_schema,
         projection,
-        predicate: Predicate::default(),
+        // A filter that was pushed into the source is no step of the plan.
+        predicate: entry.source.as_ref().map(|source| source.predicate.clone()).unwrap_or_default(),
         event_time: None,
         omitted: conveyor_model::dropped::Omitted::default(),
         retry: Retry::default(),

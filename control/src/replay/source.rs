@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt32Array};
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use arrow::datatypes::{Field, Int64Type, SchemaRef};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
 use conveyor_model::dead_letter::Rejected;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::origin::RowIds;
+use conveyor_model::predicate::Predicate;
 use conveyor_model::source::{
     DiscoverRequest, Discovered, Pushdown, Read, Source, SourceConnector, SourceContext, SourceRows,
 };
@@ -21,6 +22,7 @@ use serde_json::json;
 
 use super::letters_file;
 use crate::codes;
+use crate::letters::filtered;
 
 /// Name of the connector in plans of replays.
 pub const CONNECTOR: &str = "dead-letters";
@@ -141,7 +143,14 @@ impl SourceConnector for DeadLetterSource {
         let decoding = match config.source {
             Some(source) => {
                 let connector = self.connector(&config.connector)?;
-                Some(Decoding { connector, context: SourceContext { config: source, ..context } })
+                let mut context = SourceContext { config: source, ..context };
+                let predicate = std::mem::take(&mut context.predicate);
+                for column in predicate.all.iter().map(|condition| condition.column().to_owned()) {
+                    if !context.projection.contains(&column) {
+                        context.projection.push(column);
+                    }
+                }
+                Some(Decoding { connector, context, predicate })
             }
             None => None,
         };
@@ -152,7 +161,9 @@ impl SourceConnector for DeadLetterSource {
 /// What is needed to decode a record again.
 struct Decoding {
     connector: Arc<dyn SourceConnector>,
+    /// Its projection ends with the columns that only the predicate needs.
     context: SourceContext,
+    predicate: Predicate,
 }
 
 struct Letters {
@@ -182,11 +193,11 @@ impl Source for Letters {
         self.next += 1;
         self.letter += letters.num_rows();
         let rows = origins(&letters)?;
-        let (batch, rejected) = match &self.decoding {
+        let (batch, rejected, pruned) = match &self.decoding {
             Some(decoding) => self.decode(decoding, &letters, &rows)?,
-            None => (self.typed(&letters, &rows)?, Vec::new()),
+            None => (self.typed(&letters, &rows)?, Vec::new(), 0),
         };
-        Ok(Read::Rows(SourceRows { batch, split: self.file.as_str().into(), rejected, pruned: 0, bytes: 0 }))
+        Ok(Read::Rows(SourceRows { batch, split: self.file.as_str().into(), rejected, pruned, bytes: 0 }))
     }
 
     fn positions_are_whole(&self) -> bool {
@@ -235,25 +246,32 @@ impl Letters {
         Ok(Batch::new(batch, origin(rows)))
     }
 
-    /// Decodes raw records again.
+    /// Decodes raw records again. Also returns the number of rows that the predicate drops.
     fn decode(
         &self,
         decoding: &Decoding,
         letters: &RecordBatch,
         rows: &[RowRef],
-    ) -> Result<(Batch, Vec<Rejected>)> {
+    ) -> Result<(Batch, Vec<Rejected>, u64)> {
         let raw = letters.column_by_name(schema::RAW).and_then(|c| c.as_binary_opt::<i32>());
         let Some(raw) = raw else {
             return Err(Error::runtime(codes::REPLAY_FILE, "dead letters without the column `raw`")
                 .in_split(&self.file));
         };
         let (mut parts, mut picked, mut rejected) = (Vec::new(), Vec::new(), Vec::new());
+        let mut pruned = 0;
         for (i, row) in rows.iter().enumerate() {
             let record = if raw.is_valid(i) { raw.value(i) } else { b"" };
             let mut reader = decoding.connector.rereader(&decoding.context, &row.split)?;
             let read = reader.reread(&Bytes::copy_from_slice(record))?;
-            picked.extend(std::iter::repeat_n(i as u32, read.rows.num_rows()));
-            parts.push(read.rows);
+            let passes = conveyor_formats::predicate::evaluate(&decoding.predicate, &read.rows)?;
+            pruned += passes.false_count() as u64;
+            picked.extend(std::iter::repeat_n(i as u32, passes.true_count()));
+            let mut kept = filtered(&read.rows, &passes)?;
+            while kept.num_columns() > self.schema.fields().len() {
+                kept.remove_column(kept.num_columns() - 1);
+            }
+            parts.push(kept);
             let again =
                 |(error, bytes): (_, Bytes)| Rejected { row: row.clone(), error, bytes: bytes.into() };
             rejected.extend(read.rejected.into_iter().map(again));
@@ -261,8 +279,7 @@ impl Letters {
         let batch = arrow::compute::concat_batches(&self.schema, &parts).map_err(|e| {
             Error::runtime(codes::REPLAY_TYPE, "decoded dead letters cannot be combined").because(e)
         })?;
-        let picked = UInt32Array::from(picked);
-        Ok((Batch::new(batch, origin(rows).take(picked.values())), rejected))
+        Ok((Batch::new(batch, origin(rows).take(&picked)), rejected, pruned))
     }
 }
 

@@ -7,6 +7,7 @@ use conveyor_model::plan::{Mode, Node, NodeInput, Plan, Port};
 use conveyor_model::step::{Op, Step};
 use conveyor_model::windows::Emit;
 
+use crate::compile::changes::GUARD;
 use crate::diff::{ObjectKind, PlanDiff, StateChange, StateVerdict};
 use crate::steps::operation;
 use crate::steps::windowed::Windowed;
@@ -139,7 +140,7 @@ impl<'p> Upstream<'p> {
                     all.sources.insert(&source.name);
                     all.conditions.insert(source.predicate.to_string());
                 }
-                all.steps.extend(&node.steps);
+                all.steps.extend(node.steps.iter().filter(|step| !step.id.ends_with(GUARD)));
                 edges.extend(plan.inputs(node.id));
             }
         }

@@ -22,7 +22,7 @@ const DEFINITION: &str = "
             SELECT 'the default of ' || attname, CASE WHEN attidentity <> '' THEN 'nextval()'
                 ELSE coalesce(regexp_replace(pg_get_expr(adbin, adrelid), 'nextval[(][^()]*[)]', 'nextval()', 'g'), 'none') END
             FROM own LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
-            UNION SELECT 'nulls in ' || attname, CASE WHEN attnotnull THEN 'refused' ELSE 'allowed' END FROM own
+            UNION SELECT 'the nullability of ' || attname, CASE WHEN attnotnull THEN 'NOT NULL' ELSE 'NULL' END FROM own
             UNION SELECT CASE contype WHEN 'c' THEN 'a check' WHEN 'f' THEN 'a foreign key' ELSE 'an exclusion constraint' END
                 || ' on (' || array_to_string(ARRAY(SELECT attname FROM own WHERE attnum = ANY (conkey) ORDER BY 1), ', ') || ')', ''
             FROM pg_constraint WHERE conrelid = c.oid AND contype IN ('c', 'f', 'x')

@@ -84,7 +84,8 @@ impl Entry {
 
     /// Columns that rows have here and that rows of this schema lack.
     pub fn lacking(&self, rows: &Schema) -> Vec<String> {
-        let names = self.schema.fields().iter().map(|f| f.name());
+        let optional = conveyor_model::replica::unchanged_columns();
+        let names = self.schema.fields().iter().filter(|f| ***f != optional).map(|f| f.name());
         names.filter(|name| rows.field_with_name(name).is_err()).cloned().collect()
     }
 }

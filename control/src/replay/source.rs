@@ -233,6 +233,10 @@ impl Letters {
             let column = match was.column_by_name(field.name()) {
                 Some(column) if column.data_type() == field.data_type() => column.clone(),
                 Some(column) => cast_exactly(column, field, rows)?,
+                // A row from a plan without this column has all its values.
+                None if **field == conveyor_model::replica::unchanged_columns() => {
+                    arrow::array::new_null_array(field.data_type(), was.num_rows())
+                }
                 None => {
                     let why = format!("the dead letters do not have the column `{}`", field.name());
                     return Err(Error::bad_input(codes::REPLAY_COLUMNS, why).in_split(&self.file));

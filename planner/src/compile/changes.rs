@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_expr::Expr;
-use conveyor_model::connector::Registry;
 use conveyor_model::plan::{DEAD_LETTERS, Edge, Node, NodeInput, NodeOutput, Plan};
 use conveyor_model::predicate::{Comparison, Condition, Literal};
 use conveyor_model::replica::{INSERTS_ONLY, unchanged_columns};
@@ -17,6 +16,9 @@ use super::flow::{Kind, Port, Vertex};
 use super::needs::before;
 use crate::graph::Graph;
 use crate::steps::windowed::Windowed;
+
+/// Ends the id of the step that [`guard`] adds. It changes no rows, so it is no edit.
+pub(crate) const GUARD: &str = ".inserts-only";
 
 const CHANGE: &str = "_change";
 const TABLE: &str = "_table";
@@ -58,7 +60,7 @@ pub(super) fn guard(flow: &mut Vec<Vertex>, graph: &Graph, catalog: &Catalog) {
         }
         let rules = vec![Rule { name: INSERTS_ONLY.to_owned(), expr }];
         let guard = Vertex {
-            id: format!("{}.inserts-only", flow[v].id),
+            id: format!("{}{GUARD}", flow[v].id),
             kind: Kind::Op(Op::Validate { rules, on_fail: OnFail::Fail }),
             inputs: vec![Port::of(v)],
             asked: None,
@@ -145,7 +147,8 @@ fn tables(sql: &str, input: &SchemaRef) -> Option<Tables> {
 }
 
 /// Adds [`unchanged_columns`] where a source and its sinks support it. A step would take such a value for null.
-pub(super) fn pass_unchanged(plan: &mut Plan, registry: &Registry) {
+pub(super) fn pass_unchanged(plan: &mut Plan, catalog: &Catalog) {
+    let registry = &catalog.registry;
     let applies = |node: &Node| {
         let NodeOutput::Sink(sink) = &node.output else { return false };
         let replica = registry.sinks.get(sink.connector.as_str()).and_then(|connector| connector.replica());
@@ -171,7 +174,9 @@ pub(super) fn pass_unchanged(plan: &mut Plan, registry: &Registry) {
         let NodeInput::Source(source) = &mut plan.nodes[at].input else { continue };
         let replica =
             registry.sources.get(source.connector.as_str()).and_then(|connector| connector.replica());
-        if !replica.is_some_and(|of| of.omits_unchanged_values(&source.config))
+        // In a test the rows are given, and no connector has examined the source.
+        if !catalog.settings.contains_key(&source.name)
+            || !replica.is_some_and(|of| of.omits_unchanged_values(&source.config))
             || source.full_schema.index_of(column.name()).is_ok()
         {
             continue;

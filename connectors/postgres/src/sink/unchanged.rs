@@ -44,7 +44,7 @@ pub(super) async fn load(connection: &Connection, target: &Target, rows: &Record
             .await?;
     for (column, rows) in lacking {
         let why = format!(
-            "the update has no value for `{column}`, and the table lacks its row: take a new snapshot of it"
+            "the update has no value for `{column}`, and the table lacks its row, which must be inserted from the source"
         );
         let error = RowError::new(codes::POSTGRES_CHANGE, why).column(&column);
         let unknown = connection.rows(&fill(target, &column, &rows)).await?;

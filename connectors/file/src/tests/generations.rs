@@ -135,6 +135,28 @@ async fn unreadable_files_are_reported_only_if_the_path_matches_them() {
     assert_eq!(log.source.unwrap().set_aside().unwrap().count, 2);
 }
 
+#[tokio::test]
+async fn a_log_may_have_the_same_lines_every_night() {
+    let (write, rotate) = (("seq 2 >>a.log", "1 2"), ("mv a.log a.log.1; gzip a.log.1; : >a.log", ""));
+    check("a.log*", &[write, rotate, write]).await;
+}
+
+#[tokio::test]
+async fn a_new_disk_does_not_make_old_generations_new() {
+    let steps = [
+        ("mkdir in; echo old >in/a.log.1; echo a >in/a.log", "a"),
+        ("mv in old; cp -r old in; echo b >>in/a.log", "b"),
+    ];
+    check("in/a.log", &steps).await;
+}
+
+#[tokio::test]
+async fn a_compressed_copy_may_have_the_date_of_the_log() {
+    let compress = "gzip a.log.1; mv a.log.1.gz a.log.2.gz; touch -t 202001010000 a.log.2.gz";
+    check("a.log*", &[("echo a >a.log", "a"), ("cp a.log a.log.1; echo b >a.log", "b"), (compress, "")])
+        .await;
+}
+
 /// Written by commit e8e7763 for `a.log.2.gz`, `a.log.1` and `a.log`, with the lines `a`, `b` and `c`.
 const RELEASED: &str = r#"{
     "LOG": {"done": true, "position": {"next": 2, "size": 30, "modifiedUs": 1798424326339852, "total": 2, "pauses": [[2, 2657]],

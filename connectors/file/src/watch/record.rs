@@ -136,6 +136,9 @@ pub(super) struct Log {
     pub(super) live: Arc<str>,
     /// Generations outside the paths are read if they were modified after this time.
     pub(super) since_us: Option<i64>,
+    /// The node of its folder at that time. In a copy of the folder, old generations may have new dates.
+    #[serde(default)]
+    pub(super) folder: u64,
     /// The file repeats the beginning of another, so it delivered no rows.
     pub(super) copy: bool,
     #[serde(skip)]

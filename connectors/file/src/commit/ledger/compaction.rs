@@ -200,7 +200,7 @@ mod tests {
     async fn write(ledger: &Ledger, epoch: u64) {
         let file = format!("part-{epoch}.ndjson");
         let staged = StagedRef { staged: file.clone(), publish: file, rows: epoch, bytes: 1 };
-        ledger.write(Epoch(epoch), &[staged], false, None).await.unwrap();
+        ledger.write(Epoch(epoch), &[staged], false, None, None).await.unwrap();
     }
 
     #[tokio::test]

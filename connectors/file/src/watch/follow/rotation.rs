@@ -335,6 +335,9 @@ impl LogSource {
             unknown.iter().enumerate().filter_map(|(index, new)| Some((rank(new)?, index))).collect();
         ranked.sort_unstable();
         for (_, index) in ranked {
+            if !is_fresh && unknown[index].file.url == record.log().live && self.is_archived(record) {
+                continue;
+            }
             match self.inherited(id, record, &mut unknown[index]).await {
                 Ok(Some(record)) => {
                     let new = unknown.remove(index);
@@ -356,6 +359,12 @@ impl LogSource {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Whether a missing file has left a complete copy. It was rotated then, and does not return under its name.
+    fn is_archived(&self, record: &Record) -> bool {
+        let is_copy = |other: &Record| other.log().copy && other.parts[0].content == record.parts[0].content;
+        self.records().all().any(|(_, other)| is_copy(other))
     }
 
     async fn inherited(&mut self, id: &str, record: &Record, new: &mut Unknown) -> Result<Option<Record>> {

@@ -11,7 +11,7 @@ use super::{Id, LogSource};
 use crate::base::decompress::Compression;
 use crate::base::folder;
 use crate::base::listing::SourceFile;
-use crate::base::store::file_changed;
+use crate::base::store::{file_changed, unescape};
 use crate::read::fingerprint::{last_name, unpacked};
 use crate::read::identity::{HEAD, Prefix, SignatureWindow, begins};
 use crate::watch::record::{Log, Part, Presence, Record};
@@ -51,6 +51,12 @@ impl Unknown {
     }
 }
 
+/// Identifies the folder of a local file; 0 if unknown.
+fn folder_node(url: &str) -> u64 {
+    let path = url.strip_prefix("file:///").and_then(|path| path.rsplit_once('/'));
+    path.and_then(|(path, _)| folder::Entry::of_folder(&unescape(path))).map_or(0, |entry| entry.node())
+}
+
 impl LogSource {
     /// How long an unknown file has been unchanged, in microseconds.
     pub(super) fn rest_us(&mut self, file: &SourceFile) -> i64 {
@@ -75,15 +81,7 @@ impl LogSource {
             }
         }
         let since_us = |live: &str| Some(newest.get(live).copied().unwrap_or(0));
-        let is_unset = |(id, record): (&Id, &Record)| record.log().since_us.is_none().then(|| id.clone());
-        let unset: Vec<Id> = self.records().all().filter_map(is_unset).collect();
-        for id in unset {
-            self.change(&id, |record| {
-                let log = record.log.get_or_insert_default();
-                log.since_us = since_us(&log.live);
-                logs.entry(log.live.clone()).and_modify(|known| known.since_us = log.since_us);
-            });
-        }
+        self.set_first_sight(&newest, &mut logs);
         for new in unknown.iter_mut().filter(|new| !new.failed) {
             let (hash, url) = (Unknown::hash(&new.file), new.file.url.clone());
             if let Some(reason) = self.examined.get(&hash) {
@@ -93,6 +91,7 @@ impl LogSource {
             let own = new.name.clone().map(|name| Log {
                 name,
                 since_us: since_us(&url),
+                folder: folder_node(&url),
                 live: url,
                 ..Log::default()
             });
@@ -106,6 +105,32 @@ impl LogSource {
             }
         }
         Ok(())
+    }
+
+    /// Excludes the unmatched generations, up to the `newest`, of each log that is first seen in its folder.
+    fn set_first_sight(&self, newest: &HashMap<String, i64>, logs: &mut Logs) {
+        let mut records = self.records();
+        let named =
+            self.present.iter().filter(|(_, state)| !state.detached).filter_map(|(id, _)| records.get(id));
+        // The folder of any other log may be an empty mount point.
+        let seen =
+            named.map(|record| record.log().live.clone()).chain(newest.keys().map(|live| Arc::from(&**live)));
+        let seen: HashSet<Arc<str>> = seen.collect();
+        let nodes: HashMap<&str, u64> = seen.iter().map(|live| (&**live, folder_node(live))).collect();
+        let node = |log: &Log| nodes.get(&*log.live).copied().filter(|node| *node != 0).unwrap_or(log.folder);
+        let is_stale = |log: &Log| log.since_us.is_none() || node(log) != log.folder;
+        let stale: Vec<Id> =
+            records.all().filter(|(_, record)| is_stale(record.log())).map(|(id, _)| id.clone()).collect();
+        for id in stale {
+            records.update(&id, |record| {
+                let log = record.log.get_or_insert_default();
+                let since_us = log.since_us.filter(|_| log.folder == 0).or(newest.get(&*log.live).copied());
+                (log.since_us, log.folder) = (since_us.or(Some(0)), node(log));
+                if let Some(known) = logs.get_mut(&log.live) {
+                    (known.since_us, known.folder) = (known.since_us.max(log.since_us), log.folder);
+                }
+            });
+        }
     }
 
     /// The known log of which a file is a generation that is to be read.
@@ -203,17 +228,26 @@ impl LogSource {
         let original = |(id, record): (&Id, &Record)| {
             let of = &self.present.get(id).filter(|_| record.log().live != file.url)?.file;
             let is_twin = unpacked(&of.url) == unpacked(&file.url);
+            let succeeds = new.succeeds(&of.url) || is_packed && file.modified_us == of.modified_us;
+            let marks = record.log().marks;
+            let begins_alike =
+                || (is_packed || file.size <= of.size) && marks.have_head() && head.fits(&marks.head());
+            if !(is_twin || unpacked(&of.url) == &*of.url) || !(succeeds || begins_alike()) {
+                return None;
+            }
+            // A compressor deletes its input, and its output may get a date from before that input was made.
+            let is_there = || {
+                folder::Entry::now(&folder::on_disk(of.path.as_ref()))
+                    .is_ok_and(|now| now.is_some_and(|now| now.inode == record.metadata.inode))
+            };
+            let is_compressed = is_packed && (self.present[id].detached || !is_there());
             // Some compressors round the date down to a second.
             let modified_us = file.modified_us + if file.modified_us % 1_000_000 == 0 { 999_999 } else { 0 };
-            let is_older = file.born_us < of.born_us || modified_us < of.born_us.min(of.modified_us);
-            let may_be = is_twin
-                || !is_older
-                    && unpacked(&of.url) == &*of.url
-                    && (is_packed || file.size <= of.size || new.succeeds(&of.url));
-            let marks = Some(record.log().marks).filter(|_| may_be)?;
-            let succeeds = new.succeeds(&of.url) || is_packed && file.modified_us == of.modified_us;
-            let is_related = succeeds && (is_packed || last_name(&file.url).starts_with(last_name(&of.url)));
-            (succeeds || marks.have_head() && head.fits(&marks.head())).then(|| (id.clone(), is_related))
+            let is_older =
+                file.born_us < of.born_us || !is_compressed && modified_us < of.born_us.min(of.modified_us);
+            let is_related = is_compressed
+                || succeeds && (is_packed || last_name(&file.url).starts_with(last_name(&of.url)));
+            (is_twin || !is_older).then(|| (id.clone(), is_related))
         };
         let mut all: Vec<_> = self
             .records()

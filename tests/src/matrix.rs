@@ -109,7 +109,8 @@ impl Matrix {
         let manifest = folder.join("pipeline.yaml");
         fs::write(&manifest, text)?;
         self.cluster.apply(&manifest)?;
-        self.cluster.wait_phase("occupied", "running").map(drop)
+        // Its only epoch would otherwise reach the stop point that is meant for the first cell.
+        self.first_epoch("occupied")
     }
 
     /// Whether one more cell of this phase can be tried with this cluster.
@@ -140,7 +141,7 @@ impl Matrix {
         self.disarm()?;
         let (happened, coming) = happened?;
         let began = now();
-        self.cluster.wait_phase(&name, "finished")?;
+        self.finish(&name)?;
         let recovered = began.elapsed();
         oracle::judge("same_outputs.py", &[&self.folder.path().join("reference"), &output])
             .with_context(|| format!("other rows than the undisturbed run\n{}", self.cluster.logs()))?;
@@ -150,6 +151,19 @@ impl Matrix {
         self.cluster.run(&["delete", &name])?;
         fs::remove_dir_all(&output).context("the output of a cell is there")?;
         Ok(Seen { happened, recovered })
+    }
+
+    /// Waits for the end of a job. The timeout applies to each tenth of the input, so a busy machine passes and a stall does not.
+    fn finish(&self, name: &str) -> Result<()> {
+        for tenths in 1..=10 {
+            self.cluster.wait(&format!("{name} has read {tenths} tenths of its rows"), |cluster| {
+                let status = cluster.status(name).ok()?;
+                let has_ended = status["phase"] == "finished" || status["phase"] == "failed";
+                let read = status["nodes"][0]["counters"]["rowsIn"].as_u64().unwrap_or(0);
+                (has_ended || read >= ROWS as u64 * tenths / 10).then_some(())
+            })?;
+        }
+        self.cluster.wait_phase(name, "finished").map(drop)
     }
 
     fn manifest(&self, name: &str, output: &str) -> String {

@@ -61,7 +61,7 @@ pub(crate) async fn answer(host: Arc<Host>, inquiry: v1::Inquiry) -> v1::Inquiry
     v1::InquiryReply { id: inquiry.id, reply: Some(v1::Reply { reply: Some(reply) }) }
 }
 
-/// When the file of a `python` or `wasm` stage was last changed.
+/// When a file that the settings name, such as a script, was last changed.
 fn modified(inquiry: &v1::Inquiry) -> Option<SystemTime> {
     let config = match serde_json::from_slice(&inquiry.request).ok()? {
         Request::Source(request) => request.config,
@@ -69,7 +69,8 @@ fn modified(inquiry: &v1::Inquiry) -> Option<SystemTime> {
         Request::Lookup(request) => request.config,
         Request::Sink(request) => request.config,
     };
-    std::fs::metadata(config["file"].as_str().or(config["module"].as_str())?).ok()?.modified().ok()
+    let named = config.as_object()?.values().filter_map(|value| std::fs::metadata(value.as_str()?).ok());
+    named.filter(std::fs::Metadata::is_file).filter_map(|file| file.modified().ok()).max()
 }
 
 async fn ask(registry: &Registry, policy: ServicePolicy, inquiry: &v1::Inquiry) -> Result<Vec<u8>> {

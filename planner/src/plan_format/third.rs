@@ -31,7 +31,7 @@ pub(super) fn unsupported(plan: &Plan, registry: &Registry) -> Vec<Newer> {
             add("source", &source.name, added(THIRD, "source", connector.spec(), &source.config));
             let unchanged = conveyor_model::replica::unchanged_columns();
             if node.schema.fields().last().is_some_and(|field| **field == unchanged) {
-                add("source", &source.name, vec!["envelope".to_owned()]);
+                add("source", &source.name, vec![unchanged.name().clone()]);
             }
         }
         if let NodeOutput::Sink(sink) = &node.output

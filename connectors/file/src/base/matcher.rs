@@ -77,9 +77,9 @@ impl Matcher {
             match self.rest.get(at) {
                 Some(Segment::Below(pattern, open)) => {
                     return names[at..].iter().all(|name| {
-                        !is_internal(name, pattern)
-                            && !(*open && is_marker(name))
-                            && (self.hidden || !name.starts_with('.'))
+                        !(is_internal(name, pattern)
+                            || *open && is_marker(name)
+                            || !self.hidden && name.starts_with('.'))
                     });
                 }
                 Some(Segment::Level(..)) if *name == RESERVED => return false,

@@ -18,6 +18,7 @@ pub(crate) fn is_one_file(path: &str) -> bool {
 }
 
 /// A part written by this sink.
+#[allow(clippy::large_enum_variant, reason = "one exists at a time")]
 pub(crate) enum PartReader {
     /// On the local file system.
     File(File),

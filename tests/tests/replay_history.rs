@@ -124,7 +124,7 @@ fn the_reason_of_a_stop_has_no_masked_value() {
 #[test]
 fn a_corrected_record_meets_the_filter_that_its_source_applies() {
     let job = Job::new("");
-    job.write("a.csv", "v,id\nyes,1\nyes,?2\nno,?3\n");
+    job.write("a.csv", "v,id\nyes,1\nyes,?2\nyes,?-3\nno,4,?\n");
     let text = format!(
         "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: p}}\nspec: {{mode: job, source: {{name: in, {CSV}}}, \
          steps: [{{filter: v = 'yes' AND id > 0}}, {{select: [id]}}], dlq: {{maxRatio: 1.0}}, \
@@ -132,7 +132,7 @@ fn a_corrected_record_meets_the_filter_that_its_source_applies() {
     );
     job.write("p.yaml", &text);
     job.ctl(0, "run p.yaml");
-    job.write("letters", &job.ctl(0, "dlq show -o ndjson").replace('?', ""));
-    assert!(job.ctl(0, &format!("{REPLAY} --from letters")).contains("2 dead letters re-enter"));
+    job.write("letters", &job.ctl(0, "dlq show -o ndjson").replace("4,?", "4").replace('?', ""));
+    assert!(job.ctl(0, &format!("{REPLAY} --from letters")).contains("3 dead letters re-enter"));
     assert_eq!(job.ids(), [1, 2]);
 }

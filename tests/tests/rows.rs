@@ -350,7 +350,10 @@ fn pushed_rows_stay_open_over_resets_and_viewers_see_nothing_unmasked() {
     push(4, 1, 1);
     cluster.wait("the last row", |_| output(folder.path()).contains(&4).then_some(())).expect("written");
     assert_eq!(output(folder.path()), [1, 2, 3, 4]);
+    check_what_viewers_see(cluster);
+}
 
+fn check_what_viewers_see(cluster: &Cluster) {
     assert_eq!(code(send(cluster, "viewer", "p/tap?link=in-%3Eonce", None)), "permission-denied");
     let mut tap = cluster.ctl(&["tap", "p", "in->once", "--limit", "1"]).expect("a command");
     let refused = tap.env("CONVEYOR_TOKEN_FILE", cluster.cert("viewer.token")).output().expect("it runs");

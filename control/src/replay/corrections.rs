@@ -1,18 +1,18 @@
 //! Dead letters corrected by a user: edited lines of `dlq show -o ndjson`, passed to a replay.
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::path::Path;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, RecordBatch, StringViewArray};
 use arrow::datatypes::DataType;
 use conveyor_model::types::type_name;
-use conveyor_model::{Error, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use conveyor_store::dlq::schema::{
-    ATTEMPTS, CODE, OPERATOR_ID, POSITION, RAW, ROW_INDEX, ROW_JSON, SOURCE, SPLIT,
+    ATTEMPTS, CODE, EPOCH, INCARNATION, OPERATOR_ID, PIPELINE_ID, POSITION, RAW, ROW_INDEX, ROW_JSON, SOURCE,
+    SPLIT,
 };
-use conveyor_store::dlq::{LetterId, LetterKey, inexact_column, quote_long_numbers, retype};
+use conveyor_store::dlq::{Era, LetterId, LetterKey, Replayed, inexact_column, quote_long_numbers, retype};
 use serde_json::Value;
 
 use crate::codes;
@@ -23,16 +23,19 @@ use crate::letters::readable::edited;
 pub struct Corrections {
     /// The file or field that they come from.
     place: String,
-    by: HashMap<LetterKey, Correction>,
+    /// Those of one identity are ordered by attempts: the newest dead letter takes precedence.
+    by: HashMap<LetterKey, Vec<Correction>>,
 }
 
 /// One corrected dead letter.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Correction {
     /// Its number in the file, from 1.
     number: usize,
     /// How many times it had been tried.
     attempts: i64,
+    /// The name of the pipeline or replay, the epoch and the incarnation in which it failed.
+    failed_in: Option<(String, u64, u64)>,
     /// The raw record, if it never became a row.
     raw: Option<String>,
     /// The row as a JSON object.
@@ -81,7 +84,7 @@ impl Corrections {
         what: &str,
         wrong: impl Fn(String) -> Error,
     ) -> Result<Self> {
-        let mut by = HashMap::new();
+        let mut by = HashMap::<LetterKey, Vec<Correction>>::new();
         for (number, letter) in (1..).zip(letters) {
             let id = id_of(&letter)
                 .ok_or_else(|| wrong(format!("dead letter {number} lacks the fields that identify it")))?;
@@ -92,28 +95,49 @@ impl Corrections {
                 value => Some(value.to_string()),
             };
             let attempts = letter[ATTEMPTS].as_i64().unwrap_or(0);
-            let correction = Correction { number, attempts, raw: text(RAW), row: text(ROW_JSON) };
-            // A row that failed again has a newer dead letter, which takes precedence.
-            match by.entry(id.key()) {
-                Entry::Vacant(new) => {
-                    new.insert(correction);
-                }
-                Entry::Occupied(known) if known.get().attempts > attempts => {}
-                Entry::Occupied(mut known) if known.get().attempts < attempts => {
-                    drop(known.insert(correction))
-                }
-                Entry::Occupied(known) => {
-                    let first = known.get().number;
-                    return Err(wrong(format!(
-                        "dead letters {first} and {number} are the same one; keep one of them"
-                    )));
-                }
+            let (same, failed_in) = (by.entry(id.key()).or_default(), failed_in(&letter));
+            if let Some(first) =
+                same.iter().find(|other| other.attempts == attempts && other.failed_in == failed_in)
+            {
+                return Err(wrong(repeated(first.number, number)));
             }
+            same.push(Correction { number, attempts, failed_in, raw: text(RAW), row: text(ROW_JSON) });
+            same.sort_by_key(|one| one.attempts);
         }
         if by.is_empty() {
             return Err(wrong(format!("{what} contains no dead letters")));
         }
         Ok(Self { place, by })
+    }
+
+    /// Those for the dead letters of one era. If `era` is given, there are several, in which one identity names different rows.
+    pub(super) fn within(&self, pipeline: &PipelineId, era: Option<(&Era, &Replayed)>) -> Result<Self> {
+        let wrong = |why: String| Error::bad_input(codes::CORRECTIONS, why).in_split(&self.place);
+        let mut by = HashMap::<LetterKey, Vec<Correction>>::new();
+        for (key, one) in self.by.iter().flat_map(|(key, all)| all.iter().map(move |one| (key, one))) {
+            let belongs = match (era, &one.failed_in) {
+                (None, _) => true,
+                (Some((era, _)), Some((name, epoch, incarnation))) if *name == pipeline.name => {
+                    *epoch > era.since.0 && *incarnation < era.before.0
+                }
+                (Some((_, replayed)), Some((name, ..))) => replayed.replays.contains(name),
+                (Some(_), None) => {
+                    return Err(wrong(format!(
+                        "dead letter {} may be from before or after a reset",
+                        one.number
+                    ))
+                    .help("give its `pipeline_id`, `epoch` and `incarnation` too"));
+                }
+            };
+            if belongs {
+                let same = by.entry(*key).or_default();
+                if let Some(first) = same.iter().find(|other| other.attempts == one.attempts) {
+                    return Err(wrong(repeated(first.number, one.number)));
+                }
+                same.push(one.clone());
+            }
+        }
+        Ok(Self { place: self.place.clone(), by })
     }
 
     /// Whether the file has this dead letter.
@@ -133,7 +157,7 @@ impl Corrections {
     pub fn apply(&self, letters: &RecordBatch) -> Result<RecordBatch> {
         let ids = LetterKey::of(letters)?;
         let (raw, rows) = (letters[RAW].as_binary::<i32>(), letters[ROW_JSON].as_string_view());
-        let corrected = |row: usize| self.by.get(&ids[row]);
+        let corrected = |row: usize| self.by.get(&ids[row]).and_then(|all| all.last());
         let records: BinaryArray = (0..ids.len())
             .map(|row| {
                 let before = raw.is_valid(row).then(|| raw.value(row))?;
@@ -217,6 +241,15 @@ fn unknown_key(value: &Value, of: &DataType) -> Option<String> {
         }
         _ => None,
     }
+}
+
+fn repeated(first: usize, second: usize) -> String {
+    format!("dead letters {first} and {second} are the same one; keep one of them")
+}
+
+fn failed_in(letter: &Value) -> Option<(String, u64, u64)> {
+    let (_, name) = letter[PIPELINE_ID].as_str()?.split_once('/')?;
+    Some((name.to_owned(), letter[EPOCH].as_u64()?, letter[INCARNATION].as_u64()?))
 }
 
 fn id_of(letter: &Value) -> Option<LetterId> {

@@ -44,9 +44,13 @@ impl Replay<'_> {
         // In this order, a replay that ends concurrently appears in one of the two.
         let claimed = reader.claimed(of, "", era).await?;
         let replayed = reader.replayed(of, era).await?;
+        let one_of_several = (!reader.kept_eras().is_empty()).then_some((era, &replayed));
+        let corrections =
+            wanted.corrections.as_ref().map(|all| all.within(of, one_of_several)).transpose()?;
+        let wanted = &LetterChoice { corrections, ..*wanted };
         let (mut groups, mut skipped, kept) = (Groups::new(), Skipped::default(), reader.kept_sources(era));
         let mut files = reader.files(None).await?;
-        skipped.reread = reader.kept_eras().is_empty()
+        skipped.reread = one_of_several.is_none()
             && files.iter().any(|f| f.pipeline == *of && f.life == era.life && f.epoch <= era.since);
         files.retain(|file| of_pipeline(&file.pipeline, of) && replayed.is_about(file, of, era));
         for file in files {

@@ -192,7 +192,8 @@ fn max_ahead_undoes_a_row_from_the_future_and_repeats_no_result() -> Result<()> 
         ];
         project.put("2.csv", &format!("id,t\n{}\n", rows.join("\n")))?;
         let said = project.run(STREAM, 0, &spec("t, maxAhead: 1h"))?;
-        assert!(said.contains("late 1"), "{said}");
+        // Row 3, on both inputs of the join.
+        assert!(said.contains(if steps == join { "late 2" } else { "late 1" }), "{said}");
         project.run(FINAL, 0, &spec("t, maxAhead: 1h"))?;
         assert_eq!(project.rows()?.join(" "), expected, "{steps}");
     }

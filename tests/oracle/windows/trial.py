@@ -88,6 +88,9 @@ class Trial:
         for epoch, row in committed(outcome, output):
             marks = [earlier["watermarks"][f"out-{output.name}"] for earlier in outcome["epochs"] if earlier["epoch"] < epoch]
             if marks := [mark for mark in marks if mark is not None]:
+                # An outer join passes on rows without a time.
+                if row[output.columns.index(output.time)] is None:
+                    continue
                 time = row[output.columns.index(output.time)] - (output.time == "window_end")
                 require(time >= max(marks), f"in epoch {epoch}, {output.name} emitted the time {time} behind its watermark {max(marks)}")
                 self.features.add("rows after a watermark")

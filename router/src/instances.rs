@@ -50,10 +50,11 @@ fn existing_names(instance: &Instance, existing: &BTreeSet<PipelineId>) -> BTree
 
 /// The instances that had the same values as `id` before the job got another parameter. Best effort.
 pub(crate) async fn predecessors(
-    (log, store): (&dyn Log, &Store),
+    known: Option<(&dyn Log, &Store)>,
     objects: &Objects,
     id: &PipelineId,
 ) -> Vec<PipelineId> {
+    let Some((log, store)) = known else { return Vec::new() };
     let Some(instance) = objects.instances().find(|one| one.id(&one.named_by) == *id) else {
         return Vec::new();
     };

@@ -67,13 +67,9 @@ async fn find(
     (objects, plan): (&Objects, &Plan),
     asks_targets: bool,
 ) -> Vec<(Diagnostic, bool)> {
-    let outline = Outline::of(plan, targets.registry);
-    let id = &plan.pipeline;
+    let (id, outline) = (&plan.pipeline, Outline::of(plan, targets.registry));
     let (mut earlier, mut found) = (Earlier::new(), Vec::new());
-    let predecessors = match known {
-        Some(known) => instances::predecessors(known, objects, id).await,
-        None => Vec::new(),
-    };
+    let predecessors = instances::predecessors(known, objects, id).await;
     let has_other_rows = |other: &PipelineId| {
         objects.are_instances(id, other) && objects.selects_by_params(id) && !predecessors.contains(other)
     };
@@ -82,13 +78,8 @@ async fn find(
             return Vec::new();
         }
         let mut all = log.list().await.unwrap_or_default();
-        found.extend(
-            timeout(WITHIN, unfinished(&all, store, objects, id))
-                .await
-                .ok()
-                .flatten()
-                .map(|warning| (warning, false)),
-        );
+        let warning = timeout(WITHIN, unfinished(&all, store, objects, id)).await.ok().flatten();
+        found.extend(warning.map(|warning| (warning, false)));
         // A job can have more instances than are read in time.
         all.sort_by_key(|(other, _)| has_other_rows(other));
         earlier = earlier_plans(all, store).await;

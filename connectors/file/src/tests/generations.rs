@@ -157,6 +157,12 @@ async fn a_compressed_copy_may_have_the_date_of_the_log() {
         .await;
 }
 
+#[tokio::test]
+async fn a_copy_may_be_filled_and_compressed_between_two_scans() {
+    let rotate = "cat a.log >a.log.1; echo b >a.log; gzip a.log.1";
+    check("a.log*", &[("echo a >a.log; : >a.log.1", "a"), (rotate, "b")]).await;
+}
+
 /// Written by commit e8e7763 for `a.log.2.gz`, `a.log.1` and `a.log`, with the lines `a`, `b` and `c`.
 const RELEASED: &str = r#"{
     "LOG": {"done": true, "position": {"next": 2, "size": 30, "modifiedUs": 1798424326339852, "total": 2, "pauses": [[2, 2657]],

@@ -309,7 +309,13 @@ impl LogSource {
         logs: &Logs,
     ) -> Result<()> {
         let (at, is_ours) = (record.at(), logs.contains_key(&record.log().live));
-        let open = self.still_open(id, record).await;
+        // A rotated file that was empty may have become a copy. What it was compressed to is compared instead.
+        let may_be_copy = at.size == 0
+            && self.held.contains_key(id)
+            && origins(&record.url)
+                .iter()
+                .any(|url| logs.keys().any(|live| last_name(live) == last_name(url)));
+        let open = if may_be_copy { None } else { self.still_open(id, record).await };
         let is_fresh = record.presence == Presence::Here && (open.is_none() || !self.present[id].detached);
         let rank = |new: &Unknown| {
             let is_twin = unpacked(&new.file.url) == unpacked(&record.url);

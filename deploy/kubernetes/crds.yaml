@@ -7242,6 +7242,24 @@ spec:
                 nextScheduleTime:
                   type: string
                   description: "When the next run is due."
+                missedRuns:
+                  type: array
+                  description: "Scheduled runs that could not start."
+                  items:
+                    type: object
+                    properties:
+                      time:
+                        type: string
+                        description: "When it was due."
+                      noInput:
+                        type: boolean
+                        description: "Whether it only lacks input files."
+                      message:
+                        type: string
+                        description: "Why it did not start."
+                      restart:
+                        type: string
+                        description: "The value of `spec.restart` at that attempt."
                 services:
                   type: array
                   items:

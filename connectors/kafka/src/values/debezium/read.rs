@@ -229,9 +229,9 @@ impl EventReader {
         let (row, source) =
             (row.ok_or_else(|| no_event(format!("the {change} has no row")))?, source.unwrap_or_default());
         let mut old = None;
-        if let Some(before) =
-            before.as_ref().filter(|of| self.is_applied && op == "u" && may_change_key(record, of, row))
-        {
+        // A needless delete would cascade in the destination, so the record or the sink has to know that the key has changed.
+        let may_delete = self.is_applied && op == "u" && (self.lists_unchanged || record.key.is_some());
+        if let Some(before) = before.as_ref().filter(|of| may_delete && may_change_key(record, of, row)) {
             let mut line = source.clone().head("delete", false);
             self.write_values(&mut line, before, None, &types)?;
             let same =

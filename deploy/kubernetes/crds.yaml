@@ -648,6 +648,14 @@ spec:
                     - exactly_once
                     - at_least_once
                   nullable: true
+                laterRuns:
+                  description: "Whether a job's joins and reports also cover the input of earlier runs. By default they do, and the job stops where that is in doubt."
+                  type: string
+                  enum:
+                    - combined
+                    - lenient
+                    - separate
+                  nullable: true
                 params:
                   description: "Parameters, used as `${params.NAME}`."
                   type: object
@@ -709,7 +717,7 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           column:
-                            description: "A timestamp or date column."
+                            description: "A timestamp or date: a column of the source or of its first steps, a nested field, or an SQL expression."
                             type: string
                             nullable: true
                           allowedLateness:
@@ -1066,6 +1074,16 @@ spec:
                             description: "When no batch has come for this long, the checkpoint for unacknowledged ones begins before its interval ends. A longer time makes fewer files. Default: 100ms."
                             type: string
                             nullable: true
+                          optional:
+                            description: "Columns that a batch may lack; they are then null. With `schemaRef`, the schema's optional columns."
+                            type: array
+                            items:
+                              type: string
+                            nullable: true
+                          compareResends:
+                            description: "Whether a producer's batch under a number that it has used before must have the same rows. If false, such a batch is acknowledged and dropped whatever it holds. Default: true."
+                            type: boolean
+                            nullable: true
                         nullable: true
                       generator:
                         description: "Reproducible test data: web shop events, or the persons, auctions and bids of the Nexmark benchmark."
@@ -1343,13 +1361,15 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               scheme:
-                                description: "The sender, or `hmac` for any other."
+                                description: "The sender, `standard` for Standard Webhooks, or `hmac` for any other."
                                 type: string
                                 enum:
                                   - github
                                   - stripe
                                   - shopify
                                   - slack
+                                  - standard
+                                  - svix
                                   - hmac
                                 nullable: true
                               secrets:
@@ -1627,6 +1647,10 @@ spec:
                                   - microseconds
                                 nullable: true
                             nullable: true
+                          allowPartial:
+                            description: "With `url`: continues if the server reports unread pages or incomplete records. Default: false."
+                            type: boolean
+                            nullable: true
                           secretQuery:
                             description: "Query parameters whose values are secrets, such as an API key. They are added to each request."
                             type: object
@@ -1687,6 +1711,11 @@ spec:
                                 nullable: true
                               form:
                                 description: "Other form fields, such as `resource`."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                nullable: true
+                              secretForm:
+                                description: "Form fields whose values are secrets, such as `refresh_token`."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
@@ -1806,6 +1835,13 @@ spec:
                           unavailableValue:
                             description: "Debezium's placeholder for a value that it lacks. `''` reads it as data. Default: __debezium_unavailable_value."
                             type: string
+                            nullable: true
+                          onIncompleteInsert:
+                            description: "What happens to an insert with that placeholder, if a sink applies the changes. It follows the delete of a row whose key has changed. Default: fail."
+                            type: string
+                            enum:
+                              - fail
+                              - dlq
                             nullable: true
                           registry:
                             description: "A schema registry with Confluent's API and wire format."
@@ -2055,6 +2091,11 @@ spec:
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     nullable: true
+                                  secretForm:
+                                    description: "Form fields whose values are secrets, such as `refresh_token`."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   caCert:
                                     description: "PEM file of the endpoint's CA."
                                     type: string
@@ -2067,6 +2108,10 @@ spec:
                                 nullable: true
                               region:
                                 description: "`AWS_MSK_IAM`: the region, if the brokers' names lack it."
+                                type: string
+                                nullable: true
+                              roleArn:
+                                description: "`AWS_MSK_IAM`: a role to assume with the process's credentials."
                                 type: string
                                 nullable: true
                             nullable: true
@@ -2256,6 +2301,10 @@ spec:
                           heartbeat:
                             description: "With `mode: changes`: how often the slot advances while the tables do not change, and new tables are found. Default: 10s."
                             type: string
+                            nullable: true
+                          ignoreUnsentChanges:
+                            description: "With `mode: changes`: only warns when rows change without PostgreSQL sending it, as when a partition is dropped. By default a separate table is then copied again, and a source with merged columns stops. Default: false."
+                            type: boolean
                             nullable: true
                           incremental:
                             description: "With `mode: query`: a column that increases with each new or changed row. Without it the query is read once."
@@ -3128,6 +3177,10 @@ spec:
                                     type: integer
                                     nullable: true
                                 nullable: true
+                              allowPartial:
+                                description: "Continues if the server reports unread pages or incomplete records, and takes an unknown error with status 200 for a miss. Default: false."
+                                type: boolean
+                                nullable: true
                               secretQuery:
                                 description: "Query parameters whose values are secrets, such as an API key. They are added to each request."
                                 type: object
@@ -3211,6 +3264,11 @@ spec:
                                     nullable: true
                                   form:
                                     description: "Other form fields, such as `resource`."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                  secretForm:
+                                    description: "Form fields whose values are secrets, such as `refresh_token`."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     nullable: true
@@ -3516,7 +3574,7 @@ spec:
                                 type: string
                                 nullable: true
                               offset:
-                                description: "Windows count from 1970-01-01 plus this."
+                                description: "Windows count from 1970-01-01 plus this, which may be negative; weeks from a Monday."
                                 type: string
                                 nullable: true
                               zone:
@@ -3578,7 +3636,7 @@ spec:
                                 type: string
                                 nullable: true
                               offset:
-                                description: "Windows count from 1970-01-01 plus this."
+                                description: "Windows count from 1970-01-01 plus this, which may be negative; weeks from a Monday."
                                 type: string
                                 nullable: true
                               zone:
@@ -4218,7 +4276,7 @@ spec:
                             type: boolean
                             nullable: true
                           existing:
-                            description: "What to do with existing output. For a single file: fail, append to it, or replace it. For a folder: after `--reset`, `replace` deletes this pipeline's old files once the new ones are written. Default: error."
+                            description: "What to do with existing output. For a single file: fail, append to it, or replace it. For a folder: after `--reset`, `replace` deletes this pipeline's old files once the new ones are written. With `replace`, each run of a job replaces its report. Default: error."
                             type: string
                             enum:
                               - error
@@ -4555,9 +4613,13 @@ spec:
                                 type: string
                                 nullable: true
                               status:
-                                description: "The field of a result that has its HTTP status, or `true` or `false`. Default: status."
+                                description: "The field of a result that has its HTTP status, `true` or `false`, or a word such as `created` or `failed`. Default: status."
                                 type: string
                                 nullable: true
+                            nullable: true
+                          ignoreResponseBody:
+                            description: "Without `results` or `bulk`: counts any 2xx response as a success, even if its body seems to report a failure. Default: false."
+                            type: boolean
                             nullable: true
                           secretQuery:
                             description: "Query parameters whose values are secrets, such as an API key. They are added to each request."
@@ -4642,6 +4704,11 @@ spec:
                                 nullable: true
                               form:
                                 description: "Other form fields, such as `resource`."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                nullable: true
+                              secretForm:
+                                description: "Form fields whose values are secrets, such as `refresh_token`."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
@@ -4950,7 +5017,7 @@ spec:
                             type: boolean
                             nullable: true
                           partitions:
-                            description: "Number of partitions of a created topic. By default the brokers decide."
+                            description: "Number of partitions of a created topic. By default as in the copied topic, or else the brokers decide."
                             type: integer
                             nullable: true
                           ledgerTopic:
@@ -5061,6 +5128,11 @@ spec:
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     nullable: true
+                                  secretForm:
+                                    description: "Form fields whose values are secrets, such as `refresh_token`."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   caCert:
                                     description: "PEM file of the endpoint's CA."
                                     type: string
@@ -5073,6 +5145,10 @@ spec:
                                 nullable: true
                               region:
                                 description: "`AWS_MSK_IAM`: the region, if the brokers' names lack it."
+                                type: string
+                                nullable: true
+                              roleArn:
+                                description: "`AWS_MSK_IAM`: a role to assume with the process's credentials."
                                 type: string
                                 nullable: true
                             nullable: true
@@ -5210,12 +5286,16 @@ spec:
                             type: string
                             nullable: true
                           create:
-                            description: "Creates the table if it does not exist. Default: true."
+                            description: "Creates the table if it does not exist. With `{_table}`, also alters tables as those of the source are altered. Default: true."
                             type: boolean
                             nullable: true
                           ledger:
                             description: "The table that records which checkpoints are written. By default `conveyor_ledger` in the schema of `table`."
                             type: string
+                            nullable: true
+                          setAsideRefused:
+                            description: "Rows that are rejected only at their commit, too late to become dead letters, go to the table `LEDGER_refused` instead of stopping the pipeline. Default: false."
+                            type: boolean
                             nullable: true
                           password:
                             description: "The user's password. It is read again for each connection."
@@ -5692,6 +5772,16 @@ spec:
                             description: "When no batch has come for this long, the checkpoint for unacknowledged ones begins before its interval ends. A longer time makes fewer files. Default: 100ms."
                             type: string
                             nullable: true
+                          optional:
+                            description: "Columns that a batch may lack; they are then null. With `schemaRef`, the schema's optional columns."
+                            type: array
+                            items:
+                              type: string
+                            nullable: true
+                          compareResends:
+                            description: "Whether a producer's batch under a number that it has used before must have the same rows. If false, such a batch is acknowledged and dropped whatever it holds. Default: true."
+                            type: boolean
+                            nullable: true
                         nullable: true
                       generator:
                         description: "Reproducible test data: web shop events, or the persons, auctions and bids of the Nexmark benchmark."
@@ -5969,13 +6059,15 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               scheme:
-                                description: "The sender, or `hmac` for any other."
+                                description: "The sender, `standard` for Standard Webhooks, or `hmac` for any other."
                                 type: string
                                 enum:
                                   - github
                                   - stripe
                                   - shopify
                                   - slack
+                                  - standard
+                                  - svix
                                   - hmac
                                 nullable: true
                               secrets:
@@ -6253,6 +6345,10 @@ spec:
                                   - microseconds
                                 nullable: true
                             nullable: true
+                          allowPartial:
+                            description: "With `url`: continues if the server reports unread pages or incomplete records. Default: false."
+                            type: boolean
+                            nullable: true
                           secretQuery:
                             description: "Query parameters whose values are secrets, such as an API key. They are added to each request."
                             type: object
@@ -6313,6 +6409,11 @@ spec:
                                 nullable: true
                               form:
                                 description: "Other form fields, such as `resource`."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                nullable: true
+                              secretForm:
+                                description: "Form fields whose values are secrets, such as `refresh_token`."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
@@ -6432,6 +6533,13 @@ spec:
                           unavailableValue:
                             description: "Debezium's placeholder for a value that it lacks. `''` reads it as data. Default: __debezium_unavailable_value."
                             type: string
+                            nullable: true
+                          onIncompleteInsert:
+                            description: "What happens to an insert with that placeholder, if a sink applies the changes. It follows the delete of a row whose key has changed. Default: fail."
+                            type: string
+                            enum:
+                              - fail
+                              - dlq
                             nullable: true
                           registry:
                             description: "A schema registry with Confluent's API and wire format."
@@ -6681,6 +6789,11 @@ spec:
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     nullable: true
+                                  secretForm:
+                                    description: "Form fields whose values are secrets, such as `refresh_token`."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
                                   caCert:
                                     description: "PEM file of the endpoint's CA."
                                     type: string
@@ -6693,6 +6806,10 @@ spec:
                                 nullable: true
                               region:
                                 description: "`AWS_MSK_IAM`: the region, if the brokers' names lack it."
+                                type: string
+                                nullable: true
+                              roleArn:
+                                description: "`AWS_MSK_IAM`: a role to assume with the process's credentials."
                                 type: string
                                 nullable: true
                             nullable: true
@@ -6882,6 +6999,10 @@ spec:
                           heartbeat:
                             description: "With `mode: changes`: how often the slot advances while the tables do not change, and new tables are found. Default: 10s."
                             type: string
+                            nullable: true
+                          ignoreUnsentChanges:
+                            description: "With `mode: changes`: only warns when rows change without PostgreSQL sending it, as when a partition is dropped. By default a separate table is then copied again, and a source with merged columns stops. Default: false."
+                            type: boolean
                             nullable: true
                           incremental:
                             description: "With `mode: query`: a column that increases with each new or changed row. Without it the query is read once."
@@ -7215,8 +7336,20 @@ spec:
                   type: string
                   nullable: true
                 schedule:
-                  description: "On Kubernetes: when a job runs, as a cron expression in UTC; once by default."
+                  description: "On Kubernetes: when a job runs, as a cron expression; once by default."
                   type: string
+                  nullable: true
+                timeZone:
+                  description: "On Kubernetes: the time zone of `schedule`, such as Europe/Berlin; UTC by default."
+                  type: string
+                  nullable: true
+                scheduleFrom:
+                  description: "On Kubernetes: runs that are due before this RFC 3339 time are not started or reported."
+                  type: string
+                  nullable: true
+                historyLimit:
+                  description: "On Kubernetes: how many finished instances of scheduled runs keep their state; all by default."
+                  type: integer
                   nullable: true
                 parallelismPerSidecar:
                   description: "On Kubernetes: sets `parallelism` to this many times the number of sidecars, and follows that number."
@@ -7377,7 +7510,7 @@ spec:
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     column:
-                      description: "A timestamp or date column."
+                      description: "A timestamp or date: a column of the source or of its first steps, a nested field, or an SQL expression."
                       type: string
                       nullable: true
                     allowedLateness:
@@ -7734,6 +7867,16 @@ spec:
                       description: "When no batch has come for this long, the checkpoint for unacknowledged ones begins before its interval ends. A longer time makes fewer files. Default: 100ms."
                       type: string
                       nullable: true
+                    optional:
+                      description: "Columns that a batch may lack; they are then null. With `schemaRef`, the schema's optional columns."
+                      type: array
+                      items:
+                        type: string
+                      nullable: true
+                    compareResends:
+                      description: "Whether a producer's batch under a number that it has used before must have the same rows. If false, such a batch is acknowledged and dropped whatever it holds. Default: true."
+                      type: boolean
+                      nullable: true
                   nullable: true
                 generator:
                   description: "Reproducible test data: web shop events, or the persons, auctions and bids of the Nexmark benchmark."
@@ -8011,13 +8154,15 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         scheme:
-                          description: "The sender, or `hmac` for any other."
+                          description: "The sender, `standard` for Standard Webhooks, or `hmac` for any other."
                           type: string
                           enum:
                             - github
                             - stripe
                             - shopify
                             - slack
+                            - standard
+                            - svix
                             - hmac
                           nullable: true
                         secrets:
@@ -8295,6 +8440,10 @@ spec:
                             - microseconds
                           nullable: true
                       nullable: true
+                    allowPartial:
+                      description: "With `url`: continues if the server reports unread pages or incomplete records. Default: false."
+                      type: boolean
+                      nullable: true
                     secretQuery:
                       description: "Query parameters whose values are secrets, such as an API key. They are added to each request."
                       type: object
@@ -8355,6 +8504,11 @@ spec:
                           nullable: true
                         form:
                           description: "Other form fields, such as `resource`."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
+                        secretForm:
+                          description: "Form fields whose values are secrets, such as `refresh_token`."
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           nullable: true
@@ -8474,6 +8628,13 @@ spec:
                     unavailableValue:
                       description: "Debezium's placeholder for a value that it lacks. `''` reads it as data. Default: __debezium_unavailable_value."
                       type: string
+                      nullable: true
+                    onIncompleteInsert:
+                      description: "What happens to an insert with that placeholder, if a sink applies the changes. It follows the delete of a row whose key has changed. Default: fail."
+                      type: string
+                      enum:
+                        - fail
+                        - dlq
                       nullable: true
                     registry:
                       description: "A schema registry with Confluent's API and wire format."
@@ -8723,6 +8884,11 @@ spec:
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               nullable: true
+                            secretForm:
+                              description: "Form fields whose values are secrets, such as `refresh_token`."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
                             caCert:
                               description: "PEM file of the endpoint's CA."
                               type: string
@@ -8735,6 +8901,10 @@ spec:
                           nullable: true
                         region:
                           description: "`AWS_MSK_IAM`: the region, if the brokers' names lack it."
+                          type: string
+                          nullable: true
+                        roleArn:
+                          description: "`AWS_MSK_IAM`: a role to assume with the process's credentials."
                           type: string
                           nullable: true
                       nullable: true
@@ -8924,6 +9094,10 @@ spec:
                     heartbeat:
                       description: "With `mode: changes`: how often the slot advances while the tables do not change, and new tables are found. Default: 10s."
                       type: string
+                      nullable: true
+                    ignoreUnsentChanges:
+                      description: "With `mode: changes`: only warns when rows change without PostgreSQL sending it, as when a partition is dropped. By default a separate table is then copied again, and a source with merged columns stops. Default: false."
+                      type: boolean
                       nullable: true
                     incremental:
                       description: "With `mode: query`: a column that increases with each new or changed row. Without it the query is read once."
@@ -9872,6 +10046,10 @@ spec:
                                     type: integer
                                     nullable: true
                                 nullable: true
+                              allowPartial:
+                                description: "Continues if the server reports unread pages or incomplete records, and takes an unknown error with status 200 for a miss. Default: false."
+                                type: boolean
+                                nullable: true
                               secretQuery:
                                 description: "Query parameters whose values are secrets, such as an API key. They are added to each request."
                                 type: object
@@ -9955,6 +10133,11 @@ spec:
                                     nullable: true
                                   form:
                                     description: "Other form fields, such as `resource`."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                  secretForm:
+                                    description: "Form fields whose values are secrets, such as `refresh_token`."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     nullable: true
@@ -10260,7 +10443,7 @@ spec:
                                 type: string
                                 nullable: true
                               offset:
-                                description: "Windows count from 1970-01-01 plus this."
+                                description: "Windows count from 1970-01-01 plus this, which may be negative; weeks from a Monday."
                                 type: string
                                 nullable: true
                               zone:
@@ -10322,7 +10505,7 @@ spec:
                                 type: string
                                 nullable: true
                               offset:
-                                description: "Windows count from 1970-01-01 plus this."
+                                description: "Windows count from 1970-01-01 plus this, which may be negative; weeks from a Monday."
                                 type: string
                                 nullable: true
                               zone:
@@ -11644,6 +11827,10 @@ spec:
                           type: integer
                           nullable: true
                       nullable: true
+                    allowPartial:
+                      description: "Continues if the server reports unread pages or incomplete records, and takes an unknown error with status 200 for a miss. Default: false."
+                      type: boolean
+                      nullable: true
                     secretQuery:
                       description: "Query parameters whose values are secrets, such as an API key. They are added to each request."
                       type: object
@@ -11727,6 +11914,11 @@ spec:
                           nullable: true
                         form:
                           description: "Other form fields, such as `resource`."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
+                        secretForm:
+                          description: "Form fields whose values are secrets, such as `refresh_token`."
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           nullable: true
@@ -12265,7 +12457,7 @@ spec:
                       type: boolean
                       nullable: true
                     existing:
-                      description: "What to do with existing output. For a single file: fail, append to it, or replace it. For a folder: after `--reset`, `replace` deletes this pipeline's old files once the new ones are written. Default: error."
+                      description: "What to do with existing output. For a single file: fail, append to it, or replace it. For a folder: after `--reset`, `replace` deletes this pipeline's old files once the new ones are written. With `replace`, each run of a job replaces its report. Default: error."
                       type: string
                       enum:
                         - error
@@ -12602,9 +12794,13 @@ spec:
                           type: string
                           nullable: true
                         status:
-                          description: "The field of a result that has its HTTP status, or `true` or `false`. Default: status."
+                          description: "The field of a result that has its HTTP status, `true` or `false`, or a word such as `created` or `failed`. Default: status."
                           type: string
                           nullable: true
+                      nullable: true
+                    ignoreResponseBody:
+                      description: "Without `results` or `bulk`: counts any 2xx response as a success, even if its body seems to report a failure. Default: false."
+                      type: boolean
                       nullable: true
                     secretQuery:
                       description: "Query parameters whose values are secrets, such as an API key. They are added to each request."
@@ -12689,6 +12885,11 @@ spec:
                           nullable: true
                         form:
                           description: "Other form fields, such as `resource`."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
+                        secretForm:
+                          description: "Form fields whose values are secrets, such as `refresh_token`."
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           nullable: true
@@ -12997,7 +13198,7 @@ spec:
                       type: boolean
                       nullable: true
                     partitions:
-                      description: "Number of partitions of a created topic. By default the brokers decide."
+                      description: "Number of partitions of a created topic. By default as in the copied topic, or else the brokers decide."
                       type: integer
                       nullable: true
                     ledgerTopic:
@@ -13108,6 +13309,11 @@ spec:
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               nullable: true
+                            secretForm:
+                              description: "Form fields whose values are secrets, such as `refresh_token`."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
                             caCert:
                               description: "PEM file of the endpoint's CA."
                               type: string
@@ -13120,6 +13326,10 @@ spec:
                           nullable: true
                         region:
                           description: "`AWS_MSK_IAM`: the region, if the brokers' names lack it."
+                          type: string
+                          nullable: true
+                        roleArn:
+                          description: "`AWS_MSK_IAM`: a role to assume with the process's credentials."
                           type: string
                           nullable: true
                       nullable: true
@@ -13257,12 +13467,16 @@ spec:
                       type: string
                       nullable: true
                     create:
-                      description: "Creates the table if it does not exist. Default: true."
+                      description: "Creates the table if it does not exist. With `{_table}`, also alters tables as those of the source are altered. Default: true."
                       type: boolean
                       nullable: true
                     ledger:
                       description: "The table that records which checkpoints are written. By default `conveyor_ledger` in the schema of `table`."
                       type: string
+                      nullable: true
+                    setAsideRefused:
+                      description: "Rows that are rejected only at their commit, too late to become dead letters, go to the table `LEDGER_refused` instead of stopping the pipeline. Default: false."
+                      type: boolean
                       nullable: true
                     password:
                       description: "The user's password. It is read again for each connection."

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use conveyor_tests::day;
 
-/// Days of the ordinary run.
+/// Days of the ordinary run, unless `DAY_SEEDS` is set.
 const DAYS: u64 = 100;
 /// Days run in parallel. A run mostly waits for the disk and its rate limit.
 const AT_ONCE: u64 = 4;
@@ -12,7 +12,8 @@ const AT_ONCE: u64 = 4;
 #[test]
 fn whatever_is_done_to_a_pipeline_every_row_is_there_once() {
     let mut said = String::new();
-    for (seed, failure) in day::all(0..DAYS, AT_ONCE) {
+    let days = std::env::var("DAY_SEEDS").map_or(DAYS, |days| days.parse().expect("a number"));
+    for (seed, failure) in day::all(0..days, AT_ONCE) {
         writeln!(
             said,
             "seed {seed}: {failure:#}\n    again: cargo run -p conveyor-tests --bin day -- --seed {seed}"

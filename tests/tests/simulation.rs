@@ -26,7 +26,8 @@ fn text(output: &Output) -> String {
 
 #[test]
 fn whatever_fails_nothing_is_lost_or_written_twice() -> Result<()> {
-    let output = simulate(&["--seeds", &SEEDS.to_string()])?;
+    let seeds = std::env::var("SIMULATION_SEEDS").unwrap_or_else(|_| SEEDS.to_string());
+    let output = simulate(&["--seeds", &seeds])?;
     ensure!(output.status.success(), "{}", text(&output));
     Ok(())
 }

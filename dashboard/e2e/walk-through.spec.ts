@@ -63,6 +63,7 @@ test("a new user finds the slow stage and a bad row, fixes the manifest and repl
   await retype(page, '"country"', '"county": "DE",');
   await expect(page.getByText("The row has no column county")).toBeVisible();
   await expect(button(page, "Replay this row…")).toBeDisabled();
+  page.once("dialog", (question) => void question.accept());
   await confirm(page, "Close");
 
   await openTab(page, "Manifest");

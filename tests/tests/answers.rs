@@ -299,7 +299,11 @@ fn a_plan_is_of_what_was_asked_for_and_a_saved_one_is_applied_as_it_was_seen() {
     let one = std::fs::read_to_string(manifest(at, 0)).expect("a manifest");
     // Without declared columns they are those of the file.
     let one = one.replace("    schema: {n: int64}\n", "");
-    let text = ["aa", "bb"].map(|name| one.replace("name: strict", &format!("name: {name}"))).join("---\n");
+    let text = ["aa", "bb"]
+        .map(|name| {
+            one.replace("name: strict", &format!("name: {name}")).replace("/out'", &format!("/{name}/out'"))
+        })
+        .join("---\n");
     let (both, saved) =
         (at.join("both.yaml").display().to_string(), at.join("saved.plan").display().to_string());
     std::fs::write(&both, text).expect("a manifest");

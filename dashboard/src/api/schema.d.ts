@@ -58,6 +58,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/apply": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Applies all pipelines of a manifest as one change. If one is refused, none changes. */
+        post: operations["applyPipelines"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/cluster": {
         parameters: {
             query?: never;
@@ -959,6 +976,17 @@ export interface components {
             /** @description Warnings about the manifest. */
             warnings: components["schemas"]["Finding"][];
         };
+        /** @description Pipelines to apply: all of them, or none. */
+        ApplyAllBody: {
+            /** @description Proceed even if state would be lost. */
+            acceptStateLoss?: boolean;
+            /** @description Conditions on some of the pipelines. */
+            expect?: components["schemas"]["ExpectedPlan"][];
+            /** @description YAML documents: the pipelines and the objects that they name. */
+            manifest: string;
+            /** @description Discard all progress and start over. Published output stays. */
+            reset?: boolean;
+        };
         /** @description A manifest to apply. */
         ApplyBody: {
             /** @description Proceed even if state would be lost. */
@@ -1278,6 +1306,20 @@ export interface components {
              * @description Seconds from the barrier to the commit of the last one.
              */
             lastDurationSeconds: number;
+        };
+        /** @description What the caller has seen of a pipeline. */
+        ExpectedPlan: {
+            /** @description Name. */
+            name: string;
+            /** @description Namespace. */
+            namespace: string;
+            /** @description If set, its manifest must compile to a plan with this `planSha256`. */
+            planSha256?: string | null;
+            /**
+             * Format: int64
+             * @description The version that it must have now, 0 for none.
+             */
+            version: number;
         };
         /** @description One field before and after. */
         FieldChange: {
@@ -2820,6 +2862,132 @@ export interface operations {
             };
         };
     };
+    applyPipelines: {
+        parameters: {
+            query?: {
+                /** @description Checks everything and changes nothing. */
+                validate_only?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ApplyAllBody"];
+            };
+        };
+        responses: {
+            /** @description What was changed, or would be */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AppliedObjects"];
+                };
+            };
+            /** @description A parameter, a header or the body is malformed */
+            400: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description No bearer token or session, or one that is not valid */
+            401: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The token lacks the role or permission, or a session's request lacks `X-CSRF-Token` */
+            403: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description There is no such pipeline, version or node of its plan, object or process */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description It conflicts with the current state */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description Its version does not match `If-Match` */
+            412: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The body is too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The body is not JSON */
+            415: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The manifest or the SQL, or something that it names, has errors */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router failed */
+            500: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router, or a system that it needs, is not available now */
+            503: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     getCluster: {
         parameters: {
             query?: never;
@@ -2890,7 +3058,10 @@ export interface operations {
     takeBackup: {
         parameters: {
             query?: {
-                /** @description 1 is readable by the first release; 2 holds the complete state of pipelines; 3 adds stored objects, and gives 2 if there are none. */
+                /**
+                 * @description 1 is readable by the first release; 2 holds the complete state of pipelines; 3 adds stored objects, and gives 2 if there are none.
+                 *     The default is 3 if there are stored objects, otherwise 1.
+                 */
                 format?: number;
             };
             header?: never;

@@ -96,6 +96,6 @@ fn position_ignored(rows: u64) -> Error {
         "the source does not continue after its position, and its rows cannot be matched with the {rows} that it sent before"
     );
     Error::bad_input(codes::SERVICE_POSITION_IGNORED, message).help(
-        "send only the rows after the position (`read.position` in Python), each chunk with a new position; or read everything again with `--reset`",
+        "send only the rows after the position (`read.position` in Python), each chunk with a new position; or read everything again with `--reset`, after removing what was written",
     )
 }

@@ -237,7 +237,7 @@ async fn planning_finds_the_columns_and_refuses_what_cannot_work() {
     let output = rig.describe(declare("n", DataType::Int64)).await.unwrap().output;
     assert_eq!(columns::names(&output), ["id", "word", "n"]);
     assert_eq!(output.field(2).data_type(), &DataType::Int64);
-    for declared in [declare("n", DataType::Int8), declare("other", DataType::Int64)] {
+    for declared in [declare("n", DataType::Date32), declare("other", DataType::Int64)] {
         assert_eq!(rig.describe(declared).await.unwrap_err().code(), "wasm-columns");
     }
     let good = rig.config.clone();

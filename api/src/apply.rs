@@ -1,7 +1,7 @@
 //! The request that applies several pipelines as one change.
 
 use conveyor_model::PipelineId;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
 /// Pipelines to apply: all of them, or none.
@@ -32,6 +32,8 @@ pub struct ExpectedPlan {
     /// Name.
     pub name: String,
     /// The version that it must have now, 0 for none.
+    #[schema(maximum = 4294967295u64)]
+    #[serde(deserialize_with = "version")]
     pub version: u64,
     /// If set, its manifest must compile to a plan with this `planSha256`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -43,4 +45,13 @@ impl ExpectedPlan {
     pub fn new(id: PipelineId, version: u64, plan_sha256: Option<String>) -> Self {
         Self { namespace: id.namespace, name: id.name, version, plan_sha256 }
     }
+}
+
+/// JSON Schema counts `5.0` as an integer.
+fn version<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    let number = f64::deserialize(from)?;
+    let is_valid = number.fract() == 0.0 && (0.0..=f64::from(u32::MAX)).contains(&number);
+    is_valid
+        .then_some(number as u64)
+        .ok_or_else(|| serde::de::Error::custom("not a whole number from 0 to 4294967295"))
 }

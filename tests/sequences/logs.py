@@ -187,6 +187,8 @@ class Sequence:
 
 
 def main() -> int:
+    # A shell's background job ignores SIGINT, and the program would inherit that until it has its own handler.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", type=Path, help="conveyorctl")
     parser.add_argument("--seeds", type=int, default=3, help="how many seeds to run")

@@ -133,7 +133,7 @@ async fn a_job_ends_if_its_source_keeps_raising() {
     let fake =
         Fake { read: |_, _| vec![Err(Status::unknown("KeyError"))], ..Fake::new("source", &rows(0, 0)) };
     let mut context = source_context(&fake.serve().await, Positions::new()).await;
-    context.config["timeout"] = "500ms".into();
+    context.config["timeout"] = 500.into();
     assert_eq!(failure(SourceConnector::open(&*grpc(), context).await.unwrap()).await, "service-failed");
 }
 

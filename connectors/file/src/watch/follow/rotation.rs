@@ -116,7 +116,7 @@ impl LogSource {
         for (id, record) in self.records().all().filter(|(_, record)| record.parts[0].piece.is_none()) {
             by_key.entry(key(&record.metadata, &record.url)).or_default().push(id.clone());
         }
-        let (mut found, mut changed) = (HashSet::new(), Vec::new());
+        let (mut found, mut changed) = (HashSet::<Id>::new(), Vec::new());
         for new in std::mem::take(unknown) {
             let now = Metadata::of(&new.file);
             let is_it = |record: &Record| {
@@ -151,6 +151,16 @@ impl LogSource {
                 changed.push((id.clone(), record.clone(), new));
             }
         }
+        self.check_changed(changed, found, unknown).await
+    }
+
+    /// Compares changed files with their records. One that does not continue its record leaves `found` and is unknown again.
+    async fn check_changed(
+        &mut self,
+        mut changed: Vec<(Id, Record, Unknown)>,
+        mut found: HashSet<Id>,
+        unknown: &mut Vec<Unknown>,
+    ) -> Result<HashSet<Id>> {
         changed.sort_by_key(|(_, record, _)| record.at().next > 0 && !record.log().copy);
         for (id, record, mut new) in changed {
             let is_same = record.metadata.same_version(&Metadata::of(&new.file));

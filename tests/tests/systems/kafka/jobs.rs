@@ -52,15 +52,16 @@ fn copies_keep_partitions_and_settings(Servers { peer, .. }: &Servers) {
     peer.create("crm.empty", 2);
     let to = |partition: i32| json!({"key": "same", "value": "v", "partition": partition});
     peer.produce("crm.people", json!([to(0), to(1), to(2)]));
-    let rig = job(&example("kafka-copy", &[(BROKERS, &peer.brokers), JOB, ("shop.", "crm.")]));
+    let rig =
+        job(&example("kafka-copy", &[(BROKERS, &peer.brokers), JOB, ("shop.", "crm."), ("copy.", "twin.")]));
     for (name, value) in settings.as_object().unwrap() {
-        assert_eq!(peer.call(json!(["setting", "copy.crm.people", name])), *value);
+        assert_eq!(peer.call(json!(["setting", "twin.crm.people", name])), *value);
     }
-    peer.call(json!(["await_partitions", "copy.crm.empty", 2]));
+    peer.call(json!(["await_partitions", "twin.crm.empty", 2]));
     peer.call(json!(["grow", "crm.people", 4]));
     peer.produce("crm.people", json!([to(3)]));
     rig.ok(&["run", MANIFEST]);
-    assert_eq!(peer.call(json!(["whole", "copy.crm.people"])), peer.call(json!(["whole", "crm.people"])));
+    assert_eq!(peer.call(json!(["whole", "twin.crm.people"])), peer.call(json!(["whole", "crm.people"])));
 }
 
 fn debezium_updates_keep_values_and_move_keys(Servers { peer, .. }: &Servers) {
@@ -252,6 +253,10 @@ fn hosted_tables_pass_through_topics(servers @ Servers { peer, url, .. }: &Serve
         job(&flat.replace("name: in", "name: flat")),
     ];
     database.sql(&format!("TRUNCATE orders; {insert} WHERE n > 1; DELETE FROM orders WHERE id = 2"));
+    // Together with the new column, the truncation would look like a rewrite, and the table would be copied again.
+    for writer in &writers {
+        writer.ok(&["run", MANIFEST]);
+    }
     database.sql("ALTER TABLE orders ADD note text; UPDATE orders SET note = 'new'");
     for writer in writers {
         writer.ok(&["run", MANIFEST]);

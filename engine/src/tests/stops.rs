@@ -172,7 +172,8 @@ async fn too_many_dead_letters_pause_the_pipeline_after_a_commit() {
     plan.0.dlq.max_ratio = 0.05;
     let error = world.run(&plan.0).await.unwrap_err();
     assert_eq!(error.code(), "dlq-ratio");
-    assert!(error.to_string().contains("a bad number"), "{error}");
+    assert!(error.to_string().contains("the last: bad-number"), "{error}");
+    assert!(!error.to_string().contains("a bad number"), "a message may quote the row: {error}");
     assert_eq!(world.log.0.lock().phase, Phase::Paused);
     let letters = world.dlq.letters();
     assert!(letters.len() >= 101 && letters.len() < 98_000, "{}", letters.len());

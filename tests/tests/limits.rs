@@ -406,6 +406,6 @@ fn names_that_cannot_be_written_or_read_are_told() {
     case.write("in/rows", "id\n1\n");
     case.write("in/rows#2", "id\n2\n");
     case.pipeline("marked", "file: {path: $/in, format: csv}", "sink: {blackhole: {}}");
-    let said = case.succeeds(&["run"], Some("marked")).stderr;
-    assert!(said.contains("rows#2"), "{said}");
+    let refused = case.conveyorctl(&["run"], Some("marked"));
+    assert!(refused.code == Some(2) && refused.stderr.contains("rows#2"), "{}", refused.stderr);
 }

@@ -275,3 +275,15 @@ fn integer<'de, D: Deserializer<'de>, T: TryFrom<u64>>(from: D) -> Result<T, D::
     };
     number.and_then(|n| T::try_from(n).ok()).ok_or_else(|| D::Error::custom("expected an unsigned integer"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_float_position_keeps_its_last_bit() {
+        for position in (0..1000).map(|step| f64::from_bits(1_766_000_000.123_f64.to_bits() + step)) {
+            assert_eq!(from_json::<Value>(&to_json(&position)).unwrap(), position);
+        }
+    }
+}

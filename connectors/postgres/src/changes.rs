@@ -57,7 +57,7 @@ use crate::layout::Phase;
 /// `insert`, `update`, `delete` or `truncate`.
 pub(super) const CHANGE: &str = "_change";
 pub(super) const TABLE: &str = "_table";
-const SEQ: &str = "_seq";
+pub(super) const SEQ: &str = "_seq";
 const LSN: &str = "_lsn";
 const TIME: &str = "_time";
 /// Names of the columns whose value is not known.
@@ -295,6 +295,9 @@ struct Followed {
     /// Its targets have rows of an earlier copy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     again: bool,
+    /// It is copied again once the stream has reached the next snapshot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    outdated: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     fingerprint: Option<Fingerprint>,
     /// A hash of the last definition that its targets have been sent, and that no unread change predates.
@@ -303,6 +306,10 @@ struct Followed {
 }
 
 impl Followed {
+    fn needs_snapshot(&self) -> bool {
+        self.copied != Copied::All || self.outdated
+    }
+
     /// Records which column each name currently refers to.
     fn number(&mut self, table: &Table) {
         if self.shape.is_none() {
@@ -327,7 +334,7 @@ enum Copied {
 impl Progress {
     /// Whether a table has yet to be copied.
     pub(super) fn in_snapshot(&self) -> bool {
-        self.tables.values().any(|table| table.copied != Copied::All)
+        self.tables.values().any(Followed::needs_snapshot)
     }
 
     fn of(&mut self, table: &Table) -> &mut Followed {
@@ -340,6 +347,7 @@ impl Progress {
             limits: table.published.limits.clone(),
             shape: None,
             again: false,
+            outdated: false,
             fingerprint: None,
             announced: None,
         };

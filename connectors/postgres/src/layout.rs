@@ -26,6 +26,8 @@ pub(crate) enum Phase {
     Altered,
     /// The `create` after those changes.
     Settled,
+    /// A change that a later snapshot will replace. A log needs it, and a copy skips it.
+    Outdated,
 }
 
 /// One table.

@@ -110,6 +110,9 @@ pub(super) struct Progress {
     floor: Option<u64>,
     /// Rows with that value are complete; without an incremental column, all rows have been read.
     closed: bool,
+    /// The number of rows that had that value when it was closed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tied: Option<u64>,
     /// Hash of the expression that made the digests.
     digest_of: u64,
     /// Without an incremental column: the sum of the hashes of the rows read.
@@ -167,7 +170,7 @@ impl Progress {
     fn move_to(&mut self, value: &str) {
         value.clone_into(self.value.get_or_insert_default());
         self.seen.clear();
-        (self.floor, self.closed) = (None, false);
+        (self.floor, self.closed, self.tied) = (None, false, None);
     }
 }
 
@@ -257,6 +260,7 @@ impl Query<'_> {
             (self.at.seen, self.at.floor) = (Vec::new(), None);
         }
         self.warn_if_behind(column).await?;
+        self.check_closed(column).await?;
         if self.at.seen.is_empty() && self.at.floor.is_none() {
             self.at.style.clone_from(&self.style);
         }
@@ -274,6 +278,7 @@ impl Query<'_> {
             if let Some(greatest) = self.connection.value(&greatest).await? {
                 if self.at.value.as_ref() != Some(&greatest) {
                     self.await_open_transactions().await?;
+                    self.check_closed(column).await?;
                 }
                 if let Some(value) = self.at.value.as_deref().map(literal)
                     && !self.at.closed
@@ -306,6 +311,22 @@ impl Query<'_> {
         Ok(())
     }
 
+    /// Fails if rows have been added to a value that has too many to tell which are new.
+    async fn check_closed(&self, column: &str) -> Result<()> {
+        let Some((tied, value)) = self.at.tied.zip(self.at.value.as_deref()) else { return Ok(()) };
+        let count = format!("SELECT count(*) FROM {} WHERE {column} = {}", self.from, literal(value));
+        if !self.connection.is(&format!("({count}) > {tied}")).await? {
+            return Ok(());
+        }
+        let message = format!(
+            "new rows have {column} = {value}, like {tied} that were read; above {TIES}, they cannot be told apart"
+        );
+        Err(Error::bad_input(codes::POSTGRES_QUERY_CHANGED, message).in_split(&self.feed.server.place).help(
+            "give the new rows a greater value; or choose a finer column for `incremental`, such as a serial key, and \
+             read all rows again with `--reset`",
+        ))
+    }
+
     /// Reads the rows with the position's value. Digests depend on the time zone, so it is the one in which they were made.
     async fn read_ties(&mut self, condition: &str, column: &str, digest: &str) -> Result<()> {
         if self.at.style == self.style {
@@ -330,7 +351,7 @@ impl Query<'_> {
             width + 2
         );
         let mut rows = self.connection.stream(&query).await?;
-        let (mut texts, mut last, mut copy) = (Texts::new(width), (0, 0), 0);
+        let (mut texts, mut last, mut copy, mut of_value) = (Texts::new(width), (0, 0), 0, 0);
         while let Some(row) = rows.next().await? {
             let digest = row.get(width + 1).and_then(|hex| u64::from_str_radix(hex.get(..16)?, 16).ok());
             let rank = row.get(width + 3).and_then(|rank| rank.parse::<u64>().ok());
@@ -339,6 +360,7 @@ impl Query<'_> {
                 self.at.move_to(row.get(width).unwrap_or_default());
                 self.at.style.clone_from(&self.style);
             }
+            of_value = if rank == last.0 { of_value + 1 } else { 1 };
             copy = if std::mem::replace(&mut last, (rank, digest)) == last { copy + 1 } else { 0 };
             if self.at.admits(digest, copy) {
                 texts.push(|at| row.get(at));
@@ -351,9 +373,9 @@ impl Query<'_> {
             let value = self.at.value.as_deref().unwrap_or("null");
             tracing::warn!(
                 value,
-                "over {TIES} rows share a value of `incremental`: rows that get this value from now on are not read"
+                "over {TIES} rows share a value of `incremental`: rows that get this value from now on cannot be read"
             );
-            (self.at.closed, self.at.seen) = (true, Vec::new());
+            (self.at.closed, self.at.seen, self.at.tied) = (true, Vec::new(), Some(of_value));
         } else if texts.rows == 0 {
             return Ok(());
         }

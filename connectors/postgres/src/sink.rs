@@ -14,6 +14,7 @@ mod ledger;
 mod lines;
 mod many;
 mod merge;
+mod rejected_keys;
 mod sequences;
 mod target;
 mod truncations;
@@ -141,13 +142,21 @@ impl Settings {
             && !self.key.contains(column)
     }
 
-    /// Warns that a table that the sink has written is gone.
-    fn warn_of_loss(&self) {
+    /// Reports that a table that the sink has written is gone. Only appended rows make sense without the earlier ones.
+    fn report_loss(&self) -> Result<()> {
+        if self.mode != WriteMode::Append {
+            let message =
+                format!("the table {} was dropped or renamed, and would lack its earlier rows", self.table);
+            return Err(Error::bad_input(codes::POSTGRES_NO_TABLE, message).in_split(&self.server.place).help(
+                "restore it, or write all rows again with `--reset`; to continue with only new rows, create it yourself",
+            ));
+        }
         tracing::warn!(
             "the table {} was dropped or renamed, and is created again without its earlier rows: to write all rows again, drop it and use \
              `--reset`",
             self.table
         );
+        Ok(())
     }
 
     /// Opens a session whose commits are durable, and whose locks expire soon if the process freezes.

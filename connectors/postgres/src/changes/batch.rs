@@ -20,6 +20,7 @@ use super::{
 use crate::catalog::Table;
 use crate::codes;
 use crate::connection::Connection;
+use crate::layout::Phase;
 use crate::rows::{BATCH_BYTES, Texts, Untyped};
 use crate::sql::{joined, list, literal, names, nullable, quoted};
 
@@ -135,8 +136,9 @@ impl<'a> Pending<'a> {
     /// Removes the changes with an enum label that has since been renamed, and returns their tables.
     pub(super) fn remove_unknown_labels(&mut self, many: &Many) -> Vec<&'a Table> {
         let is_unknown = |change: &mut Change<'a>| {
-            let Relation { table, planned, .. } = &*change.relation;
-            !many.described[&table.oid].knows_labels(|column| change.text(planned[column]?))
+            let Relation { table, planned, phase, .. } = &*change.relation;
+            *phase != Some(Phase::Outdated)
+                && !many.described[&table.oid].knows_labels(|column| change.text(planned[column]?))
         };
         self.changes.extract_if(.., is_unknown).map(|change| change.relation.table).collect()
     }

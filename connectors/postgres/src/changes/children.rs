@@ -70,6 +70,15 @@ impl Observation {
         Ok(Self { lsn, found, fingerprints, attached })
     }
 
+    /// Fails for a partition whose changes PostgreSQL does not send, unless the user accepts that.
+    pub(super) fn check_logged(&self, session: &Session<'_>) -> Result<()> {
+        let mut tables = session.tables.iter().filter(|_| !session.settings.ignore_unsent_changes);
+        let Some(message) = tables.find_map(|table| unlogged(&self.found, table)) else { return Ok(()) };
+        Err(Error::bad_input(codes::POSTGRES_UNSENT_CHANGES, message)
+            .in_split(&session.connection.server.place)
+            .help("if the targets need not follow them, set `ignoreUnsentChanges: true` in the source"))
+    }
+
     /// Makes these the known children and fingerprint of a table.
     pub(super) fn record(&self, table: &Table, followed: &mut Followed) {
         followed.fingerprint = self.fingerprints.get(&table.oid).cloned();
@@ -80,6 +89,9 @@ impl Observation {
     /// Fails if rows have changed outside the stream, and records the new state otherwise. Call once the stream has
     /// reached [`Self::lsn`], so that it has shown whether a whole table was truncated.
     pub(super) fn compare(&self, session: &Session<'_>, at: &mut Progress) -> Result<()> {
+        if at.until.is_none() {
+            self.check_logged(session)?;
+        }
         for table in &session.tables {
             let followed = at.of(table);
             let why = self.difference(session, table, followed);
@@ -172,13 +184,7 @@ pub(super) async fn warnings(connection: &Connection, tables: &[Table]) -> Resul
             warnings.extend(inheritance(table, below(&found, table), tables));
             continue;
         }
-        let unlogged = names(below(&found, table).filter(|found| found.unlogged).map(|found| &found.child));
-        if !unlogged.is_empty() {
-            warnings.push(format!(
-                "PostgreSQL sends no changes of the unlogged or foreign partitions of `{name}`: {unlogged}. Make them \
-                 logged tables, or read the table with `mode: query`"
-            ));
-        }
+        warnings.extend(unlogged(&found, table));
         if !table.indexes.iter().any(|index| index.primary && index.key.is_some()) {
             warnings.push(format!(
                 "`{name}` has no primary key for new partitions to inherit: give each a primary key or `REPLICA \
@@ -194,6 +200,18 @@ pub(super) async fn warnings(connection: &Connection, tables: &[Table]) -> Resul
         }
     }
     Ok(warnings)
+}
+
+/// The message about a table's partitions that are not in the WAL.
+fn unlogged(found: &[Found], table: &Table) -> Option<String> {
+    let unlogged = names(below(found, table).filter(|found| found.unlogged).map(|found| &found.child));
+    (table.partitioned && !unlogged.is_empty()).then(|| {
+        format!(
+            "PostgreSQL sends no changes of the unlogged or foreign partitions of `{}`: {unlogged}. Make them \
+             logged tables, or read the table with `mode: query`",
+            table.name
+        )
+    })
 }
 
 /// The warning about those of a table's children that are not read.

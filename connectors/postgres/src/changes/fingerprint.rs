@@ -26,6 +26,9 @@ const TYPES: &str = "
 pub(super) struct Fingerprint {
     /// Its file, which a rewrite or a truncation replaces. `None` after a truncation that the stream has delivered.
     pub(super) file: Option<u32>,
+    /// Its TOAST table, if it has one. `ALTER TABLE` replaces that in a rewrite; `TRUNCATE` and `VACUUM FULL` do not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    toast: Option<u32>,
     /// By column number: the transaction that last altered it, and a hash of its type.
     pub(super) columns: BTreeMap<i16, (u32, i32)>,
     /// The result of [`TYPES`], by object id.
@@ -50,7 +53,7 @@ impl Fingerprint {
         let keyless =
             session.tables.iter().filter(|table| many.is_some_and(|many| !many.has_identity(table)));
         let query = format!(
-            "SELECT c.oid::int8, json_build_object('file', relfilenode::int8, 'types', ({TYPES}),
+            "SELECT c.oid::int8, json_build_object('file', relfilenode::int8, 'toast', nullif(reltoastrelid, 0)::int8, 'types', ({TYPES}),
                 'columns', (SELECT coalesce(json_object_agg(attnum, ARRAY[xmin::text::int8, hashtext(atttypid || ' ' || atttypmod)]), '{{}}')
                     FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
                 'unsent', (SELECT sum(pg_stat_get_tuples_updated(part) + pg_stat_get_tuples_deleted(part))
@@ -76,7 +79,9 @@ impl Fingerprint {
             return Some("it has no replica identity, and rows were updated or deleted".to_owned());
         }
         // `VACUUM FULL` changes only the file, and a new default only the column.
-        self.file.filter(|_| self.file != now.file)?;
+        let (before, after) =
+            if self.toast.is_some() { (self.toast, now.toast) } else { (self.file, now.file) };
+        before.filter(|_| before != after)?;
         let generated = table.columns.iter().filter(|column| column.generated && !is_merged);
         let column = table.replicated().chain(generated).find(|column| {
             let (before, now) = (self.columns.get(&column.number), now.columns.get(&column.number));

@@ -42,7 +42,7 @@ impl<'a> Relation<'a> {
     pub(super) fn separate(
         table: &'a Table,
         name: String,
-        Followed { copied, again, .. }: &Followed,
+        Followed { copied, again, outdated, .. }: &Followed,
         columns: Vec<Attribute>,
     ) -> Result<Self> {
         let number = |name: &String| columns.iter().position(|column| column.name == *name);
@@ -55,7 +55,7 @@ impl<'a> Relation<'a> {
             reread: Vec::new(),
             extra: Vec::new(),
             error: None,
-            phase: again.then_some(Phase::Rebuild),
+            phase: again.then_some(Phase::Rebuild).or(outdated.then_some(Phase::Outdated)),
             table,
             name,
             columns,

@@ -102,6 +102,9 @@ impl<'a> Session<'a> {
         session.forget_others(at);
         at.timeline = Some(history.timeline);
         let observation = Observation::take(&session, at).await?;
+        if !(first && is_job) {
+            observation.check_logged(&session)?;
+        }
         if first {
             (at.system, at.lsn) = (history.system, session.create_slot().await?);
         } else {
@@ -152,7 +155,7 @@ impl<'a> Session<'a> {
             if self.many.is_some()
                 && let Some(why) = observation.difference(self, table, followed)
             {
-                followed.copy_again(table, &why);
+                followed.copy_after_changes(table, &why, self.has_phases);
             }
             let is_new = followed.children.is_none() || followed.copied == Copied::Nothing;
             if is_new || self.many.is_some() {

@@ -84,12 +84,8 @@ impl Snapshot {
         connection.run(&format!("{BEGIN}; SET TRANSACTION SNAPSHOT {}; {ALL_ROWS}", literal(&name))).await?;
         let snapshot = Self { connection, lsn: parse_lsn(&lsn)? };
         if let Some(many) = &session.many {
-            let oids = at
-                .tables
-                .values()
-                .filter(|table| table.copied != Copied::All)
-                .map(|table| table.oid)
-                .collect();
+            let oids =
+                at.tables.values().filter(|table| table.needs_snapshot()).map(|table| table.oid).collect();
             many.check(&snapshot.connection, &oids).await?;
             many.check_labels(&snapshot.connection).await?;
             return Ok(snapshot);
@@ -134,8 +130,11 @@ impl Snapshot {
     ) -> Result<()> {
         self.connection.run("SAVEPOINT unlocked").await?;
         for table in tables {
-            if at.of(table).copied == Copied::All {
+            if !at.of(table).needs_snapshot() {
                 continue;
+            }
+            if at.of(table).outdated {
+                at.of(table).discard();
             }
             if many.is_some() {
                 self.connection.run("ROLLBACK TO unlocked").await?;
@@ -219,7 +218,7 @@ pub(super) async fn announce(
     let mut any = false;
     for table in &session.tables {
         let (followed, version) = (at.of(table), Some(many.version(table)));
-        if followed.copied != Copied::Nothing && followed.announced != version {
+        if followed.copied != Copied::Nothing && !followed.outdated && followed.announced != version {
             if phase == Phase::Altered {
                 // The definition must not be newer than the decision against a new snapshot.
                 many.check(&session.connection, &[table.oid].into()).await?;

@@ -71,6 +71,7 @@ pub(super) async fn follow(
         last_described: None,
         announced: BTreeMap::new(),
         unexplained: Vec::new(),
+        without_partition: Vec::new(),
         described: BTreeMap::new(),
         relations: BTreeMap::new(),
         transaction: None,
@@ -107,6 +108,8 @@ struct Stream<'a> {
     announced: BTreeMap<u32, u32>,
     /// Those of them whose changes do not fit their definition.
     unexplained: Vec<&'a Table>,
+    /// Those with a change in a partition that they no longer have.
+    without_partition: Vec<&'a Table>,
     /// Columns and keys announced by the server. They are checked at the first change that is not skipped.
     described: BTreeMap<u32, (Vec<Attribute>, Option<Vec<usize>>)>,
     /// The table that the previous message has described. A partition is described after its root.
@@ -133,7 +136,7 @@ impl<'a> Stream<'a> {
                     self.catch_up()?;
                     return self.flush().await;
                 }
-                if self.pending.is_full(self.feed.batch_rows()) || !self.unexplained.is_empty() {
+                if self.pending.is_full(self.feed.batch_rows()) || self.needs_snapshot() {
                     self.flush().await?;
                     due = None;
                 }
@@ -185,6 +188,10 @@ impl<'a> Stream<'a> {
             many.check_labels(connection).await?;
             self.unexplained.extend(self.pending.remove_unknown_labels(many));
         }
+        for table in &self.without_partition {
+            let why = "a partition was detached or dropped";
+            self.at.of(table).copy_after_changes(table, why, self.session.has_phases);
+        }
         for table in &self.unexplained {
             self.at.of(table).copy_again(table, "it was altered more than once since it was last read");
         }
@@ -224,7 +231,11 @@ impl<'a> Stream<'a> {
         let rows = std::mem::take(&mut self.pending).into_rows(self.session).await?;
         self.sent = self.at.lsn;
         super::send(self.feed, rows, self.at).await?;
-        self.unexplained.is_empty().then_some(()).ok_or_else(altered)
+        if self.needs_snapshot() { Err(altered()) } else { Ok(()) }
+    }
+
+    fn needs_snapshot(&self) -> bool {
+        !self.unexplained.is_empty() || !self.without_partition.is_empty()
     }
 
     fn take(&mut self, message: Message) -> Result<()> {
@@ -300,9 +311,16 @@ impl<'a> Stream<'a> {
                 let (columns, key) = described;
                 self.announced.extend(self.transaction.map(|transaction| (oid, transaction.xid)));
                 let is_gone = partition.is_some_and(|partition| !many.has_partition(table, partition));
-                if is_gone || !shape.explains(table, &columns, key.as_deref()) {
+                if !shape.explains(table, &columns, key.as_deref()) {
                     self.unexplained.push(table);
                     return Ok(None);
+                }
+                if is_gone && !followed.outdated && !self.session.settings.ignore_unsent_changes {
+                    self.without_partition.push(table);
+                    if !self.session.has_phases || followed.copied != Copied::All {
+                        return Ok(None);
+                    }
+                    followed.outdated = true;
                 }
                 Relation::separate(table, many.described[&oid].name.clone(), followed, columns)?
             } else {

@@ -18,6 +18,7 @@ use super::key_range::KeyRange;
 use super::ledger::Ledger;
 use super::lines::Action;
 use super::merge::{BATCH, apply};
+use super::rejected_keys::{self, Change};
 use super::target::Target;
 use super::unchanged::load;
 use super::validation::{self, Validation};
@@ -118,7 +119,7 @@ impl Publisher {
         };
         if let Ok(target) = &target {
             if !target.existed {
-                self.settings.warn_of_loss();
+                self.settings.report_loss()?;
             }
             if target.mode == WriteMode::Append
                 && !target.rules.rewrites
@@ -135,10 +136,15 @@ impl Publisher {
         for part in staged {
             let batches = self.staging.get(part).await?;
             // Rows that can conflict are written in the same batches as in the dry run.
-            for rows in
+            for mut rows in
                 if target.as_ref().is_ok_and(Target::rows_interact) { batches } else { regrouped(batches)? }
             {
+                if let Some(target) = target.as_ref().ok().filter(|_| many::is_replay(&self.context)) {
+                    let changes = Change::all(&self.settings, &rows, None, &target.key)?;
+                    rows = rejected_keys::current(connection, &self.settings, rows, &changes).await?;
+                }
                 let refused = match &target {
+                    _ if rows.num_rows() == 0 => continue,
                     Ok(target) if copy_new(connection, target, &rows).await? => Refused::new(),
                     Ok(target) => {
                         merge(connection, target, &rows, std::mem::replace(&mut used, true)).await?
@@ -255,7 +261,7 @@ impl Committer for Publisher {
         let has_written = entry.epoch > self.context.forgotten;
         let recreates = self.settings.create && !self.settings.has_many();
         if has_written && recreates && !connection.is(&self.settings.table.exists()).await? {
-            self.settings.warn_of_loss();
+            self.settings.report_loss()?;
         }
         if let Some(refused) = self.ledger.refused_so_far(&connection).await? {
             tracing::warn!(sink = %self.context.name, "{refused}");

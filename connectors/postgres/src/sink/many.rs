@@ -56,12 +56,12 @@ pub(super) async fn check_rights(connection: &Connection, settings: &Settings) -
     Ok(is_replica)
 }
 
-fn is_replay(context: &SinkContext) -> bool {
+pub(super) fn is_replay(context: &SinkContext) -> bool {
     context.pipeline.name.contains(REPLAY)
 }
 
 /// A text column, or nulls if a step has dropped it.
-fn texts(rows: &RecordBatch, name: &str) -> Result<StringViewArray> {
+pub(super) fn texts(rows: &RecordBatch, name: &str) -> Result<StringViewArray> {
     let Some(column) = rows.column_by_name(name) else {
         return Ok(StringViewArray::new_null(rows.num_rows()));
     };

@@ -195,7 +195,7 @@ fn columns(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<(u
                 )
                 .help("`mode: changes` applies them to the table, deletes included"));
             }
-            None => return Err(no_column(table, schema, field)),
+            None => return Err(no_column(table, schema, field, settings.mode)),
         }
     }
     if let Some(column) =
@@ -210,17 +210,22 @@ fn columns(settings: &Settings, schema: &Schema, table: &Table) -> Result<Vec<(u
     Ok(columns)
 }
 
-fn no_column(table: &Table, schema: &Schema, field: &Field) -> Error {
+fn no_column(table: &Table, schema: &Schema, field: &Field, mode: WriteMode) -> Error {
     let (name, of) = (field.name(), &table.name);
     let is_meant =
         |other: &&String| other.to_lowercase() == name.to_lowercase() && schema.index_of(other).is_err();
     let help = match table.columns.iter().map(|column| &column.name).find(is_meant) {
         Some(meant) => format!("it has `{meant}`: add the step `rename: {{{name}: {meant}}}`"),
         None => format!(
-            "drop or rename it in a step, or run `ALTER TABLE {} ADD {} {}`",
+            "drop or rename it in a step, or run `ALTER TABLE {} ADD {} {}`{}",
             of.sql(),
             quoted(name),
-            declaration(field).unwrap_or_default()
+            declaration(field).unwrap_or_default(),
+            if mode == WriteMode::Changes {
+                ", with the `DEFAULT` that the source's column was added with"
+            } else {
+                ""
+            }
         ),
     };
     Error::bad_input(codes::POSTGRES_TABLE_MISFIT, format!("the table `{of}` has no column `{name}`"))

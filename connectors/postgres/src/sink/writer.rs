@@ -19,7 +19,9 @@ use super::Settings;
 use super::dry_run::DryRun;
 use super::ledger::Ledger;
 use super::lines::Action;
+use super::many::is_replay;
 use super::merge::{BATCH, load};
+use super::rejected_keys::{Change, RejectedKeys};
 use super::target::Target;
 use super::truncations::{Arrivals, Routes};
 use super::validation::{self, Validation};
@@ -40,6 +42,8 @@ pub(super) struct Writer {
     ledger: Ledger,
     had_table: bool,
     routes: Routes,
+    /// `None` in a replay.
+    rejected: Option<RejectedKeys>,
     /// Dropped after any failure, which rolls back its transaction.
     session: Option<(Connection, DryRun)>,
     /// When the table's definition was read in this epoch.
@@ -70,6 +74,7 @@ impl Writer {
             ledger: Ledger::new(&settings, &context.pipeline, &context.name),
             had_table: false,
             routes: Routes::default(),
+            rejected: None,
             session: None,
             described: None,
             outage: Outage::default(),
@@ -82,7 +87,11 @@ impl Writer {
             settings,
             staging,
         };
-        writer.session = Some(writer.take_session().await?);
+        let session = writer.take_session().await?;
+        if !is_replay(context) {
+            writer.rejected = Some(RejectedKeys::read(&session.0, &writer.settings).await?);
+        }
+        writer.session = Some(session);
         Ok(writer)
     }
 
@@ -105,7 +114,7 @@ impl Writer {
         self.note_published(self.ledger.begin(&connection).await?.epoch);
         let target = Target::open(&connection, &self.settings, &self.schema).await?;
         if std::mem::replace(&mut self.had_table, true) && !target.existed {
-            self.settings.warn_of_loss();
+            self.settings.report_loss()?;
         }
         let trial = self.dry_run(&connection, target).await?;
         connection.run("COMMIT").await?;
@@ -170,6 +179,18 @@ impl Writer {
         self.recalled = self.taken;
         let (connection, trial) = self.take_session().await?;
         Ok((Validation::Table, connection, trial))
+    }
+
+    /// Finds the rejected rows, and records what their replay must know.
+    async fn check(&mut self, rows: &RecordBatch, arrivals: &Arrivals) -> Result<Refused> {
+        let refused = self.all_refused(rows, arrivals).await?;
+        if let Some(rejected) = self.rejected.as_mut().filter(|keys| keys.are_affected(&refused)) {
+            let (connection, trial) = self.session.take().expect("a dry run that succeeds keeps its session");
+            let changes = Change::all(&self.settings, rows, None, &trial.target.key)?;
+            rejected.record(&connection, &self.settings, &changes, &refused).await?;
+            self.session = Some((connection, trial));
+        }
+        Ok(refused)
     }
 
     /// The truncations that are out of order, and the other rows that the table rejects.
@@ -244,7 +265,7 @@ impl Sink for Writer {
         let (rows, origin) = batch.into_parts();
         let arrivals = Arrivals::of(&self.settings, &rows, &origin)?;
         let refused = loop {
-            match self.all_refused(&rows, &arrivals).await {
+            match self.check(&rows, &arrivals).await {
                 Ok(refused) => break refused,
                 Err(error) => tokio::time::sleep(self.outage.pause(&self.settings.server, error)?).await,
             }

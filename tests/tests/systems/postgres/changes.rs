@@ -239,10 +239,11 @@ fn a_copy_follows_its_columns_and_says_what_it_has_lost() {
         db.assert_same("t", "copy");
     }
     db.sql("DROP TABLE copy");
-    assert!(rig.ok(&["run", MANIFEST]).stderr.contains("without its earlier rows"));
-    db.sql("DROP TABLE copy");
+    for _ in 0..2 {
+        assert!(rig.refused(&["run", MANIFEST]).contains("would lack its earlier rows"));
+    }
     let said = rig.ok(&["run", MANIFEST, "--reset"]).stderr;
-    assert!(said.contains("is taken over") && !said.contains("without its earlier rows"), "{said}");
+    assert!(said.contains("is taken over") && !said.contains("its earlier rows"), "{said}");
     db.assert_same("t", "copy");
 }
 

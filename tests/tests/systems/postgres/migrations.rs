@@ -143,6 +143,72 @@ fn rejected_rows_are_dead_letters_and_can_be_replayed() {
 }
 
 #[test]
+fn a_replay_undoes_no_newer_change() {
+    for is_merged in [false, true] {
+        let (db, copy, rig) =
+            job("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (0, -1), (9, 9)");
+        copy.sql("CREATE TABLE t (id int PRIMARY KEY, v int CHECK (v > 0))");
+        if is_merged {
+            let text = std::fs::read_to_string(rig.path(MANIFEST)).unwrap();
+            std::fs::write(rig.path(MANIFEST), text.replace("public.*", "t").replace("{_table}", "t"))
+                .unwrap();
+        }
+        for sql in [
+            "",
+            "TRUNCATE t; INSERT INTO t SELECT generate_series(1, 5), -1; UPDATE t SET v = 1 WHERE id = 1",
+            "UPDATE t SET v = 2 WHERE id = 2; DELETE FROM t WHERE id = 3; UPDATE t SET v = -4 WHERE id = 4",
+        ] {
+            db.sql(sql);
+            rig.ok(&RUN);
+        }
+        assert_eq!(rig.letters().len(), 7);
+        copy.sql("ALTER TABLE t DROP CONSTRAINT t_v_check");
+        rig.replay();
+        assert_eq!(copy.sql("TABLE t ORDER BY id"), ["1|1", "2|2", "4|-4", "5|-1"]);
+    }
+}
+
+#[test]
+fn a_log_gets_the_unread_changes_before_a_new_snapshot() {
+    let db = Database::with(
+        "CREATE TABLE a (id int PRIMARY KEY, v text); CREATE TABLE p (id int PRIMARY KEY) PARTITION BY LIST (id);
+        CREATE TABLE p1 PARTITION OF p FOR VALUES IN (1); CREATE TABLE p2 PARTITION OF p FOR VALUES IN (2)",
+    );
+    let (rig, source) = (Rig::new(Form::Run, &[]), db.settings(json!({"tables": ["public.*"]})));
+    rig.manifest(&format!(
+        "mode: job\nparallelism: 1\nsource: {{name: in, postgres: {source}}}\nsink: {{stdout: {{format: lines}}}}
+steps: [{{sql: \"SELECT _change || regexp_replace(_row, '[^0-9]', '', 'g') AS line FROM input WHERE _change <> 'create'\"}}]"
+    ));
+    for (sql, expected) in [
+        ("", ""),
+        ("TRUNCATE a; INSERT INTO a VALUES (1); ALTER TABLE a ADD n int", "truncate insert1"),
+        ("VACUUM FULL a; ALTER TABLE a ALTER n SET DEFAULT 0", ""),
+        ("UPDATE a SET n = 2; ALTER TABLE a ALTER n TYPE int USING 3", "update12 truncate insert13"),
+        ("INSERT INTO p VALUES (1), (2); DROP TABLE p1", "insert1 insert2 truncate insert2"),
+        (
+            "CREATE TABLE p3 PARTITION OF p DEFAULT; INSERT INTO p VALUES (3), (4); DROP TABLE p3",
+            "insert3 insert4 truncate insert2",
+        ),
+    ] {
+        sql.split("; ").for_each(|statement| drop(db.sql(statement)));
+        assert_eq!(Vec::from_iter(rig.ok(&RUN).stdout.lines()).join(" "), expected, "{sql}");
+    }
+}
+
+#[test]
+fn a_job_stops_at_rows_that_are_not_logged() {
+    let (db, copy, rig) = job("CREATE TABLE p (id int PRIMARY KEY) PARTITION BY LIST (id)");
+    rig.ok(&RUN);
+    for (name, columns, root) in [("t", "(id int PRIMARY KEY)", "t"), ("p1", "PARTITION OF p DEFAULT", "p")] {
+        db.sql(&format!("CREATE UNLOGGED TABLE {name} {columns}; INSERT INTO {name} VALUES (1)"));
+        assert!(rig.refused(&RUN).contains("postgres-unsent-changes"));
+        db.sql(&format!("ALTER TABLE {name} SET LOGGED"));
+        rig.ok(&RUN);
+        assert_equal(&db, &copy, root);
+    }
+}
+
+#[test]
 fn a_table_without_an_identity_is_copied_again_after_a_delete() {
     let (db, copy, rig) = job("CREATE TABLE t AS SELECT generate_series(1, 3) AS n");
     rig.ok(&RUN);

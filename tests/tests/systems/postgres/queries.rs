@@ -38,6 +38,10 @@ fn ties_and_late_commits_are_read_once() {
     reading.interrupt();
     rows.extend([reading.rest(), reading.rest()].concat());
     crate::systems::rig::assert_each_once(rows.iter().map(|id| id.parse().unwrap()), 13_000);
+    db.sql("INSERT INTO t SELECT 13000, max(at) FROM t");
+    assert_eq!(reading.failure(), "postgres-query-changed");
+    db.sql("UPDATE t SET at = now() WHERE id = 13000");
+    assert_eq!(reading.rest(), ["13000"]);
 
     let mut once = Reading::new(db.settings(json!({"query": "SELECT id FROM t ORDER BY id"})), &["id"]);
     once.take(1).unwrap();

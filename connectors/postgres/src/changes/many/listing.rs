@@ -118,7 +118,12 @@ impl Listing {
         for table in self.tables.values() {
             let name = table.table();
             let (why, help, code) = if !table.logged {
-                ("it is unlogged".to_owned(), "run `ALTER TABLE … SET LOGGED`", None)
+                let has_rows = format!("pg_relation_size({}) > 0", table.oid);
+                let is_missed = purpose == Purpose::FirstStart
+                    && self.published.is_none()
+                    && connection.is(&has_rows).await?;
+                let code = is_missed.then_some(codes::POSTGRES_UNSENT_CHANGES);
+                ("it is unlogged".to_owned(), "run `ALTER TABLE … SET LOGGED`", code)
             } else if self.published.as_ref().is_some_and(|published| !published.contains(&table.oid)) {
                 (
                     "the publication lacks it".to_owned(),

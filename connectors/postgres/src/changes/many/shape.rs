@@ -100,12 +100,27 @@ impl Shape {
 }
 
 impl Followed {
-    /// Discards the copied part. The next snapshot starts with a truncation.
+    /// Has the table copied again, in place of its unread changes.
     pub(in crate::changes) fn copy_again(&mut self, table: &Table, why: &str) {
-        if self.copied != Copied::Nothing {
-            tracing::warn!("the table `{}` is copied again, because {why}", table.name);
-            (self.copied, self.again) = (Copied::Nothing, true);
+        self.copy_after_changes(table, why, false);
+    }
+
+    /// Has it copied again. Its unread changes come first if it was complete, and rows can be marked with phases.
+    pub(in crate::changes) fn copy_after_changes(&mut self, table: &Table, why: &str, has_phases: bool) {
+        if self.copied == Copied::Nothing {
+            return;
         }
+        tracing::warn!("the table `{}` is copied again, because {why}", table.name);
+        if has_phases && self.copied == Copied::All {
+            self.outdated = true;
+        } else {
+            self.discard();
+        }
+    }
+
+    /// Discards the copied part. The next snapshot starts with a truncation.
+    pub(in crate::changes) fn discard(&mut self) {
+        (self.copied, self.again, self.outdated) = (Copied::Nothing, true, false);
     }
 }
 

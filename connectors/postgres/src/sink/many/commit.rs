@@ -21,9 +21,9 @@ use crate::changes::MISSING;
 use crate::connection::Connection;
 use crate::layout::Phase;
 use crate::rows::broken;
-use crate::sink::Settings;
 use crate::sink::ledger::Ledger;
 use crate::sink::target::Target;
+use crate::sink::{Settings, rejected_keys};
 use crate::sql::{TableName, quoted};
 
 /// Rejected rows in one statement.
@@ -70,7 +70,11 @@ impl<'a> Commit<'a> {
         staged: &[StagedRef],
     ) -> Result<usize> {
         for part in staged {
-            let Some(rows) = load(staging, part).await? else { continue };
+            let Some(mut rows) = load(staging, part).await? else { continue };
+            if is_replay(self.context) {
+                let changes = piece::changes(self.settings, &piece::split(&rows, true)?.0)?;
+                rows = rejected_keys::current(self.connection, self.settings, rows, &changes).await?;
+            }
             let (pieces, mut refused) = piece::split(&rows, is_replay(self.context))?;
             for piece in &pieces {
                 refused.extend(self.take(piece, &rows).await?);

@@ -10,6 +10,8 @@ use serde::Deserialize;
 
 use super::texts;
 use crate::layout::{Attribute, Layout, Partition, Phase};
+use crate::sink::Settings;
+use crate::sink::rejected_keys::Change;
 
 /// A table of the source.
 #[derive(Clone)]
@@ -101,10 +103,26 @@ pub(super) fn split(rows: &RecordBatch, is_replay: bool) -> Result<(Vec<Piece>, 
             part.indices.iter_mut().for_each(|row| *row += start);
             let Some(row) = marker.or(part.indices.first().copied()) else { continue };
             let mut original = Original::new(definitions.value(row), part.definition.clone());
+            if original.phase == Some(Phase::Outdated) {
+                continue;
+            }
             original.phase = original.phase.filter(|_| !is_replay);
             pieces.push(Piece { original, part, marker });
         }
         start += run.len();
     }
     Ok((pieces, refused))
+}
+
+/// What the rows of these pieces change.
+pub(super) fn changes(settings: &Settings, pieces: &[Piece]) -> Result<Vec<Change>> {
+    let mut all = Vec::new();
+    for Piece { part, .. } in pieces {
+        let table = super::source(&part.definition).to_string();
+        for mut change in Change::all(settings, &part.rows, Some(&table), &part.definition.key)? {
+            change.row = part.indices[change.row];
+            all.push(change);
+        }
+    }
+    Ok(all)
 }

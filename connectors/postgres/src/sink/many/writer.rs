@@ -25,6 +25,7 @@ use crate::rows::broken;
 use crate::server::Outage;
 use crate::sink::Settings;
 use crate::sink::ledger::Ledger;
+use crate::sink::rejected_keys::RejectedKeys;
 use crate::sql::TableName;
 
 /// An epoch is requested after this many dry runs that repeat the unpublished rows.
@@ -42,6 +43,7 @@ pub(in crate::sink) struct Writer {
     known: BTreeMap<TableName, Original>,
     /// For this epoch: what the rows of each table need, or why they cannot be written.
     doubts: BTreeMap<TableName, Result<Doubt, RowError>>,
+    rejected: RejectedKeys,
     outage: Outage,
     staging: Arc<dyn Staging>,
     gathered: Gathered,
@@ -63,6 +65,7 @@ impl Writer {
         let is_replica = check_rights(&connection, &settings).await?;
         connection.run("COMMIT").await?;
         Ok(Self {
+            rejected: RejectedKeys::read(&connection, &settings).await?,
             connection: Some(connection),
             context: context.clone(),
             known: BTreeMap::new(),
@@ -112,6 +115,10 @@ impl Writer {
         if !writable.is_empty() {
             let pieces: Vec<_> = writable.into_iter().map(|(_, piece, _)| piece).collect();
             refused.extend(self.dry_run(&connection, &pieces, rows, &repeated).await?);
+        }
+        if !is_replay(&self.context) && self.rejected.are_affected(&refused) {
+            let changes = piece::changes(&self.settings, pieces)?;
+            self.rejected.record(&connection, &self.settings, &changes, &refused).await?;
         }
         self.connection = Some(connection);
         Ok((refused, markers))

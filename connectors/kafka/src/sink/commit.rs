@@ -244,6 +244,16 @@ impl Committer for Transactions {
         Some(self.ledger.place())
     }
 
+    async fn other_sinks(&mut self) -> Vec<String> {
+        let keys = async { self.ledger.other_keys(&self.topic_id().await?).await }.await.unwrap_or_default();
+        let is_sink =
+            |key: &str, name: &str| self.target.config.transactional_id(&self.context.pipeline, name) == key;
+        keys.iter()
+            .filter_map(|key| key.rsplit('/').nth(1).filter(|name| is_sink(key, name)))
+            .map(str::to_owned)
+            .collect()
+    }
+
     async fn owner(&mut self) -> Result<Option<String>> {
         let state = self.read().await?;
         let is_free = state.entry.life.is_empty() || is_gone(&state, &self.topic_id().await?);

@@ -1,5 +1,6 @@
 //! The ledger: the last committed record with a sink's key, in partition 0 of a compacted topic.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use conveyor_connector_sdk::staged::{Entry, FORMAT};
@@ -145,6 +146,20 @@ impl Ledger {
         reader.try_catch_up().await?.then(|| reader.committed()).transpose()
     }
 
+    /// The keys of the other sinks that have written to the topic with this id.
+    pub(super) async fn other_keys(&self, topic_id: &str) -> Result<Vec<String>> {
+        let mut reader = Reader { others: Some(BTreeMap::new()), ..self.reader() };
+        reader.try_catch_up().await?;
+        let has_written = |record: &LedgerRecord| record.entry.epoch.is_some() && record.topic_id == topic_id;
+        Ok(reader
+            .others
+            .into_iter()
+            .flatten()
+            .filter(|(_, record)| has_written(record))
+            .map(|(key, _)| key)
+            .collect())
+    }
+
     /// A reader that has read nothing yet.
     pub(super) fn reader(&self) -> Reader {
         Reader {
@@ -153,6 +168,7 @@ impl Ledger {
             topic_id: None,
             offset: 0,
             confirmed: None,
+            others: None,
         }
     }
 
@@ -205,6 +221,8 @@ pub(super) struct Reader {
     offset: i64,
     /// The offset of a record that all in-sync replicas have acknowledged. A broker whose log ends before it is stale.
     pub(super) confirmed: Option<i64>,
+    /// The last record of each other key, committed or not, if they are wanted.
+    others: Option<BTreeMap<String, LedgerRecord>>,
 }
 
 impl Reader {
@@ -228,8 +246,8 @@ impl Reader {
             return Err(self.incomplete());
         }
         if self.topic_id != topic.id || !(first..=end).contains(&self.offset) {
-            *self =
-                Self { topic_id: topic.id, offset: first, confirmed: self.confirmed, ..self.ledger.reader() };
+            let (confirmed, others) = (self.confirmed, self.others.take());
+            *self = Self { topic_id: topic.id, offset: first, confirmed, others, ..self.ledger.reader() };
         }
         while self.offset < end {
             let (batches, next) = client.fetch_at(&topic, 0, self.offset, false).await?;
@@ -267,7 +285,12 @@ impl Reader {
                         None => self.history.status = None,
                     }
                 }
-                _ => {}
+                _ => {
+                    if let Some((others, key)) = self.others.as_mut().zip(record.key.as_deref()) {
+                        let last = record.value.and_then(|value| LedgerRecord::parse(&value).ok());
+                        others.insert(String::from_utf8_lossy(key).into_owned(), last.unwrap_or_default());
+                    }
+                }
             }
         }
         Ok(())

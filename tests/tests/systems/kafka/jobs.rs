@@ -10,6 +10,7 @@ use crate::systems::rig::MANIFEST;
 pub(super) const CASES: &[Case<Servers>] = cases![
     hosted_copies_are_faithful,
     copies_keep_partitions_and_settings,
+    a_renamed_sink_of_another_data_directory_is_refused,
     debezium_updates_keep_values_and_move_keys,
     debezium_updates_stop_an_aggregate,
     hosted_patterns_follow_topics,
@@ -62,6 +63,18 @@ fn copies_keep_partitions_and_settings(Servers { peer, .. }: &Servers) {
     peer.produce("crm.people", json!([to(3)]));
     rig.ok(&["run", MANIFEST]);
     assert_eq!(peer.call(json!(["whole", "twin.crm.people"])), peer.call(json!(["whole", "crm.people"])));
+}
+
+fn a_renamed_sink_of_another_data_directory_is_refused(Servers { peer, .. }: &Servers) {
+    peer.create("again", 1);
+    peer.produce("again", json!([record(json!({"n": 1}))]));
+    let spec = copy(peer, "job", "again", ["", "", "schema: {n: int64}"]);
+    job(&spec);
+    let renamed = rig(&spec.replace("name: out", "name: other"));
+    assert_says(&renamed.refused(&["run", MANIFEST]), "rows-again");
+    assert_eq!(peer.numbers("again-out"), [1]);
+    renamed.ok(&["run", MANIFEST, "--accept-state-loss"]);
+    assert_eq!(peer.numbers("again-out"), [1, 1]);
 }
 
 fn debezium_updates_keep_values_and_move_keys(Servers { peer, .. }: &Servers) {
@@ -253,10 +266,6 @@ fn hosted_tables_pass_through_topics(servers @ Servers { peer, url, .. }: &Serve
         job(&flat.replace("name: in", "name: flat")),
     ];
     database.sql(&format!("TRUNCATE orders; {insert} WHERE n > 1; DELETE FROM orders WHERE id = 2"));
-    // Together with the new column, the truncation would look like a rewrite, and the table would be copied again.
-    for writer in &writers {
-        writer.ok(&["run", MANIFEST]);
-    }
     database.sql("ALTER TABLE orders ADD note text; UPDATE orders SET note = 'new'");
     for writer in writers {
         writer.ok(&["run", MANIFEST]);

@@ -2,7 +2,8 @@
 //!
 //! A step numbers the rows of a record as they arrive, so they must arrive together. Where an edge may have divided them,
 //! each is labelled with its number and so becomes a record of its own. And where branches of one source meet on the way
-//! to a sink that recognizes repeated rows by their identity, all but the first are labelled.
+//! to a sink that recognizes repeated rows by their identity, all but the first are labelled. Steps that order rows by
+//! identity compare labels last.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,7 @@ use crate::partition::hash_key;
 use crate::topology::reaches;
 
 /// Starts a label.
-const START: char = '\u{1f}';
+pub(crate) const START: char = '\u{1f}';
 /// In a label, precedes the number of the row.
 const ROW: char = '.';
 
@@ -73,6 +74,16 @@ impl Labels {
                 own.is_expanded |= from.is_expanded;
                 own.is_divided |= is_divided && !numbers;
             }
+            let mut right = BTreeSet::new();
+            for (index, edge) in plan.edges.iter().enumerate() {
+                if edge.to == node.id && edge.port() == Port::Right {
+                    let roots = &outputs[edge.from.0 as usize].roots;
+                    if !right.is_disjoint(roots) && tells_branches_apart(plan, node) {
+                        labels.insert(index, Label { number: labels.len(), of_branch: true, of_rows: false });
+                    }
+                    right.extend(roots);
+                }
+            }
             own.roots.extend(inputs.is_empty().then_some(node.id));
             outputs.push(own);
         }
@@ -114,10 +125,10 @@ fn orders(node: &Node) -> bool {
     node.steps.iter().any(|step| orders(step) && step.op.keyword() != Aggregate::KEYWORD)
 }
 
-/// Not before a step that orders by identity, since its results would change.
+/// Whether a sink after this node may recognize repeated rows by their identity.
 fn tells_branches_apart(plan: &Plan, node: &Node) -> bool {
     let repeats = |node: &Node| matches!(&node.output, NodeOutput::Sink(sink) if sink.delivery == Delivery::AtLeastOnce);
-    reaches(plan, node.id, repeats) && !reaches(plan, node.id, orders)
+    reaches(plan, node.id, repeats)
 }
 
 fn map_rows(batch: Batch, map: impl Fn(RowRef) -> RowRef) -> Batch {

@@ -8,12 +8,13 @@ use conveyor_model::origin::{NO_MARK, RowIds};
 use conveyor_model::{Batch, Origin, Result};
 
 use super::layout::{conform, kernel};
+use crate::edge::labels;
 
 /// Columns that [`schema`] adds.
 const ADDED: usize = 4;
 
-/// Source and split by rank within the batch, position, number within the record.
-pub(super) type OrderKey = (u32, u64, u32);
+/// Source and split by rank within the batch, position, number within the record, and rank with the labels.
+pub(super) type OrderKey = (u32, u64, u32, u32);
 
 /// A step's columns, made nullable, followed by the origin columns.
 pub(super) fn schema(rows: &SchemaRef) -> SchemaRef {
@@ -88,16 +89,17 @@ pub(super) fn read(saved: &RecordBatch, rows: &SchemaRef) -> Result<Batch> {
 
 /// One sort key per row: by split name, then by position within the split.
 pub(super) fn order_keys(origin: &Origin) -> Vec<OrderKey> {
-    let mut names: Vec<_> = origin.segments().iter().map(|s| (&s.source, &s.split)).collect();
+    let mut names: Vec<_> = origin.segments().iter().map(|s| (&s.source, &*s.split)).collect();
     names.sort_unstable();
     names.dedup();
     let mut keys = Vec::with_capacity(origin.len());
     let mut places = Vec::new();
     for segment in origin.segments() {
-        let rank = names.partition_point(|name| *name < (&segment.source, &segment.split)) as u32;
+        let rank = |split: &str| names.partition_point(|name| *name < (&segment.source, split)) as u32;
+        let (plain, labelled) = (rank(labels::plain(&segment.split)), rank(&segment.split));
         places.clear();
         push_places(&segment.rows, &mut places);
-        keys.extend(places.iter().map(|&(position, sub)| (rank, position, sub)));
+        keys.extend(places.iter().map(|&(position, sub)| (plain, position, sub, labelled)));
     }
     keys
 }

@@ -9,6 +9,7 @@ use arrow::datatypes::{DataType, Field, UInt32Type, UInt64Type};
 use conveyor_model::Origin;
 use conveyor_model::origin::RowIds;
 
+use crate::edge::labels;
 use crate::partition::hash_key;
 
 /// Between the names of source and split. It sorts first, so the text sorts as the pair does.
@@ -52,7 +53,7 @@ pub(crate) fn columns(origin: &Origin) -> [ArrayRef; 3] {
 
 /// The inverse of [`columns`].
 pub(crate) fn origin(columns: &[ArrayRef]) -> Origin {
-    let Identities { names, splits, positions, subs } = Identities::new(columns);
+    let Identities { names, splits, positions, subs, .. } = Identities::new(columns);
     let mut parsed: Vec<Option<(Arc<str>, Arc<str>)>> = vec![None; names.len()];
     let (mut parts, mut from) = (Vec::new(), 0);
     for run in splits.chunk_by(|&a, &b| a == b || names.value(a as usize) == names.value(b as usize)) {
@@ -75,28 +76,33 @@ pub(crate) struct Identities {
     splits: ScalarBuffer<u32>,
     positions: ScalarBuffer<u64>,
     subs: ScalarBuffer<u32>,
+    has_labels: bool,
 }
 
 impl Identities {
     pub(crate) fn new(columns: &[ArrayRef]) -> Self {
         let splits = columns[0].as_dictionary::<UInt32Type>();
+        let names = splits.values().as_string::<i32>().clone();
         Self {
-            names: splits.values().as_string::<i32>().clone(),
+            has_labels: names.value_data().contains(&(labels::START as u8)),
+            names,
             splits: splits.keys().values().clone(),
             positions: columns[1].as_primitive::<UInt64Type>().values().clone(),
             subs: columns[2].as_primitive::<UInt32Type>().values().clone(),
         }
     }
 
-    /// A row's identity, which sorts as its `RowRef` does.
-    pub(crate) fn get(&self, row: usize) -> (&str, u64, u32) {
-        (self.names.value(self.splits[row] as usize), self.positions[row], self.subs[row])
+    /// A row's identity, which sorts as its `RowRef` does, with the labels of its split last.
+    pub(crate) fn get(&self, row: usize) -> (&str, u64, u32, &str) {
+        let name = self.names.value(self.splits[row] as usize);
+        let plain = if self.has_labels { labels::plain(name) } else { name };
+        (plain, self.positions[row], self.subs[row], &name[plain.len()..])
     }
 }
 
 /// A hash of each identity that is the same in every process and version.
 pub(crate) fn hashes(columns: &[ArrayRef]) -> Vec<u64> {
-    let Identities { names, splits, positions, subs } = Identities::new(columns);
+    let Identities { names, splits, positions, subs, .. } = Identities::new(columns);
     let names: Vec<u64> = names.iter().map(|name| hash_key(name.unwrap_or_default().as_bytes())).collect();
     let hash = |row: usize| combine(combine(names[splits[row] as usize], positions[row]), subs[row].into());
     (0..splits.len()).map(hash).collect()

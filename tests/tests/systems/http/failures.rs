@@ -90,6 +90,41 @@ fn a_blocked_time_series_index_with_little_memory_gets_all_rows() {
 }
 
 #[test]
+fn rows_of_branches_that_meet_before_a_ranking_or_a_join_are_separate_documents() {
+    for (step, expected) in [
+        ("from: [a, b], top: {orderBy: [same], limit: 4}", [0, 0, 1, 1].as_slice()),
+        ("from: [a, b], join: {with: in, on: [id], select: {id: other}}", &[0, 0, 1, 1, 2, 2]),
+        (
+            "from: [a, b], filter: id >= 0}, {from: in, join: {with: both, on: [id], select: [same]}",
+            &[0, 0, 1, 1, 2, 2],
+        ),
+    ] {
+        let api = Api::start(BTreeMap::new(), |stored, request| {
+            let item = |pair: &[Value]| {
+                stored.insert(pair[0]["index"]["_id"].to_string(), id(&pair[1]));
+                json!({"index": {"status": 201}})
+            };
+            Some(Message::answer(
+                200,
+                json!({"items": documents(request).chunks(2).map(item).collect::<Value>()}),
+            ))
+        });
+        let rig = Rig::new(Form::Run, &[]);
+        put(&rig, "in.ndjson", &lines(0..3));
+        rig.manifest(&format!(
+            "mode: job\nsource: {{name: in, file: {{path: in.ndjson}}}}
+steps: [{{name: a, from: in, compute: {{same: id * 0}}}}, {{name: b, from: in, compute: {{same: id - id}}}}, {{name: both, {step}}}]
+sink: {{name: out, http: {{url: 'http://{}/', bulk: {{index: rows}}}}}}",
+            api.address
+        ));
+        rig.ok(&RUN);
+        let mut ids: Vec<u64> = api.state().values().copied().collect();
+        ids.sort_unstable();
+        assert_eq!(ids, expected, "{step}");
+    }
+}
+
+#[test]
 fn the_last_telemetry_is_sent_again_to_a_busy_collector() {
     let api = Api::start(BTreeMap::<String, u32>::new(), |requests, request| {
         let count = requests.entry(request.target().to_owned()).or_default();

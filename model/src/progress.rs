@@ -30,6 +30,7 @@ pub struct Progress {
     /// the drain ends any source.
     pub close_windows: bool,
     /// For each node that takes combined rows, the greatest watermark of its subtasks in the epoch `committed`.
+    /// Also for each source with several subtasks and an open split.
     /// Empty until this control loop has committed an epoch.
     pub watermarks: BTreeMap<NodeId, Watermark>,
 }

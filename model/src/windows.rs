@@ -24,7 +24,7 @@ pub struct TimeColumn {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", rename_all_fields = "camelCase", deny_unknown_fields)]
 pub enum Window {
-    /// Tumbling or hopping windows.
+    /// Tumbling or hopping windows. From plan format 4 on, a negative length or offset is a number of calendar months.
     Fixed {
         /// The length of a window, a multiple of `every_us`.
         size_us: i64,

@@ -39,6 +39,7 @@ use crate::task::dead_letters::DeadLetterOutput;
 use crate::task::read_limit::ReadLimit;
 use crate::task::sink::{Output, SinkOutput, named};
 use crate::task::source::SourceTask;
+use crate::task::source::dropped::DroppedValues;
 use crate::task::stage::StageTask;
 use crate::task::worker::{Parts, Worker};
 use crate::{codes, operators, source_records, topology};
@@ -228,7 +229,7 @@ impl Builder<'_> {
                     meter,
                     events: source.event_time.clone().map(|settings| self.event_times(settings, node, id)),
                     time_reader: TimeReader::new(self.plan(), node)?,
-                    omitted: source.omitted.clone(),
+                    dropped: DroppedValues::new(self.plan(), source),
                     retry: source.retry,
                     positions: VecDeque::new(),
                     draining: false,

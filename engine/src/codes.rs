@@ -64,3 +64,4 @@ pub(crate) const TASK_PANICKED: &str = "task-panicked";
 pub(crate) const TASK_UNPLACED: &str = "task-unplaced";
 pub(crate) const TRANSFORM_ANSWER: &str = "transform-answer";
 pub(crate) const VALIDATE_FAILED: &str = "validate-failed";
+pub(crate) const VALUES_DROPPED: &str = "values-dropped";

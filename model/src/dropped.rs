@@ -39,7 +39,7 @@ impl Unplanned {
     }
 }
 
-/// The unplanned values of a source that its manifest leaves out on purpose. It affects only counters.
+/// The unplanned values of a source that its manifest leaves out on purpose.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Omitted {

@@ -133,6 +133,11 @@ pub trait Source: Send {
         None
     }
 
+    /// The setting that lets a job drop values that its inferred schema lacks, if there is one and it is not set.
+    fn setting_to_drop_values(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Whether the rows of the last read are part of a snapshot, whose order says nothing about time. None of them is
     /// late. Until the snapshot ends, [`Source::unopened_event_time_us`] should hold back the watermark.
     fn is_in_snapshot(&self) -> bool {

@@ -208,3 +208,12 @@ fn damaged_and_unusual_binary_files_give_the_right_rows_or_an_error() {
     conveyor_tests::failure::succeed(script.arg(binary::conveyorctl().expect("a binary")))
         .expect("all checks pass");
 }
+
+#[test]
+fn folders_of_delta_and_iceberg_tables_give_the_right_rows_or_an_error() {
+    let python = python::with("deltalake==1.7.0 pyiceberg==0.12.0 sqlalchemy==2.1.10 pyarrow==27.0.0");
+    let mut script = Command::new(python.expect("Python"));
+    script.arg(conveyor_tests::workspace::root().join("tests/oracle/table_folders.py"));
+    conveyor_tests::failure::succeed(script.arg(binary::conveyorctl().expect("a binary")))
+        .expect("all checks pass");
+}

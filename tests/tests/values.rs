@@ -2,16 +2,20 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use conveyor_tests::binary;
+use conveyor_tests::failure::succeed;
+use conveyor_tests::servers::s3::S3;
 use serde_json::Value;
 
 /// Runs a job over the files in `in`, with further keys of the source. Returns its exit code, stdout and stderr.
 fn run(folder: &Path, source: &str, steps: &str, flags: &[&str]) -> (Option<i32>, String, String) {
     let sink = if flags.is_empty() { "stdout: {format: ndjson}" } else { "blackhole: {}" };
+    let file = if source.starts_with("file:") { "" } else { "file: {path: in}" };
     let text = format!(
         "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: p}}\nspec:\n  mode: job\n  parallelism: 1\n  \
-         source:\n    name: in\n    file: {{path: in}}\n    {source}\n  steps: [{steps}]\n  sink: {{name: out, {sink}}}\n"
+         source:\n    name: in\n    {file}\n    {source}\n  steps: [{steps}]\n  sink: {{name: out, {sink}}}\n"
     );
     fs::write(folder.join("p.yaml"), text).expect("a manifest");
     let mut command = binary::command().expect("conveyorctl builds");
@@ -72,7 +76,8 @@ fn dropped_values_are_counted_unless_the_manifest_leaves_them_out() {
     let usual = format!("{{\"id\":1,\"o\":{{\"a\":1}},\"pad\":\"{}\"}}\n", "x".repeat(1000));
     let later = usual.repeat(200) + "{\"id\":2,\"o\":{\"a\":1,\"b\":2},\"new\":1,\"newer\":2}\n";
     let files = [("a.ndjson", usual.as_str()), ("b.ndjson", later.as_str())];
-    let (_, _, said) = run(folder(&files).path(), "", "", &[]);
+    let lenient = "file: {path: in, dropUnknown: true}";
+    let (_, _, said) = run(folder(&files).path(), lenient, "", &[]);
     assert!(said.contains("in: 3 values were dropped"), "{said}");
     for (source, steps, dropped) in [
         ("schema: {id: int32}", "{drop: [pad]}", Some(3)),
@@ -80,7 +85,14 @@ fn dropped_values_are_counted_unless_the_manifest_leaves_them_out() {
         ("schema: {o: 'struct<a: int64>'}", "", Some(2)),
         ("schema: {id: int64, o: 'struct<a: int64>', pad: string}", "", None),
     ] {
-        let (_, summary, said) = run(folder(&files).path(), source, steps, &["-o", "json"]);
+        let (code, _, said) = run(folder(&files).path(), source, steps, &[]);
+        assert_eq!(
+            (code == Some(0), said.contains("values-dropped")),
+            (dropped.is_none(), dropped.is_some()),
+            "{said}"
+        );
+        let (_, summary, said) =
+            run(folder(&files).path(), &format!("{lenient}\n    {source}"), steps, &["-o", "json"]);
         let summary: Value = serde_json::from_str(&summary).unwrap_or_else(|_| panic!("{said}"));
         assert_eq!(
             summary[0]["nodes"][0]["thisRun"]["droppedValues"].as_u64(),
@@ -88,6 +100,14 @@ fn dropped_values_are_counted_unless_the_manifest_leaves_them_out() {
             "{source} {steps}: {summary}"
         );
     }
+    for steps in ["{compute: {a: o.a}}, {select: [a]}", "{sql: SELECT id * 2 AS twice FROM input}"] {
+        assert_eq!(run(folder(&files).path(), "", steps, &[]).0, Some(0), "{steps}");
+    }
+    let stopped = folder(&files);
+    assert_ne!(run(stopped.path(), "", "", &[]).0, Some(0));
+    let (code, rows, said) =
+        run(stopped.path(), "schema: {o: 'struct<a: int64, b: int64>', new: int64, newer: int64}", "", &[]);
+    assert!(code == Some(0) && rows.contains(r#""new":1,"newer":2"#), "{said}");
 }
 
 #[test]
@@ -102,5 +122,21 @@ fn an_export_that_overlaps_is_reported_with_a_window_and_cleaned_without() {
         let (_, rows, said) = run(folder.path(), "eventTime: {column: at}", step, &[]);
         assert_eq!(rows.lines().count(), passed, "{said}");
         assert_eq!(said.contains("3 rows came too late"), passed == 5, "{said}");
+    }
+}
+
+#[test]
+fn an_object_next_to_its_compressed_copy_is_read_once() {
+    let (server, folder) = (S3::start().expect("an S3 server"), folder(&[]));
+    let original = server.bucket("flow").expect("a bucket").join("a.csv");
+    fs::write(&original, "id\n1\n2\n").expect("the input");
+    succeed(Command::new("gzip").arg("-k").arg(original)).expect("a copy");
+    let text = "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {name: p}\nspec:\n  mode: job\n  \
+                source: {file: {path: 's3://flow/*'}}\n  sink: {stdout: {}}\n";
+    fs::write(folder.path().join("p.yaml"), text).expect("a manifest");
+    for rows in ["{\"id\":1}\n{\"id\":2}\n", ""] {
+        let mut command = binary::command().expect("conveyorctl builds");
+        server.reach(command.current_dir(folder.path()).args(["run", "p.yaml", "--data-dir", "data"]));
+        assert_eq!(String::from_utf8_lossy(&succeed(&mut command).expect("a run").stdout), rows);
     }
 }

@@ -52,7 +52,8 @@ impl FileLookup {
         let (settings, aside) = (&request.config, Known::default());
         let found =
             discover::look(settings, config, &*self.secrets, &request.declared, Mode::Job, &aside).await?;
-        read::delta::check(&found.files, &found.config, Mode::Job, |_| false).await?;
+        let reading = read::tables::Reading { mode: Mode::Job, is_first_read: true, was_read: &|_| false };
+        read::tables::check(&found.files, &found.config, reading).await?;
         Ok(found)
     }
 

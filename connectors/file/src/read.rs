@@ -2,7 +2,6 @@
 
 pub(crate) mod avro;
 mod conflicts;
-pub(crate) mod delta;
 pub(crate) mod discover;
 pub(crate) mod fingerprint;
 pub(crate) mod hive;
@@ -16,6 +15,7 @@ pub(crate) mod replay;
 pub(crate) mod resume;
 pub(crate) mod sniff;
 pub(crate) mod split;
+pub(crate) mod tables;
 mod text;
 
 use std::sync::Arc;

@@ -1,17 +1,18 @@
 //! Tasks that read a source.
 
+pub(crate) mod dropped;
 mod time;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use conveyor_epoch::Backoff;
-use conveyor_model::dropped::Omitted;
 use conveyor_model::plan::{Port, Retry};
 use conveyor_model::progress::{Progress, Report};
 use conveyor_model::source::{Read, Source, SourceRows};
 use conveyor_model::{Epoch, Error, Positions, Result, RowCounters, planted};
 
+use self::dropped::DroppedValues;
 use super::read_limit::ReadLimit;
 use super::worker::{SourceProgress, Worker};
 use crate::batch_size::BatchSizer;
@@ -31,7 +32,7 @@ pub(crate) struct SourceTask {
     pub(crate) meter: StageMeter,
     pub(crate) events: Option<EventTimes>,
     pub(crate) time_reader: TimeReader,
-    pub(crate) omitted: Omitted,
+    pub(crate) dropped: DroppedValues,
     pub(crate) retry: Retry,
     /// Positions of epochs that are not known to be committed.
     pub(crate) positions: VecDeque<(Epoch, Positions)>,
@@ -268,7 +269,10 @@ impl SourceTask {
             conveyor_model::credit::cost(batch.rows())
         });
         let mut delta = RowCounters { rows_in, filtered: pruned, bytes, ..RowCounters::default() };
-        delta.dropped_values = batch.unplanned().map_or(0, |values| values.dropped(&self.omitted));
+        if let Some(values) = batch.unplanned() {
+            let counted = self.dropped.count(values, self.source.setting_to_drop_values());
+            delta.dropped_values = counted.map_err(|error| error.at(&self.info.name).in_split(named))?;
+        }
         delta.dead_letters = self.worker.dead.raw(&self.info, rejected).await?;
         if self.split.as_ref() != Some(&split) {
             self.sync_splits();

@@ -20,7 +20,7 @@ use crate::codes;
 use crate::read::fingerprint::{Content, holds, last_name, measure, twins, unpacked};
 use crate::read::identity::{GONE, prefix};
 use crate::read::split::Split;
-use crate::read::{self, delta, quarantine, sniff};
+use crate::read::{self, quarantine, sniff, tables};
 
 /// What a file turns out to be.
 enum Verdict {
@@ -54,7 +54,9 @@ impl Scanner {
         self.denied.clear();
         let files: Vec<_> = come.iter().map(|(file, _)| file.clone()).collect();
         let was_read = |url: &str| self.shared.records.lock().get(url).is_some();
-        if let Err(error) = delta::check(&files, &self.config, self.context.mode, was_read).await {
+        let is_first_read = self.shared.records.lock().all().next().is_none();
+        let reading = tables::Reading { mode: self.context.mode, is_first_read, was_read: &was_read };
+        if let Err(error) = tables::check(&files, &self.config, reading).await {
             self.undecided.extend(come.into_iter().map(|(_, found)| found));
             return Err(error);
         }
@@ -228,15 +230,16 @@ impl Scanner {
     async fn is_being_compressed(&self, file: &Arc<SourceFile>) -> Result<bool> {
         let original = unpacked(&file.url);
         let has_original = self.shared.records.lock().named(fnv1a(original)).is_some();
-        if !file.store.local || original == &*file.url || !has_original {
+        if original == &*file.url || !has_original {
             return Ok(false);
         }
         let unread = self.shared.records.lock().unfinished(original);
+        // An object appears whole, so one that cannot be read is damaged.
         Ok(match (measure(file, &self.config, None).await?.filter(|_| file.size > 0), unread) {
             (Some(found), Some(unread)) => {
                 measure(&unread, &self.config, Some(&[found.0])).await? == Some(found)
             }
-            (found, _) => found.is_none(),
+            (found, _) => found.is_none() && file.store.local,
         })
     }
 }

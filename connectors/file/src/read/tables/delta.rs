@@ -1,0 +1,83 @@
+//! Compares files with the log of their Delta table.
+
+use std::collections::HashSet;
+
+use arrow::array::AsArray;
+use bytes::Bytes;
+use conveyor_model::plan::Mode;
+use conveyor_model::{Error, Result};
+use object_store::path::Path;
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
+use serde_json::Value;
+
+use super::{Folder, Reading};
+use crate::base::chunks;
+use crate::base::folder::join;
+use crate::base::store::unescape;
+use crate::codes;
+
+/// The table is above the partition folders.
+pub(super) fn root(names: &[&str]) -> Option<usize> {
+    Some(names.iter().rposition(|name| !name.contains('=')).map_or(0, |at| at + 1))
+}
+
+/// Fails if the log has removed a file that is or was read, or has not added one that a job would read.
+pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<()> {
+    let Folder { store, root, new } = folder;
+    let commits = folder.list("_delta_log/*.json").await?;
+    let mut unknown =
+        if reading.mode == Mode::Job && !commits.is_empty() { new.clone() } else { HashSet::new() };
+    let url = |path: &str| Some(store.url(&Path::parse(join(root, &unescape(path))).ok()?));
+    for commit in commits {
+        let text = chunks::get(&commit, 0..commit.size, true).await?;
+        for action in
+            serde_json::Deserializer::from_slice(&text).into_iter::<Value>().map_while(|action| action.ok())
+        {
+            let file = |kind: &str| url(action[kind]["path"].as_str()?);
+            if let Some(added) = file("add") {
+                unknown.remove(&added);
+            }
+            if let Some(removed) = file("remove").filter(|url| new.contains(url) || (reading.was_read)(url)) {
+                return Err(refusal(&removed));
+            }
+        }
+    }
+    // A checkpoint stands for commits that were deleted. It does not say whether its files replace some that were read.
+    if !unknown.is_empty() && reading.is_first_read {
+        let parts = folder.list("_delta_log/*.checkpoint*.parquet").await?;
+        let newest = parts.last().and_then(|part| part.url.rsplit_once(".checkpoint")).unwrap_or_default().0;
+        for part in parts.iter().filter(|part| part.url.starts_with(newest)) {
+            let paths = current_files(chunks::get(part, 0..part.size, true).await?).unwrap_or_default();
+            for current in paths.iter().filter_map(|path| url(path)) {
+                unknown.remove(&current);
+            }
+        }
+    }
+    unknown.iter().min().map_or(Ok(()), |url| Err(refusal(url)))
+}
+
+/// The paths in a checkpoint, except those of files with deleted rows.
+fn current_files(checkpoint: Bytes) -> Option<Vec<String>> {
+    let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
+    let reader = ParquetRecordBatchReaderBuilder::try_new_with_options(checkpoint, options).ok()?;
+    let columns = ProjectionMask::columns(reader.parquet_schema(), ["add.path", "add.deletionVector"]);
+    let mut all = Vec::new();
+    for rows in reader.with_projection(columns).build().ok()? {
+        let added = rows.ok()?.column_by_name("add")?.clone();
+        let paths = added.as_struct_opt()?.column_by_name("path")?.as_string_opt::<i32>()?;
+        let deleted = added.as_struct_opt()?.column_by_name("deletionVector");
+        let is_whole = |row: &usize| added.is_valid(*row) && deleted.is_none_or(|of| of.is_null(*row));
+        all.extend((0..added.len()).filter(is_whole).map(|row| paths.value(row).to_owned()));
+    }
+    Some(all)
+}
+
+fn refusal(url: &str) -> Error {
+    Error::bad_input(
+        codes::DELTA_TABLE,
+        "the folder is a Delta table, and its log does not list this file as current",
+    )
+    .in_split(url)
+    .help("export the table as plain Parquet, or name each of its current files in `paths`")
+}

@@ -1,0 +1,47 @@
+//! Compares files with the snapshot summaries of their Iceberg table.
+
+use conveyor_model::plan::Mode;
+use conveyor_model::{Error, Result};
+use serde_json::Value;
+
+use super::{Folder, Reading};
+use crate::base::chunks;
+use crate::base::listing::SourceFile;
+use crate::codes;
+
+/// The table is above its folder `data`.
+pub(super) fn root(names: &[&str]) -> Option<usize> {
+    names.iter().rposition(|name| *name == "data")
+}
+
+/// Fails if the table may have replaced or deleted rows that are or were read.
+pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<()> {
+    let all = folder.list("metadata/*.metadata.json").await?;
+    let versions = all.iter().filter_map(|file| Some(((version(file)?, file.modified_us), file)));
+    let Some((_, newest)) = versions.max_by_key(|(age, _)| *age) else { return Ok(()) };
+    let text = chunks::get(newest, 0..newest.size, true).await?;
+    let table: Value = serde_json::from_slice(&text).unwrap_or_default();
+    let snapshots = table["snapshots"].as_array().map_or(&[][..], Vec::as_slice);
+    let current = snapshots.iter().find(|snapshot| snapshot["snapshot-id"] == table["current-snapshot-id"]);
+    let total = |name: &str| current?["summary"][name].as_str()?.parse::<usize>().ok();
+    let only_appends = snapshots.iter().all(|snapshot| snapshot["summary"]["operation"] == "append");
+    // The current files are among those in the folder, so equal numbers mean the same files.
+    let has_only_current = total("total-data-files") == Some(folder.list("data/**/*.parquet").await?.len());
+    let is_exact = match has_only_current {
+        true => only_appends || reading.is_first_read,
+        // A stream sees a file before its commit.
+        false => only_appends && reading.mode == Mode::Streaming,
+    };
+    if is_exact && total("total-delete-files").is_none_or(|files| files == 0) {
+        return Ok(());
+    }
+    let message = "the folder is an Iceberg table, and its files may have rows that are replaced, deleted or not committed";
+    Err(Error::bad_input(codes::ICEBERG_TABLE, message)
+        .in_split(&newest.url)
+        .help("export the table as plain Parquet, or name each of its current files in `paths`"))
+}
+
+/// The number in `v3.metadata.json` or `00003-UUID.metadata.json`.
+fn version(file: &SourceFile) -> Option<u64> {
+    file.path.filename()?.trim_start_matches('v').split(['-', '.']).next()?.parse().ok()
+}

@@ -1,0 +1,65 @@
+"""The folders of Delta and Iceberg tables give the table's rows or an error. Argument: conveyorctl."""
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pyarrow as pa
+from deltalake import DeltaTable, write_deltalake
+from pyiceberg.catalog.sql import SqlCatalog
+
+
+def read(path: str, state: str) -> list[int] | str:
+    """The ids that a job reads with this data directory, or its error code."""
+    spec = {"mode": "job", "source": {"file": {"path": path}}, "sink": {"stdout": {"format": "ndjson"}}}
+    Path("p.yaml").write_text(json.dumps({"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": "p"}, "spec": spec}))
+    done = subprocess.run([sys.argv[1], "run", "p.yaml", "--data-dir", state], capture_output=True, text=True)
+    if done.returncode:
+        return next((code for code in ("delta-table", "iceberg-table") if code in done.stderr and not done.stdout), done.stderr)
+    return sorted(json.loads(line)["id"] for line in done.stdout.splitlines())
+
+
+def expect(path: str, state: str, expected: list[int] | str) -> None:
+    found = read(path, state)
+    assert found == expected, (found, expected)
+
+
+def delta() -> None:
+    for n in range(3):
+        write_deltalake("t", pa.table({"id": [n]}), mode="append")
+    DeltaTable("t").create_checkpoint()
+    for commit in sorted(Path("t/_delta_log").glob("*.json"))[:-1]:
+        commit.unlink()
+    expect("t", "first", [0, 1, 2])
+    write_deltalake("t", pa.table({"id": [3]}), mode="append")
+    expect("t", "first", [3])
+    DeltaTable("t").optimize.compact()
+    expect("t", "first", "delta-table")
+    expect("t", "second", "delta-table")
+
+
+def iceberg() -> None:
+    catalog = SqlCatalog("test", uri="sqlite:///catalog.db", warehouse=Path.cwd().as_uri())
+    catalog.create_namespace("db")
+    table = catalog.create_table("db.t", pa.schema({"id": pa.int64()}), location=Path("t").absolute().as_uri())
+    for ids in ([0, 1], [2]):
+        table.append(pa.table({"id": ids}))
+        expect("t/data", "first", ids)
+    table.delete("id = 0")
+    expect("t/data", "first", "iceberg-table")
+    expect("t/**/*.parquet", "second", "iceberg-table")
+    current = {Path(task.file.file_path).name for task in table.scan().plan_files()}
+    for file in Path("t/data").iterdir():
+        if file.name not in current:
+            file.unlink()
+    expect("t/data", "first", "iceberg-table")
+    expect("t/data", "third", [1, 2])
+
+
+for check in (delta, iceberg):
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        check()

@@ -111,6 +111,16 @@ async fn copies_add_no_lines_whether_or_not_the_log_is_truncated() {
 }
 
 #[tokio::test]
+async fn copies_of_numbered_logs_in_another_folder_add_no_lines() {
+    let steps = [
+        ("mkdir old; echo a >a.log; echo b >a-2.log", "a b"),
+        ("cp a.log old/a.log.1; cp a-2.log old/a-2.log.1", ""),
+        ("sleep 0.05; echo c >>a-2.log", "c"),
+    ];
+    check("**/*.log*", &steps).await;
+}
+
+#[tokio::test]
 async fn a_compressed_log_may_grow_and_a_folder_may_be_away_or_copied() {
     let steps = [
         ("mkdir in; echo a | gzip >in/a.log.gz; echo b >in/b.log", "a b"),

@@ -92,7 +92,10 @@ impl LogSource {
         for (file, name) in files {
             let name = name.or_else(|| self.scope.names(&file.url).then(|| file.url.clone()));
             let origins = origins(&file.url);
-            let alone = !origins.iter().any(|url| logs.contains_key(&**url) || urls.contains(&**url));
+            // `app-2.log.1` comes from `app-2.log`, even next to an `app.log.1`.
+            let has_suffix = origins.iter().any(|url| file.url.starts_with(url));
+            let mut likely = origins.iter().filter(|url| !has_suffix || file.url.starts_with(*url));
+            let alone = !likely.any(|url| logs.contains_key(&**url) || urls.contains(&**url));
             let has_original = unpacked(&file.url) != &*file.url && urls.contains(unpacked(&file.url));
             let examined = self.examined.contains_key(&Unknown::hash(&file));
             all.push(Unknown {

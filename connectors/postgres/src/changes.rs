@@ -298,6 +298,9 @@ struct Followed {
     /// It is copied again once the stream has reached the next snapshot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     outdated: bool,
+    /// It is copied again unless this unread transaction turns out to have truncated it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    truncation: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     fingerprint: Option<Fingerprint>,
     /// A hash of the last definition that its targets have been sent, and that no unread change predates.
@@ -348,6 +351,7 @@ impl Progress {
             shape: None,
             again: false,
             outdated: false,
+            truncation: None,
             fingerprint: None,
             announced: None,
         };

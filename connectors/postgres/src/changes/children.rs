@@ -79,6 +79,13 @@ impl Observation {
             .help("if the targets need not follow them, set `ignoreUnsentChanges: true` in the source"))
     }
 
+    /// Leaves a new file of a table to be explained by the stream; see [`Fingerprint::assume_truncation`].
+    pub(super) fn await_truncation(&self, table: &Table, followed: &mut Followed) {
+        let both = followed.fingerprint.as_mut().zip(self.fingerprints.get(&table.oid));
+        followed.truncation =
+            both.and_then(|(before, now)| before.assume_truncation(now)).or(followed.truncation);
+    }
+
     /// Makes these the known children and fingerprint of a table.
     pub(super) fn record(&self, table: &Table, followed: &mut Followed) {
         followed.fingerprint = self.fingerprints.get(&table.oid).cloned();

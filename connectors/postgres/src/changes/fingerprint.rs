@@ -29,6 +29,9 @@ pub(super) struct Fingerprint {
     /// Its TOAST table, if it has one. `ALTER TABLE` replaces that in a rewrite; `TRUNCATE` and `VACUUM FULL` do not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     toast: Option<u32>,
+    /// The transaction that last gave that TOAST table a file, or altered it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    swap: Option<u32>,
     /// By column number: the transaction that last altered it, and a hash of its type.
     pub(super) columns: BTreeMap<i16, (u32, i32)>,
     /// The result of [`TYPES`], by object id.
@@ -54,6 +57,7 @@ impl Fingerprint {
             session.tables.iter().filter(|table| many.is_some_and(|many| !many.has_identity(table)));
         let query = format!(
             "SELECT c.oid::int8, json_build_object('file', relfilenode::int8, 'toast', nullif(reltoastrelid, 0)::int8, 'types', ({TYPES}),
+                'swap', (SELECT xmin::text::int8 FROM pg_class WHERE oid = c.reltoastrelid),
                 'columns', (SELECT coalesce(json_object_agg(attnum, ARRAY[xmin::text::int8, hashtext(atttypid || ' ' || atttypmod)]), '{{}}')
                     FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
                 'unsent', (SELECT sum(pg_stat_get_tuples_updated(part) + pg_stat_get_tuples_deleted(part))
@@ -65,6 +69,17 @@ impl Fingerprint {
         );
         let found: Vec<Found> = session.connection.records(&query).await?;
         Ok(found.into_iter().map(|found| (found.oid, found.fingerprint)).collect())
+    }
+
+    /// Accepts a new file next to new columns, if a truncation may explain it. Returns the transaction in which the
+    /// stream must then show one.
+    pub(super) fn assume_truncation(&mut self, now: &Self) -> Option<u32> {
+        let swap = now.swap.filter(|_| self.file != now.file && self.toast == now.toast)?;
+        let mut new = now.columns.iter().filter(|(number, _)| !self.columns.contains_key(number)).peekable();
+        (new.peek().is_some() && new.all(|(_, (altered, _))| *altered != swap)).then(|| {
+            self.file = now.file;
+            swap
+        })
     }
 
     /// Why the rows that were delivered may differ from the table's. With merged columns, new columns and types are
@@ -79,13 +94,19 @@ impl Fingerprint {
             return Some("it has no replica identity, and rows were updated or deleted".to_owned());
         }
         // `VACUUM FULL` changes only the file, and a new default only the column.
-        let (before, after) =
-            if self.toast.is_some() { (self.toast, now.toast) } else { (self.file, now.file) };
-        before.filter(|_| before != after)?;
+        let has_new_file = self.file.is_some() && self.file != now.file;
+        let is_rewritten = if self.toast.is_some() { self.toast != now.toast } else { has_new_file };
         let generated = table.columns.iter().filter(|column| column.generated && !is_merged);
         let column = table.replicated().chain(generated).find(|column| {
-            let (before, now) = (self.columns.get(&column.number), now.columns.get(&column.number));
-            before != now && (!is_merged || before.map(|of| of.1) == now.map(|of| of.1))
+            match (self.columns.get(&column.number), now.columns.get(&column.number)) {
+                // `VACUUM FULL` removes the trace of the default that a column was added with.
+                (None, Some(_)) => has_new_file && !is_merged,
+                (before, now) => {
+                    is_rewritten
+                        && before != now
+                        && (!is_merged || before.map(|of| of.1) == now.map(|of| of.1))
+                }
+            }
         })?;
         Some(format!("it was rewritten, and its column `{}` was altered", column.name))
     }

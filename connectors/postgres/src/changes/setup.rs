@@ -151,7 +151,14 @@ impl<'a> Session<'a> {
             if let Some(many) = &self.many {
                 many.reconcile(table, at);
             }
-            let followed = at.of(table);
+            let (is_behind, followed) = (at.lsn < observation.lsn, at.of(table));
+            if self.many.is_some()
+                && is_behind
+                && !followed.needs_snapshot()
+                && !self.settings.ignore_unsent_changes
+            {
+                observation.await_truncation(table, followed);
+            }
             if self.many.is_some()
                 && let Some(why) = observation.difference(self, table, followed)
             {

@@ -35,7 +35,7 @@ pub(super) async fn follow(
     until: u64,
 ) -> Result<()> {
     let (lsn, server) = (at.lsn, &session.connection.server);
-    if lsn >= until {
+    if lsn >= until && at.tables.values().all(|table| table.truncation.is_none()) {
         return Ok(());
     }
     let saved = &*at;
@@ -71,7 +71,7 @@ pub(super) async fn follow(
         last_described: None,
         announced: BTreeMap::new(),
         unexplained: Vec::new(),
-        without_partition: Vec::new(),
+        outdated: Vec::new(),
         described: BTreeMap::new(),
         relations: BTreeMap::new(),
         transaction: None,
@@ -108,8 +108,8 @@ struct Stream<'a> {
     announced: BTreeMap<u32, u32>,
     /// Those of them whose changes do not fit their definition.
     unexplained: Vec<&'a Table>,
-    /// Those with a change in a partition that they no longer have.
-    without_partition: Vec<&'a Table>,
+    /// The tables that have turned out to need a new snapshot, each with the reason.
+    outdated: Vec<(&'a Table, &'static str)>,
     /// Columns and keys announced by the server. They are checked at the first change that is not skipped.
     described: BTreeMap<u32, (Vec<Attribute>, Option<Vec<usize>>)>,
     /// The table that the previous message has described. A partition is described after its root.
@@ -144,7 +144,10 @@ impl<'a> Stream<'a> {
             let now = Instant::now();
             self.catch_up()?;
             // Commit the new position even without rows, or the slot would retain other tables' WAL.
-            if due.is_some_and(|due| now >= due) || now >= beat && self.at.lsn > self.sent {
+            if self.needs_snapshot()
+                || due.is_some_and(|due| now >= due)
+                || now >= beat && self.at.lsn > self.sent
+            {
                 self.flush().await?;
                 due = None;
             }
@@ -188,8 +191,7 @@ impl<'a> Stream<'a> {
             many.check_labels(connection).await?;
             self.unexplained.extend(self.pending.remove_unknown_labels(many));
         }
-        for table in &self.without_partition {
-            let why = "a partition was detached or dropped";
+        for (table, why) in &self.outdated {
             self.at.of(table).copy_after_changes(table, why, self.session.has_phases);
         }
         for table in &self.unexplained {
@@ -206,6 +208,9 @@ impl<'a> Stream<'a> {
             observation.compare(self.session, self.at)?;
             for table in &self.session.tables {
                 self.at.of(table).number(table);
+                if self.at.of(table).truncation.is_some() {
+                    self.outdated.push((table, "it was rewritten, and has a new column"));
+                }
             }
             if self.at.tables != before {
                 self.sent = 0;
@@ -235,7 +240,7 @@ impl<'a> Stream<'a> {
     }
 
     fn needs_snapshot(&self) -> bool {
-        !self.unexplained.is_empty() || !self.without_partition.is_empty()
+        !self.unexplained.is_empty() || !self.outdated.is_empty()
     }
 
     fn take(&mut self, message: Message) -> Result<()> {
@@ -274,6 +279,7 @@ impl<'a> Stream<'a> {
                 self.catch_up()?;
                 for oid in oids {
                     let Some(relation) = self.relation(oid, None)? else { continue };
+                    self.at.of(relation.table).truncation.take_if(|xid| *xid == transaction.xid);
                     // A later truncation of one partition then goes unnoticed, so a separate table is copied again instead.
                     if self.session.many.is_none() {
                         let followed = self.at.of(relation.table);
@@ -316,7 +322,7 @@ impl<'a> Stream<'a> {
                     return Ok(None);
                 }
                 if is_gone && !followed.outdated && !self.session.settings.ignore_unsent_changes {
-                    self.without_partition.push(table);
+                    self.outdated.push((table, "a partition was detached or dropped"));
                     if !self.session.has_phases || followed.copied != Copied::All {
                         return Ok(None);
                     }

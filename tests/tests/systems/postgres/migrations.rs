@@ -184,6 +184,14 @@ steps: [{{sql: \"SELECT _change || regexp_replace(_row, '[^0-9]', '', 'g') AS li
         ("TRUNCATE a; INSERT INTO a VALUES (1); ALTER TABLE a ADD n int", "truncate insert1"),
         ("VACUUM FULL a; ALTER TABLE a ALTER n SET DEFAULT 0", ""),
         ("UPDATE a SET n = 2; ALTER TABLE a ALTER n TYPE int USING 3", "update12 truncate insert13"),
+        (
+            "ALTER TABLE a ADD o int DEFAULT 4; ALTER TABLE a ALTER o DROP DEFAULT; VACUUM FULL a",
+            "truncate insert134",
+        ),
+        (
+            "ALTER TABLE a ADD q int DEFAULT 5; VACUUM FULL a; ALTER TABLE a ALTER q DROP DEFAULT",
+            "truncate insert1345",
+        ),
         ("INSERT INTO p VALUES (1), (2); DROP TABLE p1", "insert1 insert2 truncate insert2"),
         (
             "CREATE TABLE p3 PARTITION OF p DEFAULT; INSERT INTO p VALUES (3), (4); DROP TABLE p3",
@@ -193,6 +201,16 @@ steps: [{{sql: \"SELECT _change || regexp_replace(_row, '[^0-9]', '', 'g') AS li
         sql.split("; ").for_each(|statement| drop(db.sql(statement)));
         assert_eq!(Vec::from_iter(rig.ok(&RUN).stdout.lines()).join(" "), expected, "{sql}");
     }
+}
+
+#[test]
+fn a_new_table_may_have_a_new_label_as_its_default() {
+    let (db, copy, rig) = job("CREATE TYPE size AS ENUM ('s'); CREATE TABLE a (id size PRIMARY KEY)");
+    rig.ok(&RUN);
+    db.sql("ALTER TYPE size ADD VALUE 'm'");
+    db.sql("DROP TABLE a; CREATE TABLE b (id size PRIMARY KEY DEFAULT 'm')");
+    rig.ok(&RUN);
+    assert_equal(&db, &copy, "b");
 }
 
 #[test]

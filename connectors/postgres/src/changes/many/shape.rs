@@ -107,6 +107,7 @@ impl Followed {
 
     /// Has it copied again. Its unread changes come first if it was complete, and rows can be marked with phases.
     pub(in crate::changes) fn copy_after_changes(&mut self, table: &Table, why: &str, has_phases: bool) {
+        self.truncation = None;
         if self.copied == Copied::Nothing {
             return;
         }

@@ -51,6 +51,16 @@ pub(super) async fn missing(connection: &Connection, settings: &Settings, origin
     records.write(&Record { definition: original.text.clone(), ..Record::default() }).await
 }
 
+/// Creates only the types of a table, with their new labels. A default can use such a label once that is committed.
+pub(super) async fn only_types(
+    connection: &Connection,
+    settings: &Settings,
+    original: &Original,
+) -> Result<()> {
+    check(&original.definition)?;
+    types(connection, settings, original, &Records::new(connection, settings, original)?).await
+}
+
 /// A column in SQL, without its default and constraints.
 pub(super) fn declaration(Attribute { name, sql, expression, .. }: &Attribute) -> String {
     let generated = expression.as_ref().map(|sql| format!(" GENERATED ALWAYS AS ({sql}) STORED"));

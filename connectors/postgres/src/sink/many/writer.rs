@@ -197,6 +197,11 @@ impl Writer {
                 "restore it, or list it in the source's `exclude`. It is copied again when you remove it from there after a run",
             ));
         }
+        if self.settings.create && gets_all_rows && !original.layout.labels.is_empty() {
+            create::only_types(connection, &self.settings, original).await?;
+            connection.run("COMMIT").await?;
+            self.ledger.begin(connection).await?;
+        }
         create::missing(connection, &self.settings, original).await?;
         if !self.is_replica {
             replica::check(connection, name).await?;

@@ -135,7 +135,7 @@ impl Observation {
         let is_merged = session.many.is_none();
         let now = self.fingerprints.get(&table.oid).filter(|_| followed.copied != Copied::Nothing)?;
         let mut reasons =
-            Vec::from_iter(followed.fingerprint.as_ref().and_then(|of| of.difference(now, table, is_merged)));
+            Vec::from_iter(followed.fingerprint.as_ref().and_then(|of| of.difference(now, table, session)));
         if table.partitioned {
             reasons.extend(self.partition_changes(table, followed, is_merged));
         }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use conveyor_model::Result;
 use serde::{Deserialize, Serialize};
 
-use super::Session;
+use super::{SchemaChanges, Session};
 use crate::catalog::Table;
 use crate::sql::any_of;
+use crate::types::Builtin;
 
 /// The versions of the enum labels and composite types that the table `c` uses, at any depth.
 const TYPES: &str = "
@@ -32,8 +33,8 @@ pub(super) struct Fingerprint {
     /// The transaction that last gave that TOAST table a file, or altered it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     swap: Option<u32>,
-    /// By column number: the transaction that last altered it, and a hash of its type.
-    pub(super) columns: BTreeMap<i16, (u32, i32)>,
+    /// By column number: the transaction that last altered it, and its type.
+    pub(super) columns: BTreeMap<i16, (u32, u32)>,
     /// The result of [`TYPES`], by object id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     types: BTreeMap<u32, i64>,
@@ -58,7 +59,7 @@ impl Fingerprint {
         let query = format!(
             "SELECT c.oid::int8, json_build_object('file', relfilenode::int8, 'toast', nullif(reltoastrelid, 0)::int8, 'types', ({TYPES}),
                 'swap', (SELECT xmin::text::int8 FROM pg_class WHERE oid = c.reltoastrelid),
-                'columns', (SELECT coalesce(json_object_agg(attnum, ARRAY[xmin::text::int8, hashtext(atttypid || ' ' || atttypmod)]), '{{}}')
+                'columns', (SELECT coalesce(json_object_agg(attnum, ARRAY[xmin::text::int8, atttypid::int8]), '{{}}')
                     FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
                 'unsent', (SELECT sum(pg_stat_get_tuples_updated(part) + pg_stat_get_tuples_deleted(part))
                     FROM (SELECT c.oid UNION SELECT relid::oid FROM pg_partition_tree(c.oid) WHERE relkind = 'p') tree (part)
@@ -82,9 +83,16 @@ impl Fingerprint {
         })
     }
 
-    /// Why the rows that were delivered may differ from the table's. With merged columns, new columns and types are
-    /// left to `schemaChanges`.
-    pub(super) fn difference(&self, now: &Self, table: &Table, is_merged: bool) -> Option<String> {
+    /// Why the rows that were delivered may differ from the table's. With merged columns, new columns and wider
+    /// integers are left to `schemaChanges`, and so are all new types unless that is `halt`.
+    pub(super) fn difference(&self, now: &Self, table: &Table, session: &Session<'_>) -> Option<String> {
+        let is_merged = session.many.is_none();
+        let accepts = |before: u32, now: u32| {
+            let width =
+                |oid| [Builtin::INT2, Builtin::INT4, Builtin::INT8].iter().position(|of| of.oid() == oid);
+            let is_wider = width(before).is_some() && width(before) < width(now);
+            is_merged && (is_wider || before != now && session.settings.schema_changes != SchemaChanges::Halt)
+        };
         if self.types.iter().any(|(oid, before)| now.types.get(oid).is_some_and(|now| now != before)) {
             return Some(
                 "a label of one of its enums was renamed, or a composite type was altered".to_owned(),
@@ -101,11 +109,8 @@ impl Fingerprint {
             match (self.columns.get(&column.number), now.columns.get(&column.number)) {
                 // `VACUUM FULL` removes the trace of the default that a column was added with.
                 (None, Some(_)) => has_new_file && !is_merged,
-                (before, now) => {
-                    is_rewritten
-                        && before != now
-                        && (!is_merged || before.map(|of| of.1) == now.map(|of| of.1))
-                }
+                (Some(before), Some(now)) => is_rewritten && before != now && !accepts(before.1, now.1),
+                (_, None) => false,
             }
         })?;
         Some(format!("it was rewritten, and its column `{}` was altered", column.name))

@@ -170,10 +170,12 @@ fn text_that_is_not_utf8_names_its_table() {
 fn merged_columns_stop_when_rows_change_outside_the_stream() {
     let db = Database::with(
         "CREATE TYPE size AS ENUM ('s'); CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE b (id size PRIMARY KEY);
-        CREATE TABLE c (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF c DEFAULT",
+        CREATE TABLE c (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF c DEFAULT;
+        CREATE TABLE d (id text PRIMARY KEY)",
     );
     for (table, statement) in [
         ("a", "ALTER TABLE a ALTER id TYPE int USING -id"),
+        ("d", "ALTER TABLE d ALTER id TYPE varchar(20) USING lower(id)"),
         ("b", "ALTER TYPE size RENAME VALUE 's' TO 'small'"),
         ("c", "DROP TABLE part"),
     ] {

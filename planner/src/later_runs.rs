@@ -2,10 +2,10 @@
 
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
-use conveyor_model::plan::{Mode, Node, NodeOutput, Plan, Port};
+use conveyor_model::plan::{Mode, Node, NodeInput, NodeOutput, Plan, Port, SourcePlan};
 use conveyor_model::runs::{LaterRuns, Role, Roles, SETTING};
 use conveyor_model::step::{Op, Step};
-use conveyor_model::windows::Emit;
+use conveyor_model::windows::{Aggregate, Emit};
 
 use crate::diagnostic::Diagnostic;
 use crate::diff::{ObjectKind, PlanDiff, StateChange, StateVerdict};
@@ -122,7 +122,9 @@ type Placed<'p> = (&'p Plan, (&'p Node, &'p Step));
 
 /// Why the rows that a step holds are not those that it would hold under the new plan.
 fn difference((old, before): Placed<'_>, (new, after): Placed<'_>, role: Role) -> Option<&'static str> {
-    if operation(&before.1.op).state_after_edit(before.1, Some(after.1)).0 != StateVerdict::Keep {
+    let verdict = operation(&before.1.op).state_after_edit(before.1, Some(after.1)).0;
+    let is_complete = verdict == StateVerdict::Migrate && only_input_has_grown((old, before), (new, after));
+    if verdict != StateVerdict::Keep && !is_complete {
         return Some("it has not kept all that it now needs of the rows read so far");
     }
     let path = |plan: &Plan, node: &Node, port| {
@@ -135,4 +137,30 @@ fn difference((old, before): Placed<'_>, (new, after): Placed<'_>, role: Role) -
     (differs && LaterRuns::of(new) != Some(LaterRuns::Lenient)).then_some(
         "the steps before it change, but it holds the rows read so far as the previous steps made them",
     )
+}
+
+/// Whether all that a `join` or `top` newly needs is columns that earlier input did not have, so that null is their value.
+fn only_input_has_grown((old, before): Placed<'_>, (new, after): Placed<'_>) -> bool {
+    let is_new = |sources: &[&str], column: &str| {
+        let both = || sources.iter().filter_map(|name| source(old, name).zip(source(new, name)));
+        let has = |source: &SourcePlan| source.full_schema.index_of(column).is_ok();
+        both().all(|(old, new)| !has(old) && (&old.config, &old.omitted) == (&new.config, &new.omitted))
+            && both().any(|(_, new)| has(new))
+    };
+    let mut added = Vec::new();
+    for edge in new.inputs(after.0.id) {
+        let sources = Vec::from_iter(Upstream::of(new, after.0, edge.port()).sources);
+        let earlier = old.inputs(before.0.id).find(|earlier| earlier.port() == edge.port());
+        let names = edge.schema.fields().iter().map(|field| field.name());
+        let names = names.filter(|name| earlier.is_none_or(|earlier| earlier.schema.index_of(name).is_err()));
+        added.extend(names.map(|name| is_new(&sources, name)));
+    }
+    after.1.op.keyword() != Aggregate::KEYWORD && !added.is_empty() && !added.contains(&false)
+}
+
+fn source<'p>(plan: &'p Plan, name: &str) -> Option<&'p SourcePlan> {
+    match &plan.nodes.iter().find(|node| node.name == name)?.input {
+        NodeInput::Source(source) => Some(source),
+        NodeInput::Edges => None,
+    }
 }

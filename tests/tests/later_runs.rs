@@ -180,3 +180,28 @@ fn a_cluster_continues_the_report_of_an_instance_after_a_new_default() -> Result
     cluster.run(&["delete", &path, "--set=least=1"])?;
     Ok(())
 }
+
+#[test]
+fn a_join_continues_when_later_files_have_a_new_column() {
+    let job = Job::new(&joined("inner").replace("header: false", "format: ndjson"));
+    let first = r#"{"shop":"a","n":1,"city":"Oslo"}"#;
+    job.run(&[], "", first);
+    job.put("sales-2.csv", "shop,n,tax\nb,3,4\n");
+    job.put("shops-2.csv", "shop,city,zip\nb,Rome,5\n");
+    let later = r#"{"shop":"b","n":2,"tax":null,"city":"Rome","zip":5} {"shop":"b","n":3,"tax":4,"city":"Rome","zip":5}"#;
+    job.run(&[], "", &format!("{first} {later}"));
+}
+
+#[test]
+fn no_row_is_replayed_apart_into_a_report_that_the_next_run_replaces() {
+    let job = Job::new(
+        &report(REPLACE)
+            .replace("steps: [", "dlq: {maxRatio: 1}, steps: [{validate: {rules: {low: n < 2}}}, "),
+    );
+    job.run(&[], "", "a,1");
+    let mut command = binary::command().expect("the program");
+    let done =
+        command.args(["dlq", "replay", "p.yaml", "--apart"]).current_dir(&job.0).output().expect("it starts");
+    let said = String::from_utf8_lossy(&done.stderr);
+    assert!(!done.status.success() && said.contains("next run would replace"), "{said}");
+}

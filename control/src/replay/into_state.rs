@@ -6,16 +6,26 @@ use conveyor_engine::carries_dead_letters;
 use conveyor_model::Error;
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{NodeOutput, Plan};
+use conveyor_model::runs::Roles;
 use conveyor_model::step::{Op, Step};
 use conveyor_model::windows::{Aggregate, Emit, Top};
 
 use crate::codes;
 
 /// Why the plan of a replay from `operator` must not run. With `apart`, its rows may be grouped among themselves.
-pub(super) fn refusal(replay: &Plan, operator: &str, apart: bool, registry: &Registry) -> Option<Error> {
+pub(super) fn refusal(
+    (pipeline, replay): (&Plan, &Plan),
+    operator: &str,
+    apart: bool,
+    registry: &Registry,
+) -> Option<Error> {
     let steps = || replay.nodes.iter().flat_map(|node| &node.steps);
     let step = steps().find(|step| step.is_join()).or_else(|| steps().find(|step| step.folds_rows()))?;
+    let roles = Roles::of(pipeline, registry);
+    let mut reports =
+        pipeline.nodes.iter().filter(|node| roles.get(node.id).full_output).flat_map(|node| &node.steps);
     let otherwise = "correct the input and read it again with `--reset`, or purge these dead letters";
+    let is_report = reports.any(|of| steps().any(|step| step.id == of.id));
     let (step, help) = match (keyed_sink(replay, registry), steps().find(|step| emits_updates(step))) {
         _ if step.is_join() => {
             (step, format!("`--apart` cannot pass a join, which needs its other input: {otherwise}"))
@@ -32,6 +42,9 @@ pub(super) fn refusal(replay: &Plan, operator: &str, apart: bool, registry: &Reg
                 "with `--apart` their results would replace complete ones, because of `emit: updates`: {otherwise}"
             ),
         ),
+        _ if is_report => {
+            (step, format!("with `--apart` the job's next run would replace their results: {otherwise}"))
+        }
         _ if apart => return None,
         _ => (
             step,

@@ -253,7 +253,8 @@ impl Replay<'_> {
         // A step that is gone is reported when it is the group's turn.
         let plan =
             Entry::find(self.plan, operator, raw).ok().map(|entry| self.plan_from(&entry)).transpose()?;
-        let refusal = plan.and_then(|plan| into_state::refusal(&plan, operator, wanted.apart, self.registry));
+        let refusal = plan
+            .and_then(|plan| into_state::refusal((self.plan, &plan), operator, wanted.apart, self.registry));
         let replay = if wanted.dry_run || refusal.is_some() { None } else { Some(self.begin(era)?) };
         Ok(Group { replay, refusal, ..Group::default() })
     }

@@ -57,6 +57,8 @@ def iceberg() -> None:
             file.unlink()
     expect("t/data", "first", "iceberg-table")
     expect("t/data", "third", [1, 2])
+    table.update_schema().rename_column("id", "key").commit()
+    expect("t/data", "fourth", "iceberg-table")
 
 
 for check in (delta, iceberg):

@@ -82,6 +82,7 @@ fn dropped_values_are_counted_unless_the_manifest_leaves_them_out() {
     for (source, steps, dropped) in [
         ("schema: {id: int32}", "{drop: [pad]}", Some(3)),
         ("", "{select: [id, o]}", Some(1)),
+        ("", "{sql: SELECT * FROM input WHERE id > 0}", Some(3)),
         ("schema: {o: 'struct<a: int64>'}", "", Some(2)),
         ("schema: {id: int64, o: 'struct<a: int64>', pad: string}", "", None),
     ] {

@@ -14,6 +14,10 @@ use crate::base::folder::join;
 use crate::base::listing::{self, SourceFile, is_pattern};
 use crate::base::store::{Location, Store};
 
+/// The way forward after a refusal. Either choice has the rows that were read before.
+const HELP: &str = "export the table as plain Parquet, or name each of its current files in `paths`. If some of the table \
+    was read already, also set `existing: replace` on the sink or empty its target, and use `--reset`";
+
 /// What a source has read so far.
 #[derive(Clone, Copy)]
 pub(crate) struct Reading<'a> {

@@ -2,7 +2,7 @@
 
 use conveyor_model::dropped::{Omitted, Unplanned};
 use conveyor_model::plan::{Mode, Plan, SourcePlan};
-use conveyor_model::step::Op;
+use conveyor_model::step::{Op, Step};
 use conveyor_model::{Error, Result};
 
 use crate::codes;
@@ -16,9 +16,7 @@ pub(crate) struct DroppedValues {
 
 impl DroppedValues {
     pub(crate) fn new(plan: &Plan, source: &SourcePlan) -> Self {
-        // A query, a service or a join may take only the columns that it names.
-        let may_select = |op: &Op| matches!(op, Op::Sql { .. } | Op::Extension(_));
-        let is_known = !plan.nodes.iter().flat_map(|node| &node.steps).any(|step| may_select(&step.op));
+        let is_known = !plan.nodes.iter().flat_map(|node| &node.steps).any(may_select);
         let mut unused = source.omitted.clone();
         for field in source.full_schema.fields().iter().filter(|field| field.data_type().is_nested()) {
             let mut written = sinks(plan).flat_map(|(node, _)| node.schema.fields());
@@ -42,5 +40,18 @@ impl DroppedValues {
             "the warnings in the log name them: add them with their types to the source's `schema`, and run the job \
              again; or set `{setting}: true` in its connector to continue without them"
         )))
+    }
+}
+
+/// Whether a step may pass only the columns that it names, although [`Omitted`] does not say so.
+fn may_select(step: &Step) -> bool {
+    match &step.op {
+        Op::Sql { query } => {
+            let text: String = query.to_lowercase().split_whitespace().collect();
+            !["select*", ",*"].iter().any(|wildcard| text.contains(wildcard))
+                || text.matches("select").count() > 1
+        }
+        Op::Extension(_) => step.grouping().is_none(),
+        _ => false,
     }
 }

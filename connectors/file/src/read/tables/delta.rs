@@ -11,7 +11,7 @@ use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
 use serde_json::Value;
 
-use super::{Folder, Reading};
+use super::{Folder, HELP, Reading};
 use crate::base::chunks;
 use crate::base::folder::join;
 use crate::base::store::unescape;
@@ -79,5 +79,5 @@ fn refusal(url: &str) -> Error {
         "the folder is a Delta table, and its log does not list this file as current",
     )
     .in_split(url)
-    .help("export the table as plain Parquet, or name each of its current files in `paths`")
+    .help(HELP)
 }

@@ -1,10 +1,12 @@
 //! Compares files with the snapshot summaries of their Iceberg table.
 
+use std::collections::BTreeSet;
+
 use conveyor_model::plan::Mode;
 use conveyor_model::{Error, Result};
 use serde_json::Value;
 
-use super::{Folder, Reading};
+use super::{Folder, HELP, Reading};
 use crate::base::chunks;
 use crate::base::listing::SourceFile;
 use crate::codes;
@@ -32,16 +34,31 @@ pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<()> {
         // A stream sees a file before its commit.
         false => only_appends && reading.mode == Mode::Streaming,
     };
-    if is_exact && total("total-delete-files").is_none_or(|files| files == 0) {
+    let schemas = table["schemas"].as_array().map_or(&[][..], Vec::as_slice);
+    let schema = schemas.iter().find(|schema| schema["schema-id"] == table["current-schema-id"]);
+    let why = if !is_exact || total("total-delete-files").is_some_and(|files| files > 0) {
+        "rows that are replaced, deleted or not committed"
+    } else if schema.is_some_and(|schema| fields(schema) != fields(&table["schemas"])) {
+        "columns that are renamed or dropped"
+    } else {
         return Ok(());
-    }
-    let message = "the folder is an Iceberg table, and its files may have rows that are replaced, deleted or not committed";
-    Err(Error::bad_input(codes::ICEBERG_TABLE, message)
-        .in_split(&newest.url)
-        .help("export the table as plain Parquet, or name each of its current files in `paths`"))
+    };
+    let message = format!("the folder is an Iceberg table, and its files may have {why}");
+    Err(Error::bad_input(codes::ICEBERG_TABLE, message).in_split(&newest.url).help(HELP))
 }
 
 /// The number in `v3.metadata.json` or `00003-UUID.metadata.json`.
 fn version(file: &SourceFile) -> Option<u64> {
     file.path.filename()?.trim_start_matches('v').split(['-', '.']).next()?.parse().ok()
+}
+
+/// The ids and names of all fields in schemas, at any depth.
+fn fields(of: &Value) -> BTreeSet<(u64, &str)> {
+    match of {
+        Value::Array(items) => items.iter().flat_map(fields).collect(),
+        Value::Object(members) => {
+            members.values().flat_map(fields).chain(of["id"].as_u64().zip(of["name"].as_str())).collect()
+        }
+        _ => BTreeSet::new(),
+    }
 }

@@ -211,6 +211,10 @@ fn a_new_table_may_have_a_new_label_as_its_default() {
     db.sql("DROP TABLE a; CREATE TABLE b (id size PRIMARY KEY DEFAULT 'm')");
     rig.ok(&RUN);
     assert_equal(&db, &copy, "b");
+    db.sql("ALTER TYPE size ADD VALUE 'l'");
+    db.sql("DROP TABLE b; CREATE TABLE c (id text PRIMARY KEY DEFAULT 'l'::size)");
+    rig.ok(&RUN);
+    assert_equal(&db, &copy, "c");
 }
 
 #[test]

@@ -110,11 +110,12 @@ pub(super) async fn describe(
     // Without a search path, the server writes each name with its schema.
     connection.run("BEGIN; SET LOCAL search_path = ''").await?;
     let mut layouts = Layout::read(connection, tables.iter().map(|table| table.oid).collect()).await?;
-    let types = user_types(connection, tables).await?;
+    let defaults = enums_of_defaults(connection).await?;
+    let types = user_types(connection, tables, &defaults).await?;
     connection.run("COMMIT").await?;
     let describe = |table: &Table| {
         let layout = Layout { origin, ..layouts.remove(&table.oid).ok_or_else(altered)? };
-        Ok((table.oid, describe_one(table, layout, &types, strings)?))
+        Ok((table.oid, describe_one(table, layout, &types, &defaults, strings)?))
     };
     tables.iter().map(describe).collect()
 }
@@ -123,6 +124,7 @@ fn describe_one(
     table: &Table,
     mut layout: Layout,
     types: &BTreeMap<u32, FoundType>,
+    defaults: &BTreeMap<u32, Vec<u32>>,
     strings: &[ColumnPattern],
 ) -> Result<Described> {
     #[derive(Serialize)]
@@ -153,6 +155,9 @@ fn describe_one(
         }
         add_type(column.declared.oid, types, &mut seen, &mut definition.types, &mut layout.labels);
     }
+    for oid in defaults.get(&table.oid).into_iter().flatten() {
+        add_type(*oid, types, &mut seen, &mut definition.types, &mut layout.labels);
+    }
     let has_labels =
         definition.types.iter().any(|of| matches!(of.kind, TypeKind::Enum(_) | TypeKind::Composite(_)));
     let attributes = seen.iter().filter_map(|oid| match &types[oid].kind {
@@ -180,10 +185,29 @@ fn describe_one(
     })
 }
 
+/// By table, the enums that its defaults use. A column that gets another type keeps its default.
+async fn enums_of_defaults(connection: &Connection) -> Result<BTreeMap<u32, Vec<u32>>> {
+    #[derive(Deserialize)]
+    struct Found {
+        oid: u32,
+        enums: Vec<u32>,
+    }
+    let query =
+        "SELECT adrelid::int8 AS oid, array_agg(t.oid::int8 ORDER BY t.oid) AS enums FROM pg_attrdef d
+        JOIN pg_depend ON (classid, objid, refclassid) = ('pg_attrdef'::regclass, d.oid, 'pg_type'::regclass)
+        JOIN pg_type t ON t.oid = refobjid AND typtype = 'e' GROUP BY 1";
+    Ok(connection.records::<Found>(query).await?.into_iter().map(|found| (found.oid, found.enums)).collect())
+}
+
 /// The user-defined types that the tables depend on, with a query for each level of nesting.
-async fn user_types(connection: &Connection, tables: &[Table]) -> Result<BTreeMap<u32, FoundType>> {
+async fn user_types(
+    connection: &Connection,
+    tables: &[Table],
+    defaults: &BTreeMap<u32, Vec<u32>>,
+) -> Result<BTreeMap<u32, FoundType>> {
     let mut wanted: BTreeSet<u32> =
         tables.iter().flat_map(|table| &table.columns).map(|column| column.declared.oid).collect();
+    wanted.extend(defaults.values().flatten());
     let mut types = BTreeMap::new();
     loop {
         wanted.retain(|oid| *oid >= FIRST_USER_OID && !types.contains_key(oid));

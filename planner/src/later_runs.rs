@@ -127,6 +127,12 @@ fn difference((old, before): Placed<'_>, (new, after): Placed<'_>, role: Role) -
     if verdict != StateVerdict::Keep && !is_complete {
         return Some("it has not kept all that it now needs of the rows read so far");
     }
+    if LaterRuns::of(new) != Some(LaterRuns::Lenient) && loses_a_column(old, before.0, new) {
+        return Some(
+            "it holds rows with a column that the edited source's current input lacks, and would lose its values \
+             unless the source's `schema` declares it",
+        );
+    }
     let path = |plan: &Plan, node: &Node, port| {
         let Upstream { conditions, steps, .. } = Upstream::of(plan, node, port);
         let steps: Vec<_> =
@@ -156,6 +162,19 @@ fn only_input_has_grown((old, before): Placed<'_>, (new, after): Placed<'_>) -> 
         added.extend(names.map(|name| is_new(&sources, name)));
     }
     after.1.op.keyword() != Aggregate::KEYWORD && !added.is_empty() && !added.contains(&false)
+}
+
+/// Whether a node of the `old` plan gets a column that its source no longer has.
+fn loses_a_column(old: &Plan, node: &Node, new: &Plan) -> bool {
+    old.inputs(node.id).any(|edge| {
+        let sources = Upstream::of(old, node, edge.port()).sources.into_iter();
+        sources.filter_map(|name| source(old, name).zip(source(new, name))).any(|(old, new)| {
+            let is_gone = |name: &str| {
+                old.full_schema.index_of(name).is_ok() && new.full_schema.index_of(name).is_err()
+            };
+            edge.schema.fields().iter().any(|field| is_gone(field.name()))
+        })
+    })
 }
 
 fn source<'p>(plan: &'p Plan, name: &str) -> Option<&'p SourcePlan> {

@@ -7,7 +7,7 @@ use arrow_schema::{DataType, FieldRef, Fields, Schema};
 use conveyor_model::columns::Columns;
 use conveyor_model::plan::{Mode, NodeInput, Plan, SourcePlan};
 use conveyor_model::source::{DiscoverRequest, Examined, SourceConnector};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::types::type_name;
 
@@ -17,8 +17,16 @@ const LONGEST_TYPES: usize = 400;
 /// Gives a source's columns the types they have in `plan`, if the manifest still describes the same source.
 /// New columns are appended. `connector` says which settings are sniffed rather than written.
 pub fn keep(plan: &Plan, connector: &dyn SourceConnector, request: &DiscoverRequest, found: &mut Examined) {
-    if let Some(before) = same_source(plan, connector, request) {
+    // A new switch that changes no rows leaves it the same source.
+    let settings = request.config.as_object().cloned().unwrap_or_default().into_iter();
+    let (switches, others): (Map<_, _>, _) =
+        settings.partition(|(name, value)| value.is_boolean() && !connector.alters_rows(name));
+    let plain = DiscoverRequest { config: others.into(), ..request.clone() };
+    if let Some(before) =
+        same_source(plan, connector, request).or_else(|| same_source(plan, connector, &plain))
+    {
         pin_types(before, found);
+        switches.into_iter().for_each(|(name, value)| found.config[name] = value);
     }
 }
 

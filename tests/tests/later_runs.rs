@@ -205,3 +205,16 @@ fn no_row_is_replayed_apart_into_a_report_that_the_next_run_replaces() {
     let said = String::from_utf8_lossy(&done.stderr);
     assert!(!done.status.success() && said.contains("next run would replace"), "{said}");
 }
+
+#[test]
+fn an_edit_of_the_source_erases_no_value_that_a_step_holds() {
+    let spec = report(REPLACE).replace(TOTALS, "{top: {key: [shop], orderBy: [shop], limit: 1}}");
+    let job = Job::new(&spec);
+    job.run(&[], "", "a,1 b,2");
+    fs::remove_file(job.0.path().join("sales-1.csv")).expect("it is deleted");
+    job.put("sales-2.csv", "shop\nc\n");
+    job.edit(&spec.replace("*.csv'", "*.csv', dropUnknown: true"));
+    job.run(&[], "", "a,1 b,2 c,");
+    job.edit(&spec.replace("sales-*", "sales*"));
+    job.run(&[], "state-would-be-lost", "a,1 b,2 c,");
+}

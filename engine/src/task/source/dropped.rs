@@ -10,24 +10,21 @@ use crate::publish::sinks;
 
 pub(crate) struct DroppedValues {
     omitted: Omitted,
-    /// The values that need not reach a sink; `None` if the plan does not show which.
+    /// The values that need not reach a sink; `None` in a stream, which only counts.
     unused: Option<Omitted>,
 }
 
 impl DroppedValues {
     pub(crate) fn new(plan: &Plan, source: &SourcePlan) -> Self {
-        let is_known = !plan.nodes.iter().flat_map(|node| &node.steps).any(may_select);
         let mut unused = source.omitted.clone();
+        unused.columns |= plan.nodes.iter().flat_map(|node| &node.steps).any(may_select);
         for field in source.full_schema.fields().iter().filter(|field| field.data_type().is_nested()) {
             let mut written = sinks(plan).flat_map(|(node, _)| node.schema.fields());
             if written.all(|column| column.data_type() != field.data_type()) {
                 unused.members_of.insert(field.name().clone());
             }
         }
-        Self {
-            omitted: source.omitted.clone(),
-            unused: (is_known && plan.mode == Mode::Job).then_some(unused),
-        }
+        Self { omitted: source.omitted.clone(), unused: (plan.mode == Mode::Job).then_some(unused) }
     }
 
     /// The number of values that a read has lost. Fails instead if the source has a `setting` to accept that.

@@ -978,6 +978,10 @@ spec:
                               - error
                               - read
                             nullable: true
+                          dropUnknown:
+                            description: "Lets a job drop the values of keys and columns that first appear after the sample. By default it stops before it would. Default: false."
+                            type: boolean
+                            nullable: true
                           forgetAfter:
                             description: "How long a deleted file is remembered. If it returns later, it is read again. Default: 30d."
                             type: string
@@ -5676,6 +5680,10 @@ spec:
                               - error
                               - read
                             nullable: true
+                          dropUnknown:
+                            description: "Lets a job drop the values of keys and columns that first appear after the sample. By default it stops before it would. Default: false."
+                            type: boolean
+                            nullable: true
                           forgetAfter:
                             description: "How long a deleted file is remembered. If it returns later, it is read again. Default: 30d."
                             type: string
@@ -7770,6 +7778,10 @@ spec:
                       enum:
                         - error
                         - read
+                      nullable: true
+                    dropUnknown:
+                      description: "Lets a job drop the values of keys and columns that first appear after the sample. By default it stops before it would. Default: false."
+                      type: boolean
                       nullable: true
                     forgetAfter:
                       description: "How long a deleted file is remembered. If it returns later, it is read again. Default: 30d."

@@ -245,6 +245,10 @@ impl Committer for Transactions {
     }
 
     async fn other_sinks(&mut self) -> Vec<String> {
+        // A sink that has written under its own name is refused for that record.
+        if self.ledger().await.is_ok_and(|epoch| epoch.is_some()) {
+            return Vec::new();
+        }
         let keys = async { self.ledger.other_keys(&self.topic_id().await?).await }.await.unwrap_or_default();
         let is_sink =
             |key: &str, name: &str| self.target.config.transactional_id(&self.context.pipeline, name) == key;

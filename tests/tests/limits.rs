@@ -371,7 +371,7 @@ fn a_name_that_first_appears_behind_the_sample_is_told_once() {
     let usual = |rows| format!("{{\"id\":1,\"at\":{{\"city\":\"{}\"}}}}\n", "x".repeat(1000)).repeat(rows);
     let late = "{\"id\":2,\"at\":{\"city\":\"x\",\"zip\":7},\"refund\":true}\n";
     case.write("in.ndjson", &[&usual(2300), late, late, &usual(4000)].concat());
-    case.pipeline("json", "file: {path: $/in.ndjson}", "sink: {file: {path: $/out/}}");
+    case.pipeline("json", "file: {path: $/in.ndjson, dropUnknown: true}", "sink: {file: {path: $/out/}}");
     // Of 600 files, the third is not sampled.
     for (name, text) in [("usual", usual(1).as_str()), ("late", late)] {
         case.write("one.ndjson", text);
@@ -387,7 +387,7 @@ fn a_name_that_first_appears_behind_the_sample_is_told_once() {
         let from = case.path(if number == 2 { "late.parquet" } else { "usual.parquet" });
         std::fs::copy(from, case.path(&format!("in/{number:03}.parquet"))).expect("a copy");
     }
-    case.pipeline("parquet", "file: {path: $/in}", "sink: {file: {path: $/other/}}");
+    case.pipeline("parquet", "file: {path: $/in, dropUnknown: true}", "sink: {file: {path: $/other/}}");
     for pipeline in ["json", "parquet"] {
         let said = case.succeeds(&["run"], Some(pipeline)).stderr;
         for name in ["`refund` is in the data", "`at.zip` is in the data"] {

@@ -197,8 +197,8 @@ mod tests {
         }));
         let table = json!({
             "oid": 16384, "copied": "nothing", "columns": {}, "limits": "0f", "again": true,
-            "shape": {"columns": [7, 0], "key": 3, "member": 16400}, "announced": 5,
-            "fingerprint": {"file": 16384, "columns": {"1": [740, -3]}, "types": {"16380": 739}, "unsent": 2},
+            "shape": {"columns": [7, 0], "key": 3, "member": 16400}, "announced": 5, "outdated": true, "truncation": 741,
+            "fingerprint": {"file": 16384, "toast": 16387, "swap": 740, "columns": {"1": [740, 23]}, "types": {"16380": 739}, "unsent": 2},
         });
         assert_stays::<changes::Progress>(json!({
             "system": "71", "slot": "s", "lsn": 9, "skip": 0, "until": null, "tables": {"public.t": table}, "gone": ["public.u"],

@@ -229,7 +229,7 @@ impl Builder<'_> {
                     meter,
                     events: source.event_time.clone().map(|settings| self.event_times(settings, node, id)),
                     time_reader: TimeReader::new(self.plan(), node)?,
-                    dropped: DroppedValues::new(self.plan(), source),
+                    dropped: DroppedValues::new(self.plan(), source, &self.components.registry),
                     retry: source.retry,
                     positions: VecDeque::new(),
                     draining: false,
@@ -447,7 +447,7 @@ impl Builder<'_> {
                 pipeline: self.plan().pipeline.clone(),
                 name: source.name.as_str().into(),
                 config: source.config.clone(),
-                full_schema: source.full_schema.clone(),
+                full_schema: DroppedValues::new(self.plan(), source, &self.components.registry).schema,
                 projection: source.projection.clone(),
                 predicate: source.predicate.clone(),
                 mode: self.plan().mode,
@@ -464,6 +464,9 @@ impl Builder<'_> {
             };
             match opened {
                 Ok(mut opened) => {
+                    if topology::is_applied(self.plan(), node.id, &self.components.registry) {
+                        opened.set_applied();
+                    }
                     opened.set_waiting(waits.place());
                     if let Some(event_time) = &source.event_time {
                         let reader = Arc::new(TimeReader::new(self.plan(), node)?);

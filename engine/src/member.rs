@@ -229,8 +229,24 @@ impl Member {
         let opened = Publisher::open(&part.plan, &part.publishes, dlq, part, components, &self.metrics);
         let mut publisher = opened.await?;
         publisher.check_ledgers(part.newest_published).await?;
+        if !publisher.has_nothing_to_do()
+            && let Some(epoch) = self.published().await?
+        {
+            publisher.check_has(epoch)?;
+        }
         publisher.claim(&part.holder()).await?;
         Ok(publisher)
+    }
+
+    /// The newest epoch that is known to have been published under the current plan.
+    async fn published(&self) -> Result<Option<Epoch>> {
+        let mut newest = self.committed().await?;
+        if !self.part.settled {
+            let Some((_, parent)) = newest.and_then(|manifest| manifest.parent) else { return Ok(None) };
+            // Old manifests are deleted.
+            newest = self.components.manifests.read(&self.part.plan.pipeline, &parent).await.ok();
+        }
+        Ok(newest.filter(|of| of.plan_version == self.part.plan_version).map(|manifest| manifest.epoch))
     }
 
     /// Publishes epoch after epoch as they are committed.

@@ -227,6 +227,13 @@ impl Publisher {
         Ok(())
     }
 
+    /// Fails if a target has lost this epoch. Call after [`Self::check_ledgers`].
+    pub(crate) fn check_has(&self, epoch: Epoch) -> Result<()> {
+        self.sinks
+            .iter()
+            .try_for_each(|target| target.committer.check_has(epoch).map_err(|error| error.at(&target.name)))
+    }
+
     /// Claims the targets for this start, before anything is written to them.
     ///
     /// # Errors

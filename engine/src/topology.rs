@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use conveyor_model::connector::Registry;
 use conveyor_model::plan::{Edge, Node, NodeInput, Partition, Plan, Port};
+use conveyor_model::replica::applies_changes;
 use conveyor_model::step::Op;
 use conveyor_model::windows::{Aggregate, Grouping, Join, Top};
 use conveyor_model::{NodeId, TaskId};
@@ -44,6 +46,12 @@ pub(crate) fn reaches(plan: &Plan, from: NodeId, wanted: impl Fn(&Node) -> bool)
         open.extend(plan.outputs(node).map(|edge| edge.to));
     }
     false
+}
+
+/// Whether a node leads to a sink that applies changes to a table, and to no step that would count them.
+pub(crate) fn is_applied(plan: &Plan, from: NodeId, registry: &Registry) -> bool {
+    reaches(plan, from, |node| applies_changes(node, registry))
+        && !reaches(plan, from, |node| node.steps.iter().any(|step| step.folds_rows()))
 }
 
 /// The tasks that send to a subtask on an edge.

@@ -24,3 +24,4 @@ pub(crate) const ROWS_WITHOUT_PLACE: &str = "rows-without-place";
 pub(crate) const SCHEMA_UNKNOWN: &str = "schema-unknown";
 pub(crate) const TEXT_VALUE: &str = "text-value";
 pub(crate) const TEXT_YEAR: &str = "text-year";
+pub(crate) const VALUES_DROPPED: &str = "values-dropped";

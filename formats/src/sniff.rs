@@ -255,7 +255,7 @@ pub fn csv(
     numbers::detect(body, &csv, &given, &mut shape);
     dates::detect(body, given("dateOrder"), &mut shape);
     if csv.header && !given("header") {
-        shape.warnings.extend(headerless::warning(&rows_now).map(|why| ("", why)));
+        shape.warnings.extend(headerless::check(&rows_now, known)?.map(|why| ("", why)));
     }
     if !given("delimiter") {
         shape.warnings.extend(one_value(&rows_now).map(|why| ("", why)));

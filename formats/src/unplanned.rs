@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use arrow::datatypes::Schema;
+use conveyor_model::dead_letter::RowError;
 use parking_lot::Mutex;
 
 /// Maximum names reported per schema. If keys are data, each record has new ones.
@@ -56,6 +57,14 @@ impl UnplannedWarner {
             told.push(name);
         }
     }
+}
+
+/// The dead letter of a record whose unplanned values are required.
+pub(crate) fn rejection(what: &str) -> RowError {
+    let message = format!(
+        "the inferred schema lacks {what}: add it to the source's `schema`, or set `dropUnknown: true`, and replay the record"
+    );
+    RowError::new(crate::codes::VALUES_DROPPED, message)
 }
 
 /// All planned columns.

@@ -6,7 +6,8 @@ use arrow_schema::{DataType, Field, Schema};
 use async_trait::async_trait;
 use serde_json::Value;
 
-use crate::plan::{Node, NodeInput, Plan, SourcePlan};
+use crate::connector::Registry;
+use crate::plan::{Node, NodeInput, NodeOutput, Plan, SourcePlan};
 use crate::sink::SinkRequest;
 use crate::step::{OnFail, Op};
 use crate::{PipelineId, Result};
@@ -89,6 +90,13 @@ pub trait ReplicaSink: Send + Sync {
     ) -> Result<Option<Vec<Option<Box<dyn TableReader>>>>> {
         Ok(None)
     }
+}
+
+/// Whether a node is a sink that applies changes to a table.
+pub fn applies_changes(node: &Node, registry: &Registry) -> bool {
+    let NodeOutput::Sink(sink) = &node.output else { return false };
+    let replica = registry.sinks.get(sink.connector.as_str()).and_then(|connector| connector.replica());
+    replica.is_some_and(|replica| replica.keeps_unchanged_values(&sink.config))
 }
 
 /// The source whose rows, and no others, are all meant to leave `node` unchanged.

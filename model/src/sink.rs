@@ -138,6 +138,14 @@ pub trait Committer: Send {
         Vec::new()
     }
 
+    /// Checks that the ledger, as [`Self::ledger`] has last read it, has an epoch that was published there.
+    ///
+    /// # Errors
+    /// If the target has lost it, as in a failover. The error must say how to continue without it.
+    fn check_has(&self, _epoch: Epoch) -> Result<()> {
+        Ok(())
+    }
+
     /// Publishes the staged objects of a committed epoch and records the epoch in the target's ledger,
     /// atomically for the target's readers. Idempotent: an epoch at or below the ledger's is a no-op. `last`
     /// marks the pipeline's final epoch.

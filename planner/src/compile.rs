@@ -138,9 +138,10 @@ pub fn compile_with(
     order::read_folders_in_order(&mut flow, graph, catalog, &mut diags);
     order::preserve(&mut flow, graph, catalog);
     order::warn_of_overruled(&flow, &mut diags);
+    let omitted = omitted::omitted(&flow, graph, catalog);
     changes::guard(&mut flow, graph, catalog);
     let flow = optimize::optimize(flow, graph, catalog);
-    match emit::emit(flow, known, options, &mut notes) {
+    match emit::emit(flow, omitted, known, options, &mut notes) {
         Ok(plan) => {
             let mut warnings = diags.finish();
             warnings.extend(crate::later_runs::explain(&plan, objects, &catalog.registry, &mut notes));

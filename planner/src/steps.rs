@@ -83,6 +83,11 @@ pub(crate) trait Definition: Debug + Send + Sync {
         Vec::new()
     }
 
+    /// Whether the manifest names each column that a projection keeps, or that a join takes from its right input.
+    fn lists_columns(&self) -> bool {
+        false
+    }
+
     /// What the step means when names are resolved.
     fn link(&self) -> Link<'_> {
         Link::None

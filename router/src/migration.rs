@@ -3,9 +3,10 @@
 use conveyor_api::windows::StepWindows;
 use conveyor_epoch::reset::{loses_rows, one_time_source};
 use conveyor_model::connector::Registry;
+use conveyor_model::dropped::{Omitted, Required};
 use conveyor_model::log::{Phase, PipelineState, What};
 use conveyor_model::manifest::{Manifest, Manifests as _};
-use conveyor_model::plan::{Forget, Plan};
+use conveyor_model::plan::{Forget, NodeInput, Plan};
 use conveyor_model::{Error, Result};
 use conveyor_planner::PlanDiff;
 use conveyor_store::Store;
@@ -152,7 +153,7 @@ pub async fn migrate(
     if accept.reset && !accept.state_loss {
         check_reset(store, registry, state, old).await?;
     }
-    if without_forget(old)? == without_forget(&plan)? {
+    if without_forget(old)? == without_forget(&plan)? && !requires_other_values(old, &plan, registry) {
         return Ok(old.clone());
     }
     let Some(committed) = state.committed.as_ref().filter(|_| !accept.reset) else { return Ok(plan) };
@@ -177,6 +178,16 @@ pub async fn migrate(
     Ok(plan)
 }
 
+/// Whether a source that must keep unplanned values omits others in a plan that is otherwise the same.
+fn requires_other_values(old: &Plan, new: &Plan, registry: &Registry) -> bool {
+    old.nodes.iter().zip(&new.nodes).any(|(before, after)| match (&before.input, &after.input) {
+        (NodeInput::Source(before), NodeInput::Source(after)) => {
+            Required::of(before, old.mode, registry).is_some_and(|required| required.except != after.omitted)
+        }
+        _ => false,
+    })
+}
+
 /// The hex SHA-256 of a plan, ignoring the state that it discards. Applying a saved plan compares this.
 ///
 /// # Errors
@@ -186,13 +197,13 @@ pub fn fingerprint(plan: &Plan) -> Result<String> {
     Ok(digest.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// A plan's stored form, without its list of discarded state, and without what only affects counters: plans of
+/// A plan's stored form, without its list of discarded state, and without [`Omitted`]: plans of
 /// earlier releases lack that, and are still the same plans.
 fn without_forget(plan: &Plan) -> Result<serde_json::Value> {
     let mut plan = Plan { forget: Forget::default(), ..plan.clone() };
     for node in &mut plan.nodes {
-        if let conveyor_model::plan::NodeInput::Source(source) = &mut node.input {
-            source.omitted = conveyor_model::dropped::Omitted::default();
+        if let NodeInput::Source(source) = &mut node.input {
+            source.omitted = Omitted::default();
         }
     }
     serde_json::to_value(plan)

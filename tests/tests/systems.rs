@@ -16,3 +16,4 @@ mod processes;
 mod rig;
 mod sdks;
 pub(crate) mod stock;
+mod streams;

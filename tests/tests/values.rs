@@ -61,6 +61,17 @@ fn advice_works_when_pasted_and_its_warning_goes() {
 }
 
 #[test]
+fn a_first_record_does_not_become_the_header() {
+    let records = folder(&[("a.csv", "1,Ann,30\n2,Bob,41\n")]);
+    let (code, _, said) = run(records.path(), "", "", &[]);
+    assert!(code == Some(2) && said.contains("`header: false`"), "{said}");
+    assert_eq!(run(records.path(), "file: {path: in, header: false}", "", &[]).1.lines().count(), 2);
+    for text in ["0,1\n7,3\n", "name,1,5,10\nAnn,7,3,2\n", "name,2023,2024\nAnn,7,3\n"] {
+        assert_eq!(run(folder(&[("a.csv", text)]).path(), "", "", &[]).1.lines().count(), 1, "{text}");
+    }
+}
+
+#[test]
 fn json_files_merge_as_one_file_does() {
     let first = r#"{"e":{"by":"cron","tags":[],"at":null}}"#;
     let second = r#"{"e":{"by":{"id":7},"tags":[{"k":1}],"at":{"x":2},"zone":"b"}}"#;
@@ -83,6 +94,14 @@ fn dropped_values_are_counted_unless_the_manifest_leaves_them_out() {
         ("schema: {id: int32}", "{drop: [pad]}", Some(3)),
         ("", "{select: [id, o]}", Some(1)),
         ("", "{sql: SELECT * FROM input WHERE id > 0}", Some(3)),
+        ("", "{sql: 'SELECT t.*, 1 AS selected FROM input t'}", Some(3)),
+        ("", "{sql: SELECT DISTINCT * FROM input}", Some(3)),
+        ("", "{flatten: {}}", Some(3)),
+        ("", "{select: [o]}, {flatten: {}}", Some(1)),
+        ("", "{flatten: {}}, {select: [o_a]}", None),
+        ("", "{sql: SELECT to_json(o) AS text FROM input}", Some(1)),
+        ("", "{select: [id]}, {join: {with: in, on: [id]}}", Some(3)),
+        ("", "{select: [id]}, {join: {with: in, on: [id], select: [pad]}}", None),
         ("schema: {o: 'struct<a: int64>'}", "", Some(2)),
         ("schema: {id: int64, o: 'struct<a: int64>', pad: string}", "", None),
     ] {
@@ -104,6 +123,7 @@ fn dropped_values_are_counted_unless_the_manifest_leaves_them_out() {
     for steps in ["{compute: {a: o.a}}, {select: [a]}", "{sql: SELECT id * 2 AS twice FROM input}"] {
         assert_eq!(run(folder(&files).path(), "", steps, &[]).0, Some(0), "{steps}");
     }
+    assert!(run(folder(&files).path(), "", "{drop: [o, pad]}", &[]).2.contains("values-dropped"));
     let stopped = folder(&files);
     assert_ne!(run(stopped.path(), "", "", &[]).0, Some(0));
     let (code, rows, said) =

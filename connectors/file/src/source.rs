@@ -80,6 +80,10 @@ impl FileSourceConnector {
 impl TypedSource for FileSourceConnector {
     type Settings = SourceConfig;
 
+    fn keeps_unplanned(&self, config: &Self::Settings) -> bool {
+        !config.drop_unknown
+    }
+
     fn repeats_rows(&self, config: &SourceConfig) -> bool {
         config.on_replace == OnReplace::Read
     }

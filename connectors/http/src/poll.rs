@@ -56,6 +56,9 @@ pub(super) struct Config {
     /// With `url`: continues if the server reports unread pages or incomplete records.
     #[setting(default = false, operational)]
     allow_partial: bool,
+    /// With `url`: drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters.
+    #[setting(default = false, operational)]
+    pub(super) drop_unknown: bool,
     #[setting(flatten)]
     pub(super) endpoint: Endpoint,
 }

@@ -79,6 +79,10 @@ impl TypedSource for HttpSource {
         config.server.as_ref()?.share()
     }
 
+    fn keeps_unplanned(&self, config: &Self::Settings) -> bool {
+        config.poll.as_ref().is_some_and(|poll| !poll.drop_unknown)
+    }
+
     fn is_rereadable(&self, config: &Config) -> bool {
         config.server.is_none()
     }

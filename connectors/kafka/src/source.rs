@@ -77,6 +77,11 @@ impl TypedSource for KafkaSource {
         InputInfo { identity: Some(identity), ..InputInfo::default() }
     }
 
+    fn keeps_unplanned(&self, config: &Self::Settings) -> bool {
+        // Avro and Protobuf define that a reader skips the fields that its schema lacks.
+        !config.drop_unknown && (!config.format.has_schemas() || config.envelope.is_some())
+    }
+
     fn is_rereadable(&self, config: &Self::Settings) -> bool {
         config.start != "latest" && config.start_group.is_none()
     }

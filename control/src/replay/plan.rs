@@ -6,6 +6,7 @@ use arrow::datatypes::{Schema, SchemaRef};
 use conveyor_engine::carries_dead_letters;
 use conveyor_model::connector::Registry;
 use conveyor_model::credit::MAX_WINDOW;
+use conveyor_model::dropped::{Omitted, Required};
 use conveyor_model::plan::{
     BRANCH, Edge, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Port, Retry, SourcePlan,
 };
@@ -118,7 +119,13 @@ pub fn derive(plan: &Plan, entry: &Entry, id: PipelineId, file: String, registry
     let config = serde_json::to_value(config)
         .map_err(|e| Error::runtime(codes::REPLAY_CONFIG, "a replay cannot be planned").because(e))?;
     let (full_schema, projection) = match &entry.source {
-        Some(source) => (source.full_schema.clone(), source.projection.clone()),
+        Some(source) => {
+            let checked = Required::of(source, plan.mode, registry).map(|mut required| {
+                required.rejects = true;
+                required.attach(&source.full_schema)
+            });
+            (checked.unwrap_or_else(|| source.full_schema.clone()), source.projection.clone())
+        }
         None => (entry.schema.clone(), entry.schema.fields().iter().map(|f| f.name().clone()).collect()),
     };
     let at = plan.node(entry.node);
@@ -131,7 +138,7 @@ pub fn derive(plan: &Plan, entry: &Entry, id: PipelineId, file: String, registry
         // A filter that was pushed into the source is no step of the plan.
         predicate: entry.source.as_ref().map(|source| source.predicate.clone()).unwrap_or_default(),
         event_time: None,
-        omitted: conveyor_model::dropped::Omitted::default(),
+        omitted: Omitted::default(),
         retry: Retry::default(),
     };
     let first = Node {

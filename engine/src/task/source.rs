@@ -270,7 +270,7 @@ impl SourceTask {
         });
         let mut delta = RowCounters { rows_in, filtered: pruned, bytes, ..RowCounters::default() };
         if let Some(values) = batch.unplanned() {
-            let counted = self.dropped.count(values, self.source.setting_to_drop_values());
+            let counted = self.dropped.count(values);
             delta.dropped_values = counted.map_err(|error| error.at(&self.info.name).in_split(named))?;
         }
         delta.dead_letters = self.worker.dead.raw(&self.info, rejected).await?;

@@ -6,6 +6,7 @@ use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use conveyor_model::Result;
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::dropped::Required;
 
 use super::cell::read_value;
 use super::keys::{Keys, UNPLANNED, UNWANTED};
@@ -36,6 +37,8 @@ struct Line {
     cells: Vec<Cell>,
     /// Rows probably should pass whole, so keys after the last needed one are checked for unplanned ones.
     wants_most: bool,
+    /// A record with such a key is rejected.
+    rejects_unplanned: bool,
     /// Number of columns with conditions, and how many are not yet known to hold in this line.
     tested: usize,
     undecided: usize,
@@ -102,10 +105,12 @@ impl Decoder {
         let records = Records::new(&options)?;
         crate::check_types("NDJSON", &records.schema(), nested::readable)?;
         let keys = Keys::new(records.slots.iter().map(|s| &*s.name), &options.full_schema);
-        let wants_most = 2 * records.slots.len() >= options.full_schema.fields().len();
+        let required = Required::attached_to(&options.full_schema).filter(|of| !of.except.columns);
+        let rejects_unplanned = required.as_ref().is_some_and(|required| required.rejects);
+        let wants_most = required.is_some() || 2 * records.slots.len() >= options.full_schema.fields().len();
         let cells = vec![Cell::Missing; records.slots.len()];
         let tested = records.slots.iter().filter(|slot| !slot.tests.is_empty()).count();
-        let line = Line { keys, cells, wants_most, tested, undecided: 0, unplanned: 0 };
+        let line = Line { keys, cells, wants_most, rejects_unplanned, tested, undecided: 0, unplanned: 0 };
         Ok(Self { records, line, blocks: block::Blocks::default(), comment: None })
     }
 
@@ -214,6 +219,9 @@ impl Line {
             && let Some(outcome) = self.filter_outcome(records, text)
         {
             return outcome;
+        }
+        if self.unplanned > 0 && self.rejects_unplanned {
+            return Outcome::Rejected(crate::unplanned::rejection("a key of the record"));
         }
         match records
             .push(&self.cells, text, position, |slot, cell, column| resolve(slot, cell, column, text))

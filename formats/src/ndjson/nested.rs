@@ -47,8 +47,15 @@ pub(super) fn value(slot: &Slot, token: &[u8]) -> Result<Json, RowError> {
     let name = &slot.name;
     let value = Json::parse(token)
         .map_err(|wrong| RowError::new(wrong.code, format!("column `{name}`: {}", wrong.why)).column(name))?;
-    match fits(&slot.data_type, &slot.members, &value, &|_| slot.has_unplanned.set(true)) {
-        Ok(()) => Ok(value),
+    let rejection = std::cell::Cell::new(None);
+    let unplanned = |path: &str| match slot.rejects_unplanned {
+        true => {
+            rejection.set(Some(crate::unplanned::rejection(&format!("`{name}.{path:.100}`")).column(name)))
+        }
+        false => slot.has_unplanned.set(true),
+    };
+    match fits(&slot.data_type, &slot.members, &value, &unplanned) {
+        Ok(()) => rejection.take().map_or(Ok(value), Err),
         Err((wanted, found)) => {
             let (wanted, found) = (type_name(&wanted), shown(found.as_bytes()));
             let message = format!("column `{name}`: expected {wanted}, found {found}");

@@ -1,7 +1,10 @@
 //! Detects a CSV file whose first line is a record rather than a header.
 
+use conveyor_model::{Error, Result};
+
 use super::Row;
 use super::title::is_number;
+use crate::codes;
 use crate::infer::ShortDate;
 use crate::text::date;
 use crate::text::time::{date as iso_date, timestamp};
@@ -51,21 +54,36 @@ impl Form {
 /// Records that are compared with the first one.
 pub(super) const COMPARED: usize = 50;
 
-/// Warns if the first line has a number or date like those below it, and no word above such values.
-pub(super) fn warning(rows: &[Row]) -> Option<String> {
-    let (first, body) = rows[..rows.len().min(COMPARED)].split_first()?;
+/// Examines a first line that has a number or date like those below it, and no word above such values. Returns a warning
+/// if it may still be a header: its numbers are a series of last columns, as in `name,1,2,3`, or the plan knows them.
+///
+/// # Errors
+/// `csv-header` otherwise, because its record would be lost.
+pub(super) fn check(rows: &[Row], known: &[String]) -> Result<Option<String>> {
+    let Some((first, body)) = rows[..rows.len().min(COMPARED)].split_first() else { return Ok(None) };
     let mut found = None;
     for (at, (text, _)) in first.values.iter().enumerate() {
         match (Form::of(text), Form::of_column(body, at)) {
-            (Some(Form::Text), Some(Form::Time | Form::Year | Form::Number)) => return None,
+            (Some(Form::Text), Some(Form::Time | Form::Year | Form::Number)) => return Ok(None),
             (Some(Form::Time), None | Some(Form::Time))
             | (Some(Form::Number), None | Some(Form::Number | Form::Year))
-            | (Some(Form::Year), Some(Form::Year)) => found = found.or(Some(text)),
+            | (Some(Form::Year), Some(Form::Year)) => found = found.or(Some(at)),
             _ => {}
         }
     }
-    Some(format!(
-        "the first line names the columns, and one is called `{}`: set `header: false` if it is a record like the others",
-        String::from_utf8_lossy(found?)
-    ))
+    let Some(at) = found else { return Ok(None) };
+    let names = Vec::from_iter(first.values.iter().map(|(text, _)| String::from_utf8_lossy(text)));
+    let numbers: Option<Vec<f64>> = names[at..].iter().map(|name| name.parse().ok()).collect();
+    let is_series = numbers.is_some_and(|all| match all[..] {
+        [only] => only == 0.0,
+        [first, second] => (0.0..=1.0).contains(&(second - first)),
+        _ => all.is_sorted_by(|one, next| one < next),
+    });
+    let (name, advice) = (&names[at], "set `header: false` if it is a record like the others");
+    let message = format!("the first line names the columns, and one is called `{name}`");
+    if is_series || names.iter().any(|name| known.iter().any(|known| known == name)) {
+        return Ok(Some(format!("{message}: {advice}")));
+    }
+    Err(Error::bad_input(codes::CSV_HEADER, message)
+        .help(format!("{advice}, or `header: true` if it is the header")))
 }

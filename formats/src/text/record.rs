@@ -7,7 +7,7 @@ use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{DataType, Schema, SchemaRef};
 use bytes::Bytes;
 use conveyor_model::dead_letter::RowError;
-use conveyor_model::dropped::Unplanned;
+use conveyor_model::dropped::{Required, Unplanned};
 use conveyor_model::{Error, Result};
 
 use super::column::{Cell, Column, Kind, Span};
@@ -45,6 +45,8 @@ pub(crate) struct Slot {
     pub(crate) members: MemberIndex,
     /// Warns about members that its type lacks.
     pub(crate) warner: UnplannedWarner,
+    /// A record with such a member is rejected.
+    pub(crate) rejects_unplanned: bool,
     /// Whether a value of this call had such a member.
     pub(crate) has_unplanned: std::cell::Cell<bool>,
 }
@@ -93,6 +95,7 @@ impl Records {
     pub(crate) fn new(options: &DecodeOptions) -> Result<Self> {
         let full = &options.full_schema;
         let (places, warner) = (places(full), UnplannedWarner::of(full));
+        let required = Required::attached_to(full).filter(|required| required.rejects);
         let mut slots: Vec<Slot> = Vec::new();
         let mut known: HashMap<usize, usize> = HashMap::new();
         let mut slot = |name: &str| -> Result<usize> {
@@ -111,6 +114,7 @@ impl Records {
                 tests: ColumnFilter::default(),
                 members,
                 warner,
+                rejects_unplanned: required.as_ref().is_some_and(|of| !of.except.members_of.contains(name)),
                 has_unplanned: false.into(),
             });
             Ok(slots.len() - 1)

@@ -127,6 +127,11 @@ pub trait TypedSource: Send + Sync {
         false
     }
 
+    /// Whether it infers its schema, has the setting `dropUnknown`, and that is not set.
+    fn keeps_unplanned(&self, _settings: &Self::Settings) -> bool {
+        false
+    }
+
     /// Whether a start without positions delivers earlier rows again. If not, as when clients push them, a reset keeps dead
     /// letters open, and is refused where it would delete output.
     fn is_rereadable(&self, _settings: &Self::Settings) -> bool {
@@ -228,6 +233,10 @@ impl<T: TypedSource> SourceConnector for T {
 
     fn may_repeat_rows(&self, config: &Value) -> bool {
         T::Settings::from_config(config).is_ok_and(|settings| self.repeats_rows(&settings))
+    }
+
+    fn must_keep_unplanned(&self, config: &Value) -> bool {
+        T::Settings::from_config(config).is_ok_and(|settings| self.keeps_unplanned(&settings))
     }
 
     fn can_read_again(&self, config: &Value) -> bool {

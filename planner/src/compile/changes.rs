@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_expr::Expr;
-use conveyor_model::plan::{DEAD_LETTERS, Edge, Node, NodeInput, NodeOutput, Plan};
+use conveyor_model::plan::{DEAD_LETTERS, Edge, Node, NodeInput, Plan};
 use conveyor_model::predicate::{Comparison, Condition, Literal};
-use conveyor_model::replica::{INSERTS_ONLY, unchanged_columns};
+use conveyor_model::replica::{INSERTS_ONLY, applies_changes, unchanged_columns};
 use conveyor_model::step::{OnFail, Op, Rule};
 use conveyor_model::windows::TimeCondition;
 
@@ -149,11 +149,7 @@ fn tables(sql: &str, input: &SchemaRef) -> Option<Tables> {
 /// Adds [`unchanged_columns`] where a source and its sinks support it. A step would take such a value for null.
 pub(super) fn pass_unchanged(plan: &mut Plan, catalog: &Catalog) {
     let registry = &catalog.registry;
-    let applies = |node: &Node| {
-        let NodeOutput::Sink(sink) = &node.output else { return false };
-        let replica = registry.sinks.get(sink.connector.as_str()).and_then(|connector| connector.replica());
-        replica.is_some_and(|replica| replica.keeps_unchanged_values(&sink.config))
-    };
+    let applies = |node: &Node| applies_changes(node, registry);
     let column = Arc::new(unchanged_columns());
     let add = |schema: &mut SchemaRef| {
         let fields: Vec<_> = schema.fields().iter().chain([&column]).cloned().collect();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use arrow_schema::{Schema, SchemaRef};
+use conveyor_model::dropped::Omitted;
 use conveyor_model::plan::{
     Edge, FORMAT, Forget, LookupPlan, Node, NodeInput, NodeOutput, PARTIAL, Partition, Plan, RIGHT, SinkPlan,
     SourcePlan,
@@ -15,7 +16,6 @@ use conveyor_model::{Columns, NodeId};
 use super::dlq_sink;
 use super::flow::{Kind, Port, Vertex, consumers};
 use super::needs::{before, everything, needed};
-use super::omitted::omitted;
 use super::optimize::Optimized;
 use super::order::partitioning;
 use super::output::{TypeError, output};
@@ -29,6 +29,7 @@ use crate::steps::{aggregate, join, operation};
 
 pub(crate) fn emit(
     optimized: Optimized,
+    omitted: Vec<Omitted>,
     known: Known<'_>,
     options: &Options,
     notes: &mut Vec<String>,
@@ -56,6 +57,7 @@ pub(crate) fn emit(
         node_of: Vec::new(),
         out: Vec::new(),
         predicates,
+        omitted,
     };
     for v in 0..flow.len() {
         e.vertex(v)?;
@@ -134,6 +136,8 @@ struct Emitter<'a> {
     node_of: Vec<usize>,
     /// Output schema of each vertex after column pruning.
     out: Vec<SchemaRef>,
+    /// By source.
+    omitted: Vec<Omitted>,
     predicates: BTreeMap<usize, conveyor_model::predicate::Predicate>,
 }
 
@@ -209,7 +213,7 @@ impl Emitter<'_> {
             def.connector.as_ref().map(|c| (c.name.clone(), c.config.clone())).unwrap_or_default();
         let config = self.catalog.settings.get(&def.name.value).cloned().unwrap_or(config);
         let plan = SourcePlan {
-            omitted: omitted(self.graph, source, &full),
+            omitted: self.omitted[source].clone(),
             name: def.name.value.clone(),
             connector,
             config,

@@ -122,6 +122,10 @@ impl Definition for Written {
         keys.chain([&self.with]).map(|name| name.value.as_str()).collect()
     }
 
+    fn lists_columns(&self) -> bool {
+        self.select.is_some()
+    }
+
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
         cx.after = Rows::unknown();
         let (right, right_time) =

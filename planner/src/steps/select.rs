@@ -22,6 +22,10 @@ impl Definition for Written {
         self.0.iter().flat_map(|(a, b)| [a.value.as_str(), b.value.as_str()]).collect()
     }
 
+    fn lists_columns(&self) -> bool {
+        true
+    }
+
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
         let mut columns = Vec::new();
         cx.after.untyped.clear();

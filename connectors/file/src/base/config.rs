@@ -233,7 +233,7 @@ pub struct SourceConfig {
     /// a new file, as an inbox needs that gets the same name every day.
     #[setting(default = "error", only = Source, operational)]
     pub(crate) on_replace: OnReplace,
-    /// Lets a job drop the values of keys and columns that first appear after the sample. By default it stops before it would.
+    /// Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters.
     #[setting(default = false, only = Source, operational)]
     pub(crate) drop_unknown: bool,
     /// How long a deleted file is remembered. If it returns later, it is read again.

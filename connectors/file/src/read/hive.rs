@@ -114,9 +114,10 @@ pub(crate) fn part(wanted: &Arc<ReadRequest>, held: &Held, url: &str) -> Result<
     let conditions = Predicate { all: on_folders };
     let pruned = excludes(&conditions, &values)?;
     let names: Vec<&str> = values.iter().map(|(field, _)| field.name().as_str()).collect();
-    let elsewhere = [(conveyor_formats::unplanned::ELSEWHERE.to_owned(), names.join("\n"))];
+    let mut metadata = wanted.full_schema.metadata().clone();
+    metadata.insert(conveyor_formats::unplanned::ELSEWHERE.to_owned(), names.join("\n"));
     let inner = ReadRequest {
-        full_schema: Arc::new(Schema::clone(&rest(&wanted.full_schema)).with_metadata(elsewhere.into())),
+        full_schema: Arc::new(Schema::clone(&rest(&wanted.full_schema)).with_metadata(metadata)),
         projection: wanted.projection.iter().filter(|name| !is_held(name)).cloned().collect(),
         schema: rest(&wanted.schema),
         predicate: Predicate { all: on_file },

@@ -364,6 +364,11 @@ impl SplitReader for TextReader {
             if self.finished() {
                 return Ok(Next::End);
             }
+            if self.trace.is_some() && self.input.first() == Some(&0) {
+                // A log that is truncated under a writer without `O_APPEND` has a hole before its next line.
+                self.advance(self.input.iter().take_while(|byte| **byte == 0).count());
+                continue;
+            }
             let (limit, last) = match std::mem::take(&mut self.ends_record) {
                 true => (complete_lines(self.body()), true),
                 false => self.limit(),

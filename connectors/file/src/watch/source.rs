@@ -334,10 +334,6 @@ impl Source for FileSource {
         self.read_any().await.map_err(|e| e.at(name))
     }
 
-    fn setting_to_drop_values(&self) -> Option<&'static str> {
-        (!self.config.drop_unknown).then_some("dropUnknown")
-    }
-
     fn positions_are_whole(&self) -> bool {
         true
     }

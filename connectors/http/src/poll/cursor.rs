@@ -43,7 +43,7 @@ impl Incremental {
         if first.is_none() && json::records(lines).next().is_some() {
             let what = format!("no record of the first page has a number, date or time in `{}`", self.column);
             return Err(Error::bad_input(codes::HTTP_CURSOR, what)
-                .help("check `incremental.column`; for text that sorts, set `incremental.text: true`"));
+                .help("check `incremental.column`; if newer values always sort later, character by character, set `incremental.text: true`"));
         }
         if matches!(first, Some((_, Rank::Number(_)))) {
             self.numeric_span()?;
@@ -100,7 +100,10 @@ impl Incremental {
                 };
                 parse_decimal::<Decimal128Type>(plain, 38, 9).ok().map(Rank::Number)
             }
-            _ => string_to_timestamp_nanos(value).ok().map(Rank::Time),
+            _ => {
+                let spelled = || chrono::DateTime::parse_from_rfc2822(value).ok()?.timestamp_nanos_opt();
+                string_to_timestamp_nanos(value).ok().or_else(spelled).map(Rank::Time)
+            }
         }
     }
 
@@ -344,6 +347,7 @@ mod tests {
     fn values_compare_by_what_they_mean() {
         for (less, more) in [
             ("9", "10"),
+            ("Wed, 07 Jan 2026 10:00:00 GMT", "Thu, 08 Jan 2026 09:00:00 +0000"),
             ("9007199254740992", "9007199254740993"),
             ("1e-300", "1.5"),
             ("2026-01-01T12:00:00+02:00", "2026-01-01T11:00:00Z"),

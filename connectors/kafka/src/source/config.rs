@@ -51,6 +51,9 @@ pub struct SourceConfig {
     /// What happens to an insert with that placeholder, if a sink applies the changes. It follows the delete of a row whose key has changed.
     #[setting(default = "fail", operational)]
     pub(super) on_incomplete_insert: OnIncompleteInsert,
+    /// Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters.
+    #[setting(default = false, operational)]
+    pub(super) drop_unknown: bool,
     /// A schema registry with Confluent's API and wire format.
     #[setting(operational)]
     pub(super) registry: Option<RegistryConfig>,

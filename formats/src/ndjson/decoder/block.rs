@@ -76,6 +76,9 @@ impl Decoder {
         let mut block = Block::scan(level, text, at, MOST_BYTES.min(self.records.max_record_bytes));
         self.blocks.cells.resize(self.records.slots.len(), ([Cell::Missing; LINES], false));
         block.read(&self.line, &self.records, &mut self.blocks.cells);
+        if self.line.rejects_unplanned {
+            Bits(block.kept).for_each(|line| block.kept ^= u64::from(block.unplanned[line] > 0) << line);
+        }
         let (mut line, mut fast) = (0, 0);
         while line < block.lines && !self.records.full() {
             let next = self.append(&block, line, offset);

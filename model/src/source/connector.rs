@@ -1,0 +1,200 @@
+//! The contract of a kind of source: planning, and opening its subtasks.
+
+use async_trait::async_trait;
+
+use super::{
+    DiscoverRequest, Discovered, Examined, Rereader, SavedRecords, Source, SourceContext, Survival,
+    no_dry_run, no_rereader,
+};
+use crate::connector::{ConnectorSpec, Probe, released};
+use crate::plan::Mode;
+use crate::service::ServiceRef;
+use crate::{Positions, Result};
+
+/// A source connector (`file`, `generator`, …): describes its settings, infers schemas and opens subtasks.
+///
+/// It holds all connector-specific behaviour: the planner, engine and replay know no setting by name. New
+/// connectors implement [`TypedSource`](crate::typed::TypedSource), which provides this trait.
+#[async_trait]
+pub trait SourceConnector: Send + Sync {
+    /// Name and settings.
+    fn spec(&self) -> &'static ConnectorSpec;
+
+    /// Its support for copies, if it has any.
+    fn replica(&self) -> Option<&dyn crate::replica::ReplicaSource> {
+        None
+    }
+
+    /// The user's service that these settings name, if the connector talks to one.
+    fn service(&self, _config: &serde_json::Value) -> Option<ServiceRef> {
+        None
+    }
+
+    /// Whether it reads standard input, which can be read only once.
+    fn takes_stdin(&self) -> bool {
+        false
+    }
+
+    /// Whether it would read the [`Product`](crate::sink::Product) of a sink of the same connector, by its name.
+    fn reads(&self, _config: &serde_json::Value, _product: &str) -> bool {
+        false
+    }
+
+    /// Inspects the external system and returns the schema.
+    ///
+    /// # Errors
+    /// `BadInput` if nothing matches or the data does not fit the settings; `Unavailable` otherwise.
+    async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered>;
+
+    /// Like `discover`, but also returns sniffed settings and warnings.
+    ///
+    /// # Errors
+    /// As for `discover`.
+    async fn examine(&self, request: &DiscoverRequest) -> Result<Examined> {
+        let discovered = self.discover(request).await?;
+        Ok(Examined { discovered, config: request.config.clone(), warnings: Vec::new() })
+    }
+
+    /// Like `examine`, for a source resuming from these positions: skipped input does not affect the schema.
+    ///
+    /// # Errors
+    /// As for `discover`.
+    async fn examine_on(&self, request: &DiscoverRequest, _restore: &Positions) -> Result<Examined> {
+        self.examine(request).await
+    }
+
+    /// Whether the external system declares the schema, as a database does. If so, every start uses the
+    /// current schema; a schema inferred from a sample stays as it was when the pipeline first ran.
+    fn states_columns(&self) -> bool {
+        false
+    }
+
+    /// Whether it matches columns by name, so that the planner may keep the column order of an earlier run.
+    fn reads_by_name(&self, _config: &serde_json::Value) -> bool {
+        false
+    }
+
+    /// Whether ordered rows with the same key can be read by different subtasks, as with ranges of a file. If
+    /// a sink needs that order, such a source gets one subtask unless it sets its own `parallelism`.
+    fn scatters_keys(&self) -> bool {
+        false
+    }
+
+    /// Whether all subtasks should run in one process, because they share memory.
+    fn needs_one_process(&self, _config: &serde_json::Value, _mode: Mode) -> bool {
+        false
+    }
+
+    /// The address on which its first subtask accepts connections, if it does.
+    fn listens_on(&self, _config: &serde_json::Value) -> Option<std::net::SocketAddr> {
+        None
+    }
+
+    /// The part of that port which it needs, if other sources of this connector may use the rest.
+    fn shares_port(&self, _config: &serde_json::Value) -> Option<crate::listen::PortShare> {
+        None
+    }
+
+    /// Settings that [`SourceConnector::examine`] infers and adds to those in the manifest.
+    fn inferred_settings(&self) -> &'static [&'static str] {
+        #[expect(deprecated, reason = "connectors may implement the old name")]
+        self.finds()
+    }
+
+    /// The old name of [`Self::inferred_settings`].
+    #[deprecated(note = "renamed to `inferred_settings`")]
+    fn finds(&self) -> &'static [&'static str] {
+        &[]
+    }
+
+    /// The identity of the data, regardless of how it is accessed: a source with another name but the same
+    /// identity rereads the same rows. The default is as for
+    /// [`SinkConnector::target`](crate::sink::SinkConnector::target).
+    fn place(&self, config: &serde_json::Value) -> serde_json::Value {
+        released::target(config)
+    }
+
+    /// Whether saved positions survive a change of the planned settings. By default, changing `format` or
+    /// `compression` invalidates them; after any other change, splits that still exist resume.
+    fn positions_after(&self, before: &serde_json::Value, after: &serde_json::Value) -> Survival {
+        released::positions_after(before, after)
+    }
+
+    /// Whether a job's later run may deliver rows that an earlier one has delivered, as when a replaced file is read.
+    fn may_repeat_rows(&self, _config: &serde_json::Value) -> bool {
+        false
+    }
+
+    /// Whether it infers its schema, has the setting `dropUnknown`, and that is not set.
+    fn must_keep_unplanned(&self, _config: &serde_json::Value) -> bool {
+        false
+    }
+
+    /// Whether a start without positions delivers earlier rows again. False if clients push them, for example.
+    fn can_read_again(&self, _config: &serde_json::Value) -> bool {
+        true
+    }
+
+    /// Whether changing this setting changes the rows produced from the same data. False for settings that
+    /// only control which data is read or how fast.
+    fn alters_rows(&self, _setting: &str) -> bool {
+        true
+    }
+
+    /// Settings that an earlier release would ignore or misread, with the value if only that is new. A
+    /// cluster runs such a plan only once all its processes support them. Only for built-in connectors.
+    fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
+        #[expect(deprecated, reason = "connectors may implement the old name")]
+        self.newer(config)
+    }
+
+    /// The old name of [`Self::settings_needing_upgrade`].
+    #[deprecated(note = "renamed to `settings_needing_upgrade`")]
+    fn newer(&self, _config: &serde_json::Value) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Tests that the data exists and is readable, leaving nothing behind. Defaults to
+    /// [`SourceConnector::discover`].
+    /// # Errors
+    /// As for `discover`; says what is missing (the address, a permission, a version) and how to fix it.
+    async fn probe(&self, request: &DiscoverRequest) -> Result<Probe> {
+        Ok(self.discover(request).await?.into())
+    }
+
+    /// Creates a parser for records of `split` that a source with these settings rejected. Only `config`,
+    /// `full_schema`, `projection`, `predicate` and `batch_rows` of the context are used.
+    ///
+    /// # Errors
+    /// `BadInput` if the connector does not keep the bytes of rejected records.
+    fn rereader(&self, context: &SourceContext, _split: &str) -> Result<Box<dyn Rereader>> {
+        Err(no_rereader(self.spec().name, context))
+    }
+
+    /// Opens one subtask.
+    ///
+    /// # Errors
+    /// As for `discover`; also when a restored position no longer exists.
+    async fn open(&self, context: SourceContext) -> Result<Box<dyn Source>>;
+
+    /// Opens one subtask that may keep records. The engine calls it in place of `open` from
+    /// [`level::THIRD`](crate::level::THIRD) on; a subtask from `open` must keep everything in its positions.
+    ///
+    /// # Errors
+    /// As for `open`.
+    async fn open_with_records(
+        &self,
+        context: SourceContext,
+        _saved: SavedRecords,
+    ) -> Result<Box<dyn Source>> {
+        self.open(context).await
+    }
+
+    /// Opens the only subtask of a dry run; see [`TypedSource::open_read_only`](crate::typed::TypedSource::open_read_only).
+    ///
+    /// # Errors
+    /// By default `BadInput`: the connector has no dry runs.
+    async fn open_dry_run(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+        Err(no_dry_run(&context, "its connector cannot read without side effects"))
+    }
+}

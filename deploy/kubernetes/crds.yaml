@@ -979,7 +979,7 @@ spec:
                               - read
                             nullable: true
                           dropUnknown:
-                            description: "Lets a job drop the values of keys and columns that first appear after the sample. By default it stops before it would. Default: false."
+                            description: "Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters. Default: false."
                             type: boolean
                             nullable: true
                           forgetAfter:
@@ -1655,6 +1655,10 @@ spec:
                             description: "With `url`: continues if the server reports unread pages or incomplete records. Default: false."
                             type: boolean
                             nullable: true
+                          dropUnknown:
+                            description: "With `url`: drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters. Default: false."
+                            type: boolean
+                            nullable: true
                           secretQuery:
                             description: "Query parameters whose values are secrets, such as an API key. They are added to each request."
                             type: object
@@ -1846,6 +1850,10 @@ spec:
                             enum:
                               - fail
                               - dlq
+                            nullable: true
+                          dropUnknown:
+                            description: "Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters. Default: false."
+                            type: boolean
                             nullable: true
                           registry:
                             description: "A schema registry with Confluent's API and wire format."
@@ -5301,6 +5309,10 @@ spec:
                             description: "Rows that are rejected only at their commit, too late to become dead letters, go to the table `LEDGER_refused` instead of stopping the pipeline. Default: false."
                             type: boolean
                             nullable: true
+                          replayOverwrites:
+                            description: "Writes a replayed row even if the table may have a newer one with its key. By default it stays a dead letter. Default: false."
+                            type: boolean
+                            nullable: true
                           password:
                             description: "The user's password. It is read again for each connection."
                             type: object
@@ -5681,7 +5693,7 @@ spec:
                               - read
                             nullable: true
                           dropUnknown:
-                            description: "Lets a job drop the values of keys and columns that first appear after the sample. By default it stops before it would. Default: false."
+                            description: "Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters. Default: false."
                             type: boolean
                             nullable: true
                           forgetAfter:
@@ -6357,6 +6369,10 @@ spec:
                             description: "With `url`: continues if the server reports unread pages or incomplete records. Default: false."
                             type: boolean
                             nullable: true
+                          dropUnknown:
+                            description: "With `url`: drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters. Default: false."
+                            type: boolean
+                            nullable: true
                           secretQuery:
                             description: "Query parameters whose values are secrets, such as an API key. They are added to each request."
                             type: object
@@ -6548,6 +6564,10 @@ spec:
                             enum:
                               - fail
                               - dlq
+                            nullable: true
+                          dropUnknown:
+                            description: "Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters. Default: false."
+                            type: boolean
                             nullable: true
                           registry:
                             description: "A schema registry with Confluent's API and wire format."
@@ -7780,7 +7800,7 @@ spec:
                         - read
                       nullable: true
                     dropUnknown:
-                      description: "Lets a job drop the values of keys and columns that first appear after the sample. By default it stops before it would. Default: false."
+                      description: "Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters. Default: false."
                       type: boolean
                       nullable: true
                     forgetAfter:
@@ -8456,6 +8476,10 @@ spec:
                       description: "With `url`: continues if the server reports unread pages or incomplete records. Default: false."
                       type: boolean
                       nullable: true
+                    dropUnknown:
+                      description: "With `url`: drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters. Default: false."
+                      type: boolean
+                      nullable: true
                     secretQuery:
                       description: "Query parameters whose values are secrets, such as an API key. They are added to each request."
                       type: object
@@ -8647,6 +8671,10 @@ spec:
                       enum:
                         - fail
                         - dlq
+                      nullable: true
+                    dropUnknown:
+                      description: "Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters. Default: false."
+                      type: boolean
                       nullable: true
                     registry:
                       description: "A schema registry with Confluent's API and wire format."
@@ -13488,6 +13516,10 @@ spec:
                       nullable: true
                     setAsideRefused:
                       description: "Rows that are rejected only at their commit, too late to become dead letters, go to the table `LEDGER_refused` instead of stopping the pipeline. Default: false."
+                      type: boolean
+                      nullable: true
+                    replayOverwrites:
+                      description: "Writes a replayed row even if the table may have a newer one with its key. By default it stays a dead letter. Default: false."
                       type: boolean
                       nullable: true
                     password:

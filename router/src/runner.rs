@@ -196,9 +196,11 @@ fn too_many_failed(plan: &Plan, counters: &BTreeMap<String, RowCounters>) -> Opt
     let failed = letters.saturating_sub(counters.values().map(|c| c.expanded).sum()).min(read);
     (failed as f64 > plan.dlq.max_ratio * read as f64).then(|| {
         let (allowed, PipelineId { namespace, name }) = (100.0 * plan.dlq.max_ratio, &plan.pipeline);
+        let folds = plan.nodes.iter().flat_map(|node| &node.steps).any(|step| step.folds_rows());
+        let again = if folds { "read the input again with `--reset`" } else { "replay them" };
         Error::runtime(codes::DLQ_RATIO, format!("at least {failed} of {read} rows failed, and dlq.maxRatio allows {allowed:.1} %"))
             .help(format!("the other rows were written. Inspect the dead letters (`conveyorctl dlq show --pipeline {name} -n {namespace}`), \
-             fix the manifest and replay them, or raise dlq.maxRatio"))
+             fix the manifest and {again}, or raise dlq.maxRatio"))
     })
 }
 

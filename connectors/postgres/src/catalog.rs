@@ -9,7 +9,7 @@ use super::types::Type;
 use crate::codes;
 
 /// A table, plain or partitioned.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Table {
     pub(super) name: TableName,
     pub(super) oid: u32,
@@ -86,6 +86,8 @@ pub(super) struct Index {
     pub(super) condition: String,
     /// Its columns if it can serve as a key: it has no expression and no condition, and is not deferred.
     pub(super) key: Option<Vec<String>>,
+    /// Its columns if it is a deferrable primary key.
+    deferrable: Option<Vec<String>>,
     pub(super) primary: bool,
     /// `REPLICA IDENTITY USING INDEX` names it.
     pub(super) identity: bool,
@@ -116,10 +118,11 @@ const COLUMNS: &str = "
 const INDEXES: &str = "
     SELECT indisprimary AS primary, indisreplident AS identity, coalesce(pg_get_expr(indpred, indrelid), 'true') AS condition,
         ARRAY(SELECT pg_get_indexdef(indexrelid, n, false) FROM generate_series(1, indnkeyatts) n ORDER BY n) AS expressions,
-        CASE WHEN indexprs IS NULL AND indpred IS NULL AND indimmediate AND indisvalid THEN ARRAY(
-            SELECT attname FROM generate_series(0, indnkeyatts - 1) n
-            JOIN pg_attribute ON attrelid = indrelid AND attnum = indkey[n] ORDER BY n) END AS key
-    FROM pg_index WHERE indisunique";
+        CASE WHEN indexprs IS NULL AND indpred IS NULL AND indimmediate AND indisvalid THEN names END AS key,
+        CASE WHEN indisprimary AND NOT indimmediate THEN names END AS deferrable
+    FROM pg_index, LATERAL (SELECT array_agg(attname ORDER BY n) AS names FROM generate_series(0, indnkeyatts - 1) n
+        JOIN pg_attribute ON attrelid = indrelid AND attnum = indkey[n]) named
+    WHERE indisunique";
 
 impl Table {
     /// Looks a table up.
@@ -214,6 +217,11 @@ impl Table {
     pub(super) fn key(&self) -> &[String] {
         let index = self.indexes.iter().find(|i| i.identity).or(self.indexes.iter().find(|i| i.primary));
         index.and_then(|index| index.key.as_deref()).filter(|key| self.are_sent(key)).unwrap_or_default()
+    }
+
+    /// The columns of its primary key, if that is deferrable.
+    pub(super) fn deferrable_key(&self) -> Option<&[String]> {
+        self.indexes.iter().find_map(|index| index.deferrable.as_deref()).filter(|key| self.are_sent(key))
     }
 
     fn are_sent(&self, columns: &[String]) -> bool {

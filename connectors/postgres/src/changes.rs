@@ -12,6 +12,7 @@ mod lag;
 mod many;
 mod pattern;
 mod pgoutput;
+mod progress;
 mod publication;
 mod recopy;
 mod relation;
@@ -22,7 +23,7 @@ mod slot;
 mod snapshot;
 mod stream;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,13 +35,11 @@ use conveyor_model::plan::Mode;
 use conveyor_model::source::DiscoverRequest;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Kind, Result};
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use self::children::Child;
-use self::fingerprint::Fingerprint;
-use self::history::Timeline;
-use self::many::{Listing, Many, Purpose, Shape};
+use self::many::{Listing, Many, Purpose};
+pub(super) use self::progress::Progress;
+use self::progress::{Copied, Followed};
 use self::setup::Facts;
 pub(super) use self::setup::probe;
 pub(super) use self::slot::advance;
@@ -249,132 +248,6 @@ pub(super) fn missing(columns: &str) -> RowError {
     )
 }
 
-/// How far the tables are read.
-#[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Progress {
-    /// The server's system identifier; empty before the first start.
-    system: String,
-    /// The timeline that was read. Releases up to 0.2.0 did not record it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    timeline: Option<Timeline>,
-    slot: String,
-    /// Transactions whose commit record starts before this LSN have been read.
-    pub(super) lsn: u64,
-    /// Changes already read from the transaction whose commit record starts at `lsn`.
-    skip: u64,
-    /// Where a job ends.
-    until: Option<u64>,
-    tables: BTreeMap<String, Followed>,
-    /// Separate tables that are no longer read, oldest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    gone: Vec<String>,
-    /// The tables that may have changed since the last batch.
-    #[serde(skip)]
-    touched: BTreeSet<String>,
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Followed {
-    oid: u32,
-    copied: Copied,
-    /// The columns as they were last accepted.
-    columns: BTreeMap<String, Type>,
-    /// The column number that each name referred to when the stream last caught up with the catalog.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    numbers: BTreeMap<String, i16>,
-    /// Its partitions or inheriting tables, by object id. Releases up to 0.2.0 did not record them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    children: Option<BTreeMap<u32, Child>>,
-    /// What its publication leaves out, as a digest.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    limits: Option<String>,
-    /// A separate table has this instead of `columns` and `numbers`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    shape: Option<Shape>,
-    /// Its targets have rows of an earlier copy.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    again: bool,
-    /// It is copied again once the stream has reached the next snapshot.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    outdated: bool,
-    /// It is copied again unless this unread transaction turns out to have truncated it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    truncation: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    fingerprint: Option<Fingerprint>,
-    /// A hash of the last definition that its targets have been sent, and that no unread change predates.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    announced: Option<u32>,
-}
-
-impl Followed {
-    fn needs_snapshot(&self) -> bool {
-        self.copied != Copied::All || self.outdated
-    }
-
-    /// Records which column each name currently refers to.
-    fn number(&mut self, table: &Table) {
-        if self.shape.is_none() {
-            self.numbers.extend(table.replicated().map(|column| (column.name.clone(), column.number)));
-        }
-    }
-}
-
-/// The part of a table that snapshots have delivered.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-enum Copied {
-    Nothing,
-    /// Rows for which the expressions `order` are at most `values`.
-    UpTo {
-        order: Vec<String>,
-        values: Vec<String>,
-    },
-    All,
-}
-
-impl Progress {
-    /// Whether a table has yet to be copied.
-    pub(super) fn in_snapshot(&self) -> bool {
-        self.tables.values().any(Followed::needs_snapshot)
-    }
-
-    fn of(&mut self, table: &Table) -> &mut Followed {
-        let new = || Followed {
-            oid: table.oid,
-            copied: Copied::Nothing,
-            columns: BTreeMap::new(),
-            numbers: BTreeMap::new(),
-            children: None,
-            limits: table.published.limits.clone(),
-            shape: None,
-            again: false,
-            outdated: false,
-            truncation: None,
-            fingerprint: None,
-            announced: None,
-        };
-        self.touched.insert(table.name.to_string());
-        self.tables.entry(table.name.to_string()).or_insert_with(new)
-    }
-
-    /// A copy with only the tables that may have changed since the last call.
-    fn take_changed(&mut self) -> Self {
-        let (all, touched) = (std::mem::take(&mut self.tables), std::mem::take(&mut self.touched));
-        let tables = touched.into_iter().filter_map(|name| all.get(&name).map(|table| (name, table.clone())));
-        let changed = Self { tables: tables.collect(), ..self.clone() };
-        self.tables = all;
-        changed
-    }
-
-    /// Records that everything before `lsn` has been read.
-    fn reach(&mut self, lsn: u64) {
-        if lsn > self.lsn {
-            (self.lsn, self.skip) = (lsn, 0);
-        }
-    }
-}
-
 /// State that stays constant across restarts of reading.
 struct Session<'a> {
     settings: &'a Settings,
@@ -387,6 +260,8 @@ struct Session<'a> {
     many: Option<Many>,
     /// As [`Feed::has_phases`].
     has_phases: bool,
+    /// As [`Feed::is_applied`].
+    is_applied: bool,
     /// The end of the WAL just before `tables` were read from the catalog.
     opened: u64,
     slot: String,
@@ -398,6 +273,12 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
+    /// Whether a table with merged columns is sent again, as updates, when `ALTER TABLE` has written values.
+    fn refreshes(&self) -> bool {
+        let Settings { snapshot, ignore_unsent_changes, .. } = *self.settings;
+        self.many.is_none() && self.is_applied && self.has_phases && snapshot && !ignore_unsent_changes
+    }
+
     fn table(&self, oid: u32) -> Option<&Table> {
         self.by_oid.get(&oid).map(|at| &self.tables[*at])
     }
@@ -455,7 +336,7 @@ async fn read_listed(
     let is_altered = snapshot::announce(&session, feed, &mut at, Phase::Altered).await?;
     if feed.in_snapshot {
         let snapshot = Snapshot::take(&session, &at).await?;
-        if at.tables.values().any(|table| table.copied != Copied::Nothing) {
+        if !at.former.is_empty() || at.tables.values().any(|table| table.copied != Copied::Nothing) {
             stream::follow(&session, feed, &mut at, &mut observation, snapshot.lsn).await?;
         }
         at.reach(snapshot.lsn);

@@ -28,6 +28,7 @@ pub(crate) const POSTGRES_READER: &str = "postgres-reader";
 pub(crate) const POSTGRES_REBUILD: &str = "postgres-rebuild";
 pub(crate) const POSTGRES_REFUSED_AT_COMMIT: &str = "postgres-refused-at-commit";
 pub(crate) const POSTGRES_REPLICA_IDENTITY: &str = "postgres-replica-identity";
+pub(crate) const POSTGRES_REPLAY_ORDER: &str = "postgres-replay-order";
 pub(crate) const POSTGRES_RIGHTS: &str = "postgres-rights";
 pub(crate) const POSTGRES_ROW_REFUSED: &str = "postgres-row-refused";
 pub(crate) const POSTGRES_SCHEMA_CHANGED: &str = "postgres-schema-changed";

@@ -125,6 +125,10 @@ pub(super) struct Progress {
     origin: Option<[u64; 2]>,
 }
 
+fn parse_digest(hex: &str) -> Option<u64> {
+    u64::from_str_radix(hex.get(..16)?, 16).ok()
+}
+
 /// The settings that a stored style stands for.
 fn style_settings(style: Option<&[String]>) -> Vec<Setting<'_>> {
     let Some(values) = style else { return FIXED_STYLE.to_vec() };
@@ -254,10 +258,7 @@ impl Query<'_> {
         // Digests over different columns cannot identify the rows already read.
         let digest_of = fnv1a(&digest);
         if std::mem::replace(&mut self.at.digest_of, digest_of) != digest_of && !self.at.seen.is_empty() {
-            tracing::warn!(
-                "the query's columns have changed: the rows with the last value of `incremental` are read again"
-            );
-            (self.at.seen, self.at.floor) = (Vec::new(), None);
+            self.digest_again(column, &digest).await?;
         }
         self.warn_if_behind(column).await?;
         self.check_closed(column).await?;
@@ -296,6 +297,28 @@ impl Query<'_> {
             self.feed.quiet().await;
             sleep(self.settings.poll_interval).await;
         }
+    }
+
+    /// Takes the rows with the position's value for those that were read, unless they have become more.
+    async fn digest_again(&mut self, column: &str, digest: &str) -> Result<()> {
+        let test =
+            self.at.value.as_deref().map_or("IS NULL".to_owned(), |value| format!("= {}", literal(value)));
+        let (from, read) = (&self.from, self.at.seen.len());
+        let query = format!("SELECT {digest} FROM {from} WHERE {column} {test} LIMIT {}", read + 1);
+        let rows = self.connection.rows(&query).await?;
+        if rows.len() > read {
+            let message = format!(
+                "the query's columns have changed, so its new rows with {column} {test} cannot be told from those that were read"
+            );
+            return Err(Error::bad_input(codes::POSTGRES_QUERY_CHANGED, message).in_split(&self.feed.server.place).help(
+                "run it once with the earlier `key`, or without one with the earlier columns in their order as `key`; or read \
+                 all rows again with `--reset`",
+            ));
+        }
+        self.at.seen = rows.iter().filter_map(|row| parse_digest(row.get(0)?)).collect();
+        self.at.seen.sort_unstable();
+        (self.at.floor, self.at.style) = (None, self.style.clone());
+        self.feed.send(Texts::new(self.columns.len()).take(&self.columns), &self.at).await
     }
 
     /// After a sequence is restarted, new rows would never be read.
@@ -353,7 +376,7 @@ impl Query<'_> {
         let mut rows = self.connection.stream(&query).await?;
         let (mut texts, mut last, mut copy, mut of_value) = (Texts::new(width), (0, 0), 0, 0);
         while let Some(row) = rows.next().await? {
-            let digest = row.get(width + 1).and_then(|hex| u64::from_str_radix(hex.get(..16)?, 16).ok());
+            let digest = row.get(width + 1).and_then(parse_digest);
             let rank = row.get(width + 3).and_then(|rank| rank.parse::<u64>().ok());
             let (rank, digest) = rank.zip(digest).ok_or_else(|| malformed("a row has no digest"))?;
             if rank != last.0 && row.get(width + 2) == Some("f") {

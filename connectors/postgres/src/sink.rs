@@ -15,6 +15,7 @@ mod lines;
 mod many;
 mod merge;
 mod rejected_keys;
+mod replay_order;
 mod sequences;
 mod target;
 mod truncations;
@@ -83,6 +84,9 @@ pub struct Config {
     /// stopping the pipeline.
     #[setting(default = false, operational)]
     set_aside_refused: bool,
+    /// Writes a replayed row even if the table may have a newer one with its key. By default it stays a dead letter.
+    #[setting(default = false, operational)]
+    replay_overwrites: bool,
     #[setting(flatten)]
     server: server::Settings,
 }
@@ -105,11 +109,22 @@ struct Settings {
     change_column: String,
     create: bool,
     set_aside_refused: bool,
+    replay_overwrites: bool,
 }
 
 impl Settings {
     fn new(config: Config) -> Result<Self> {
-        let Config { table, mode, key, change_column, create, ledger, set_aside_refused, server } = config;
+        let Config {
+            table,
+            mode,
+            key,
+            change_column,
+            create,
+            ledger,
+            set_aside_refused,
+            replay_overwrites,
+            server,
+        } = config;
         let (table, written) = (TableName::parse(&table)?, table);
         Ok(Self {
             server: Server::new(&server, WRITER)?,
@@ -118,6 +133,7 @@ impl Settings {
             change_column,
             create,
             set_aside_refused,
+            replay_overwrites,
             table,
             written,
             mode,

@@ -11,7 +11,7 @@ pub(super) use postgres_protocol::escape::{escape_identifier as quoted, escape_l
 pub(super) const NAME_BYTES: usize = 63;
 
 /// A table with its schema.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct TableName {
     pub(super) schema: String,
     pub(super) name: String,

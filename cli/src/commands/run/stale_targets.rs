@@ -16,7 +16,8 @@ pub(super) fn judge(found: &[String], is_accepted: bool) -> Result<Vec<String>> 
     match found.first().filter(|_| !is_accepted) {
         Some(why) => Err(Error::runtime(codes::OUTPUT_GONE, why.clone()).help(
             "restore the newest copy; or `--reset` writes all rows again, and replaces the old ones if the sink has \
-             `existing: replace`; or --accept-state-loss continues without them",
+             `existing: replace`; or --accept-state-loss continues without them, after which a PostgreSQL sink names \
+             the statement that clears its ledger",
         )),
         None => Ok(found.iter().map(|why| format!("warning: {why}")).collect()),
     }

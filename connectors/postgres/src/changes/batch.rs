@@ -1,6 +1,6 @@
 //! Collects changes into a batch, querying the server for what the stream does not provide.
 
-mod partitions;
+mod shared_keys;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,11 +79,13 @@ impl Change<'_> {
 
     /// The known values of a separate table's row.
     fn values(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
-        let columns =
-            self.relation.table.replicated().zip(&self.relation.planned).filter(|_| !self.cells.is_empty());
-        columns.filter_map(|(column, at)| match at.and_then(|at| self.cells.get(at)) {
+        let Relation { table, columns, planned, former, .. } = &*self.relation;
+        let own = planned.iter().flatten().map(|at| &columns[*at].name).filter(|_| former.is_some());
+        let names =
+            table.replicated().map(|column| &column.name).chain(own).filter(|_| !self.cells.is_empty());
+        names.zip(planned).filter_map(|(name, at)| match at.and_then(|at| self.cells.get(at)) {
             Some(Cell::Unchanged) => None,
-            cell => Some((column.name.as_str(), cell.and_then(Cell::text))),
+            cell => Some((name.as_str(), cell.and_then(Cell::text))),
         })
     }
 
@@ -130,17 +132,25 @@ impl<'a> Pending<'a> {
     }
 
     pub(super) fn has_labels(&self, many: &Many) -> bool {
-        self.changes.iter().any(|change| many.described[&change.relation.table.oid].has_labels)
+        self.changes.iter().any(|change| change.relation.described(many).has_labels)
     }
 
-    /// Removes the changes with an enum label that has since been renamed, and returns their tables.
-    pub(super) fn remove_unknown_labels(&mut self, many: &Many) -> Vec<&'a Table> {
-        let is_unknown = |change: &mut Change<'a>| {
+    /// Marks the changes with an enum label that has since been renamed as outdated, or without phases removes them.
+    /// Returns their tables, by object id.
+    pub(super) fn mark_unknown_labels(&mut self, many: &Many, has_phases: bool) -> BTreeMap<u32, &'a Table> {
+        let mut tables = BTreeMap::new();
+        self.changes.retain_mut(|change| {
             let Relation { table, planned, phase, .. } = &*change.relation;
-            *phase != Some(Phase::Outdated)
-                && !many.described[&table.oid].knows_labels(|column| change.text(planned[column]?))
-        };
-        self.changes.extract_if(.., is_unknown).map(|change| change.relation.table).collect()
+            if *phase == Some(Phase::Outdated)
+                || many.described[&table.oid].knows_labels(|column| change.text(planned[column]?))
+            {
+                return true;
+            }
+            tables.insert(table.oid, *table);
+            Arc::make_mut(&mut change.relation).phase = Some(Phase::Outdated);
+            has_phases
+        });
+        tables
     }
 
     /// The rows to deliver.
@@ -158,13 +168,12 @@ impl<'a> Pending<'a> {
         if self.incomplete > 0 {
             self.fetch(&session.connection, toast).await?;
         }
-        if session.many.is_some() {
-            self.check_partitions(&session.connection).await?;
-        }
+        self.check_shared_keys(session).await?;
         let mut rows = self.columns(session);
         for (row, change) in self.changes.iter().enumerate() {
             // After a fetch, a value is missing only if its row is gone.
             let missing = change.missing().filter(|_| toast != Toast::Fetch || !change.can_fetch());
+            let missing = missing.filter(|_| change.relation.former.is_none());
             if let (Some(columns), Toast::Halt) = (&missing, toast) {
                 let table = &change.relation.name;
                 return Err(Error::bad_input(
@@ -185,11 +194,7 @@ impl<'a> Pending<'a> {
         let mut rows = if let Some(many) = &session.many {
             let mut packer = Packer::new(self.changes.len());
             all().for_each(|change| {
-                packer.push(
-                    &many.described[&change.relation.table.oid],
-                    change.relation.phase,
-                    change.values(),
-                )
+                packer.push(change.relation.described(many), change.relation.phase, change.values())
             });
             packer.finish()
         } else {

@@ -18,10 +18,20 @@ use crate::sql::{any_of, list};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Child {
     name: String,
-    /// The transaction that linked it to its parent.
+    /// The transaction that linked it to its parent; 0 if only the stream has shown it.
     link: u32,
     /// Its file, which a truncation replaces. `None` after a truncation that the stream has delivered.
     pub(super) file: Option<u32>,
+}
+
+impl Followed {
+    /// Records a partition that has changes, so that the next comparison notices if it is gone or truncated by then.
+    pub(super) fn saw_partition(&mut self, oid: u32) {
+        let file = self.fingerprint.as_ref().and_then(|of| of.file).map(|_| oid);
+        if let Some(children) = &mut self.children {
+            children.entry(oid).or_insert_with(|| Child { name: format!("object {oid}"), link: 0, file });
+        }
+    }
 }
 
 #[derive(Deserialize)]
@@ -52,7 +62,9 @@ impl Observation {
         let lsn = parse_lsn(&connection.value(&end).await?.unwrap_or_default())?;
         let is_new = |found: &&Found| {
             let followed = session.table(found.root).and_then(|table| at.tables.get(&table.name.to_string()));
-            followed.and_then(|of| of.children.as_ref()).is_some_and(|known| !known.contains_key(&found.oid))
+            followed
+                .and_then(|of| of.children.as_ref())
+                .is_some_and(|known| known.get(&found.oid).is_none_or(|child| child.link == 0))
         };
         let (new, mut attached) = (list(found.iter().filter(is_new).map(|found| found.oid)), Vec::new());
         if !new.is_empty() {
@@ -120,6 +132,17 @@ impl Observation {
                     tracing::warn!("{warning}");
                 }
             }
+            if session.refreshes()
+                && followed.copied != Copied::Nothing
+                && let Some((before, now)) =
+                    followed.fingerprint.as_ref().zip(self.fingerprints.get(&table.oid))
+            {
+                // An update cannot give a row another key.
+                let key: Vec<_> =
+                    table.key().iter().filter_map(|name| Some(table.column(name)?.number)).collect();
+                followed.stale.extend(before.written(now).filter(|number| !key.contains(number)));
+                followed.stale.extend(key.iter().filter(|_| before.had_no_key(now, table)));
+            }
             self.record(table, followed);
         }
         Ok(())
@@ -160,10 +183,10 @@ impl Observation {
         let (mut gone, mut attached, mut rewritten) = (known.clone(), Vec::new(), Vec::new());
         for Found { oid, child, .. } in below(&self.found, table) {
             match gone.remove(oid) {
-                None if self.attached.contains(oid) => attached.push(child),
+                None | Some(Child { link: 0, .. }) if self.attached.contains(oid) => attached.push(child),
                 // A table's first file has its object id, and a partitioned one has none.
                 None if !is_merged && ![Some(*oid), Some(0)].contains(&child.file) => rewritten.push(child),
-                Some(before) if before.link != child.link => attached.push(child),
+                Some(before) if ![0, child.link].contains(&before.link) => attached.push(child),
                 Some(before) if before.file.is_some() && before.file != child.file => rewritten.push(child),
                 _ => {}
             }

@@ -33,8 +33,14 @@ pub(super) struct Fingerprint {
     /// The transaction that last gave that TOAST table a file, or altered it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     swap: Option<u32>,
+    /// The object id of its primary key's constraint, which `REINDEX` keeps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    key: Option<u32>,
     /// By column number: the transaction that last altered it, and its type.
     pub(super) columns: BTreeMap<i16, (u32, u32)>,
+    /// The columns in which existing rows may have got values when they were added.
+    #[serde(default, skip_serializing)]
+    filled: Vec<i16>,
     /// The result of [`TYPES`], by object id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     types: BTreeMap<u32, i64>,
@@ -58,13 +64,17 @@ impl Fingerprint {
             session.tables.iter().filter(|table| many.is_some_and(|many| !many.has_identity(table)));
         let query = format!(
             "SELECT c.oid::int8, json_build_object('file', relfilenode::int8, 'toast', nullif(reltoastrelid, 0)::int8, 'types', ({TYPES}),
+                'key', (SELECT oid::int8 FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p'),
                 'swap', (SELECT xmin::text::int8 FROM pg_class WHERE oid = c.reltoastrelid),
                 'columns', (SELECT coalesce(json_object_agg(attnum, ARRAY[xmin::text::int8, atttypid::int8]), '{{}}')
                     FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
+                'filled', ARRAY(SELECT attnum FROM pg_attribute WHERE {} AND attrelid = c.oid AND attnum > 0
+                    AND (atthasmissing OR atthasdef OR attnotnull OR relkind = 'p')),
                 'unsent', (SELECT sum(pg_stat_get_tuples_updated(part) + pg_stat_get_tuples_deleted(part))
                     FROM (SELECT c.oid UNION SELECT relid::oid FROM pg_partition_tree(c.oid) WHERE relkind = 'p') tree (part)
                     WHERE c.oid = {})) AS fingerprint
             FROM pg_class c WHERE c.oid = {}",
+            session.refreshes(),
             any_of(keyless.map(|table| table.oid)),
             any_of(session.tables.iter().map(|table| table.oid))
         );
@@ -81,6 +91,32 @@ impl Fingerprint {
             self.file = now.file;
             swap
         })
+    }
+
+    /// Whether it has a new file, and whether `ALTER TABLE` may have written that.
+    fn rewrite(&self, now: &Self) -> (bool, bool) {
+        let has_new_file = self.file.is_some() && self.file != now.file;
+        (has_new_file, if self.toast.is_some() { self.toast != now.toast } else { has_new_file })
+    }
+
+    /// Whether its primary key was dropped and added again. Targets have one row for a key that several had meanwhile.
+    /// A new type of one of its columns also replaces the constraint, without such a gap.
+    pub(super) fn had_no_key(&self, now: &Self, table: &Table) -> bool {
+        let mut key = table.key().iter().filter_map(|name| table.column(name));
+        self.key.zip(now.key).is_some_and(|(before, now)| before != now)
+            && key.all(|column| {
+                self.columns.get(&column.number).is_some_and(|before| before.1 == column.declared.oid)
+            })
+    }
+
+    /// The numbers of the columns in which `ALTER TABLE` may have written values.
+    pub(super) fn written<'a>(&'a self, now: &'a Self) -> impl Iterator<Item = i16> + 'a {
+        let (has_new_file, is_rewritten) = self.rewrite(now);
+        let is_written = move |number: &i16| match self.columns.get(number) {
+            Some(before) => is_rewritten && *before != now.columns[number],
+            None => has_new_file || now.filled.contains(number),
+        };
+        now.columns.keys().copied().filter(is_written)
     }
 
     /// Why the rows that were delivered may differ from the table's. With merged columns, new columns and wider
@@ -101,15 +137,21 @@ impl Fingerprint {
         if self.unsent.zip(now.unsent).is_some_and(|(before, now)| before != now) {
             return Some("it has no replica identity, and rows were updated or deleted".to_owned());
         }
+        if !is_merged && self.had_no_key(now, table) {
+            return Some("its primary key was created again".to_owned());
+        }
         // `VACUUM FULL` changes only the file, and a new default only the column.
-        let has_new_file = self.file.is_some() && self.file != now.file;
-        let is_rewritten = if self.toast.is_some() { self.toast != now.toast } else { has_new_file };
+        let (has_new_file, is_rewritten) = self.rewrite(now);
         let generated = table.columns.iter().filter(|column| column.generated && !is_merged);
         let column = table.replicated().chain(generated).find(|column| {
             match (self.columns.get(&column.number), now.columns.get(&column.number)) {
                 // `VACUUM FULL` removes the trace of the default that a column was added with.
                 (None, Some(_)) => has_new_file && !is_merged,
-                (Some(before), Some(now)) => is_rewritten && before != now && !accepts(before.1, now.1),
+                (Some(before), Some(now)) => {
+                    let is_sent_again =
+                        session.refreshes() && before.1 == now.1 && !table.key().contains(&column.name);
+                    is_rewritten && before != now && !accepts(before.1, now.1) && !is_sent_again
+                }
                 (_, None) => false,
             }
         })?;

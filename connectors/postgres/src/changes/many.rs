@@ -30,6 +30,8 @@ pub(super) const LOCKS: usize = 100;
 /// What a session knows of such tables.
 pub(super) struct Many {
     listing: Listing,
+    /// The setting `stringColumns`.
+    strings: Vec<ColumnPattern>,
     pub(super) described: BTreeMap<u32, Described>,
     /// About tables that are not read, or not completely.
     pub(super) warnings: Vec<String>,
@@ -55,7 +57,7 @@ impl Many {
         let origin =
             format!("{} {}", connection.server.identity, settings.publication.as_deref().unwrap_or_default());
         let described = describe::describe(connection, &tables, &strings, fnv1a(origin) as u32).await?;
-        let mut many = Self { described, listing, warnings };
+        let mut many = Self { described, listing, strings, warnings };
         let keyless = list(tables.iter().filter(|table| !many.has_identity(table)).map(|table| &table.name));
         if !keyless.is_empty() {
             many.warnings.push(format!(

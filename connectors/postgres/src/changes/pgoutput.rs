@@ -39,7 +39,7 @@ pub(super) struct Transaction {
 }
 
 /// A column as described in the WAL.
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct Attribute {
     pub(super) name: String,
     pub(super) kind: Type,

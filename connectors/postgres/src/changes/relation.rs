@@ -1,19 +1,23 @@
 //! A table's columns at one LSN, compared with the plan's.
 
+use std::sync::LazyLock;
+
 use arrow::datatypes::DataType;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::source::SourceContext;
 use conveyor_model::{Error, Result};
 
+use super::many::{Described, Many};
 use super::pgoutput::Attribute;
 use super::{COPY_AGAIN, Copied, Followed, SchemaChanges, Session, snapshot};
 use crate::catalog::{Column, PartitionKeys, Table};
 use crate::codes;
 use crate::layout::Phase;
-use crate::sql::list;
+use crate::sql::{TableName, list};
 use crate::types::Type;
 
 /// How a table's changes map to rows. Column indices are relative to a change.
+#[derive(Clone)]
 pub(super) struct Relation<'a> {
     pub(super) table: &'a Table,
     pub(super) name: String,
@@ -35,9 +39,47 @@ pub(super) struct Relation<'a> {
     /// Why all its changes are dead letters.
     pub(super) error: Option<RowError>,
     pub(super) phase: Option<Phase>,
+    /// The definition of changes that the catalog no longer describes. Their `table` is empty.
+    pub(super) former: Option<Described>,
 }
 
 impl<'a> Relation<'a> {
+    /// Delivers the changes of a separate table with the columns that it had then. `now` is that table, if it is still read.
+    pub(super) fn former(
+        many: &Many,
+        name: &TableName,
+        now: Option<&Table>,
+        (columns, key): (Vec<Attribute>, Option<Vec<usize>>),
+    ) -> Self {
+        static NO_TABLE: LazyLock<Table> = LazyLock::new(Table::default);
+        let number = |name: &String| columns.iter().position(|column| column.name == *name);
+        let key = key.or_else(|| snapshot::key_of(now?).iter().map(number).collect()).unwrap_or_default();
+        let is_generated =
+            |at: &usize| now.and_then(|now| now.column(&columns[*at].name)).is_some_and(|of| of.generated);
+        let needed: Vec<_> = (0..columns.len()).filter(|at| !is_generated(at)).collect();
+        let named = |all: &[usize]| Vec::from_iter(all.iter().map(|at| &columns[*at]));
+        let described = many.describe_former(name, now, &named(&needed), &named(&key));
+        Self {
+            table: &NO_TABLE,
+            name: described.name.clone(),
+            planned: needed.iter().copied().map(Some).collect(),
+            lookup: Vec::new(),
+            reread: Vec::new(),
+            extra: Vec::new(),
+            remaining: None,
+            error: None,
+            phase: Some(Phase::Outdated),
+            former: Some(described),
+            columns,
+            key,
+            needed,
+        }
+    }
+
+    pub(super) fn described<'m>(&'m self, many: &'m Many) -> &'m Described {
+        self.former.as_ref().unwrap_or_else(|| &many.described[&self.table.oid])
+    }
+
     /// Maps the changes of a separate table to its current columns. Those that they predate are null.
     pub(super) fn separate(
         table: &'a Table,
@@ -55,6 +97,7 @@ impl<'a> Relation<'a> {
             reread: Vec::new(),
             extra: Vec::new(),
             error: None,
+            former: None,
             phase: again.then_some(Phase::Rebuild).or(outdated.then_some(Phase::Outdated)),
             table,
             name,
@@ -117,7 +160,8 @@ impl<'a> Relation<'a> {
                 .filter_map(|c| number(&c.name))
                 .collect(),
             planned: session.columns.iter().map(number).collect(),
-            remaining: (followed.copied != Copied::All)
+            // While rows are sent again, the targets have all of them.
+            remaining: (followed.copied != Copied::All && !followed.again)
                 .then(|| snapshot::remaining(table, &followed.copied))
                 .transpose()?,
             key,
@@ -129,6 +173,7 @@ impl<'a> Relation<'a> {
             columns,
             error,
             phase: None,
+            former: None,
         })
     }
 }

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use super::children::{self, Observation};
 use super::history::History;
 use super::many::{LOCKS, Listing, Purpose};
+use super::pattern::Pattern;
 use super::slot::{Slot, probe_free, slot_name};
 use super::{ALL_ROWS, COPY_AGAIN, Copied, Progress, Session, Settings, planned_columns, publication};
 use crate::catalog::Table;
@@ -18,7 +19,7 @@ use crate::codes;
 use crate::connection::Connection;
 use crate::fault::malformed;
 use crate::source::Feed;
-use crate::sql::{joined, list, names};
+use crate::sql::{joined, names};
 
 /// Properties of the server.
 #[derive(Deserialize)]
@@ -91,6 +92,7 @@ impl<'a> Session<'a> {
             publications,
             many,
             has_phases: feed.has_phases,
+            is_applied: feed.is_applied,
             slot: at.slot.clone(),
             opened: history.flushed,
             settings,
@@ -99,7 +101,7 @@ impl<'a> Session<'a> {
             tables,
             confirmed,
         };
-        session.forget_others(at);
+        session.forget_others(at)?;
         at.timeline = Some(history.timeline);
         let observation = Observation::take(&session, at).await?;
         if !(first && is_job) {
@@ -113,21 +115,32 @@ impl<'a> Session<'a> {
             session.publish().await?;
         }
         session.enable_failover().await?;
-        session.follow_tables(at, &observation, first).await?;
+        session.follow_tables(at, &observation, feed, first).await?;
         let end = history.flushed.max(observation.lsn);
         at.until = is_job.then(|| end_of_job(feed, at).map_or(end, |until| until.min(end)));
         Ok((session, observation))
     }
 
     /// Removes the tables that are no longer read from a position.
-    fn forget_others(&self, at: &mut Progress) {
+    fn forget_others(&self, at: &mut Progress) -> Result<()> {
         let names: BTreeSet<_> = self.tables.iter().map(|table| table.name.to_string()).collect();
         let others;
         (at.tables, others) =
             std::mem::take(&mut at.tables).into_iter().partition(|(name, _)| names.contains(name));
-        if self.many.is_some() {
-            others.into_keys().for_each(|name| at.leave(name));
+        for (name, followed) in others.into_iter().filter(|_| self.many.is_some()) {
+            let (schema, table) = name.split_once('.').unwrap_or_default();
+            let has =
+                |texts| Pattern::parse_all(texts).map(|all| all.iter().any(|of| of.matches(schema, table)));
+            if self.has_phases
+                && followed.copied == Copied::All
+                && has(&self.settings.tables)?
+                && !has(&self.settings.exclude)?
+            {
+                at.former.insert(followed.oid, name.clone());
+            }
+            at.leave(name);
         }
+        Ok(())
     }
 
     /// Gives each table its place in a position, once it is published.
@@ -135,6 +148,7 @@ impl<'a> Session<'a> {
         &mut self,
         at: &mut Progress,
         observation: &Observation,
+        feed: &Feed,
         first: bool,
     ) -> Result<()> {
         if self.many.is_some()
@@ -149,7 +163,7 @@ impl<'a> Session<'a> {
         }
         for table in &self.tables {
             if let Some(many) = &self.many {
-                many.reconcile(table, at);
+                many.reconcile(table, at, self.has_phases);
             }
             let (is_behind, followed) = (at.lsn < observation.lsn, at.of(table));
             if self.many.is_some()
@@ -162,7 +176,7 @@ impl<'a> Session<'a> {
             if self.many.is_some()
                 && let Some(why) = observation.difference(self, table, followed)
             {
-                followed.copy_after_changes(table, &why, self.has_phases);
+                followed.copy_again(table, &why, self.has_phases);
             }
             let is_new = followed.children.is_none() || followed.copied == Copied::Nothing;
             if is_new || self.many.is_some() {
@@ -170,6 +184,9 @@ impl<'a> Session<'a> {
             }
             if followed.numbers.is_empty() {
                 followed.number(table);
+            }
+            if self.refreshes() {
+                followed.refresh(table, &feed.context.projection);
             }
             // A table that joins by itself may have got rows before it was published.
             if !self.settings.snapshot && (first || self.many.is_none()) {
@@ -271,14 +288,11 @@ async fn check_keys(connection: &Connection, tables: &[Table]) -> Result<()> {
         return Ok(());
     }
     publication::check_identity(connection, tables).await?;
-    let deferrable = format!(
-        "SELECT indrelid::regclass FROM pg_index WHERE indrelid IN ({}) AND indisprimary AND NOT indimmediate",
-        list(tables.iter().map(|table| table.oid))
-    );
-    if let Some(table) = connection.value(&deferrable).await? {
+    if let Some(table) = tables.iter().find(|table| table.deferrable_key().is_some()) {
         tracing::warn!(
-            "the primary key of `{table}` is deferrable: while two rows have one key, as in `SET id = id + 1`, a sink that applies changes by \
-             that key loses one of them"
+            "the primary key of `{}` is deferrable, so two rows can have one key for a while, as in `SET id = id + 1`: a \
+             reader of its changes must allow for that, as a PostgreSQL sink of this pipeline does",
+            table.name
         );
     }
     Ok(())

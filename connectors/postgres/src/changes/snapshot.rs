@@ -162,10 +162,12 @@ impl Snapshot {
         let wanted =
             || table.replicated().filter(|column| described.is_some() || planned.contains(&column.name));
         let mut framing = Framing::default();
-        if described.is_none() {
-            followed.columns = wanted().map(|column| (column.name.clone(), column.declared)).collect();
-        } else {
+        if described.is_some() {
             framing = Framing::new(followed, feed.has_phases);
+        } else if followed.again {
+            framing.are_updates = true;
+        } else {
+            followed.columns = wanted().map(|column| (column.name.clone(), column.declared)).collect();
         }
         let (columns, order): (Vec<_>, _) =
             (wanted().map(|column| column.name.clone()).collect(), order_of(table));
@@ -197,7 +199,8 @@ impl Snapshot {
             }
         }
         at.of(table).copied = Copied::All;
-        framing.after = std::mem::take(&mut at.of(table).again).then_some(Phase::End);
+        framing.after =
+            std::mem::take(&mut at.of(table).again).then_some(Phase::End).filter(|_| described.is_some());
         super::send(feed, inserts(table, described, &mut framing, texts.take(&columns)), at).await
     }
 }
@@ -245,6 +248,8 @@ struct Framing {
     phase: Option<Phase>,
     /// That of a final `create`.
     after: Option<Phase>,
+    /// The rows have merged columns, and replace those that the targets have.
+    are_updates: bool,
 }
 
 impl Framing {
@@ -257,7 +262,7 @@ impl Framing {
             (true, true) => vec![(CREATE, Some(Phase::Begin)), ("truncate", Some(Phase::Begin))],
         };
         followed.again &= has_phases;
-        Self { before, phase: followed.again.then_some(Phase::Rebuild), after: None }
+        Self { before, phase: followed.again.then_some(Phase::Rebuild), ..Self::default() }
     }
 }
 
@@ -269,7 +274,8 @@ fn inserts(
     mut rows: Untyped,
 ) -> Untyped {
     let before = std::mem::take(&mut framing.before);
-    let changes = before.iter().map(|(change, _)| *change).chain(std::iter::repeat_n("insert", rows.rows));
+    let kind = if framing.are_updates { "update" } else { "insert" };
+    let changes = before.iter().map(|(change, _)| *change).chain(std::iter::repeat_n(kind, rows.rows));
     let changes = StringViewArray::from_iter_values(changes.chain(framing.after.map(|_| CREATE)));
     if let Some(described) = described {
         let mut packer = Packer::new(changes.len());

@@ -19,12 +19,17 @@ use super::{Copied, Progress, Session};
 use crate::catalog::Table;
 use crate::fault::{Fault, malformed, unreachable};
 use crate::source::Feed;
-use crate::sql::list;
+use crate::sql::{TableName, list};
 
 /// Maximum time that a change waits for others to fill its batch.
 const LINGER: Duration = Duration::from_millis(20);
 /// The server sends each change separately. Pausing after a read smaller than this saves many system calls.
 const SMALL_READ: usize = 16 << 10;
+
+const ALTERED_AGAIN: &str = "it was altered more than once since it was last read";
+
+/// The columns and the key that the server has announced.
+type Description = (Vec<Attribute>, Option<Vec<usize>>);
 
 /// Delivers the transactions whose commit record begins before `until`.
 pub(super) async fn follow(
@@ -70,7 +75,6 @@ pub(super) async fn follow(
         renamed: None,
         last_described: None,
         announced: BTreeMap::new(),
-        unexplained: Vec::new(),
         outdated: Vec::new(),
         described: BTreeMap::new(),
         relations: BTreeMap::new(),
@@ -106,12 +110,10 @@ struct Stream<'a> {
     renamed: Option<u32>,
     /// The separate tables that the server has described since the last batch, each with the last such transaction.
     announced: BTreeMap<u32, u32>,
-    /// Those of them whose changes do not fit their definition.
-    unexplained: Vec<&'a Table>,
     /// The tables that have turned out to need a new snapshot, each with the reason.
     outdated: Vec<(&'a Table, &'static str)>,
     /// Columns and keys announced by the server. They are checked at the first change that is not skipped.
-    described: BTreeMap<u32, (Vec<Attribute>, Option<Vec<usize>>)>,
+    described: BTreeMap<u32, (TableName, Description)>,
     /// The table that the previous message has described. A partition is described after its root.
     last_described: Option<u32>,
     relations: BTreeMap<u32, Arc<Relation<'a>>>,
@@ -189,13 +191,11 @@ impl<'a> Stream<'a> {
         }
         if self.pending.has_labels(many) {
             many.check_labels(connection).await?;
-            self.unexplained.extend(self.pending.remove_unknown_labels(many));
+            let tables = self.pending.mark_unknown_labels(many, self.session.has_phases);
+            self.outdated.extend(tables.into_values().map(|table| (table, ALTERED_AGAIN)));
         }
         for (table, why) in &self.outdated {
-            self.at.of(table).copy_after_changes(table, why, self.session.has_phases);
-        }
-        for table in &self.unexplained {
-            self.at.of(table).copy_again(table, "it was altered more than once since it was last read");
+            self.at.of(table).copy_again(table, why, self.session.has_phases);
         }
         Ok(())
     }
@@ -211,7 +211,12 @@ impl<'a> Stream<'a> {
                 if self.at.of(table).truncation.is_some() {
                     self.outdated.push((table, "it was rewritten, and has a new column"));
                 }
+                if self.session.refreshes() && self.at.of(table).refresh(table, &self.feed.context.projection)
+                {
+                    self.outdated.push((table, "`ALTER TABLE` has written values"));
+                }
             }
+            self.at.former.clear();
             if self.at.tables != before {
                 self.sent = 0;
             }
@@ -240,7 +245,7 @@ impl<'a> Stream<'a> {
     }
 
     fn needs_snapshot(&self) -> bool {
-        !self.unexplained.is_empty() || !self.outdated.is_empty()
+        !self.outdated.is_empty()
     }
 
     fn take(&mut self, message: Message) -> Result<()> {
@@ -258,7 +263,7 @@ impl<'a> Stream<'a> {
                 if self.session.table(oid).is_some_and(|table| table.name != name) {
                     self.renamed = self.transaction.map(|transaction| transaction.xid);
                 }
-                self.described.insert(oid, (columns, key));
+                self.described.insert(oid, (name, (columns, key)));
                 self.last_described = Some(oid);
             }
             Message::Row { tag, oid, old, new } => {
@@ -266,6 +271,7 @@ impl<'a> Stream<'a> {
                 if let Some(transaction) = self.unread()?
                     && let Some(relation) = self.relation(oid, partition)?
                     && (tag == b'I'
+                        || relation.former.is_some()
                         || self.session.many.as_ref().is_none_or(|many| many.has_identity(relation.table)))
                 {
                     for (kind, cells) in rows(tag, &relation.key, old, new).into_iter().flatten() {
@@ -279,7 +285,9 @@ impl<'a> Stream<'a> {
                 self.catch_up()?;
                 for oid in oids {
                     let Some(relation) = self.relation(oid, None)? else { continue };
-                    self.at.of(relation.table).truncation.take_if(|xid| *xid == transaction.xid);
+                    if relation.former.is_none() {
+                        self.at.of(relation.table).truncation.take_if(|xid| *xid == transaction.xid);
+                    }
                     // A later truncation of one partition then goes unnoticed, so a separate table is copied again instead.
                     if self.session.many.is_none() {
                         let followed = self.at.of(relation.table);
@@ -307,34 +315,57 @@ impl<'a> Stream<'a> {
 
     /// `None` for a table whose changes are not needed.
     fn relation(&mut self, oid: u32, partition: Option<u32>) -> Result<Option<Arc<Relation<'a>>>> {
-        if let Some(described) = self.described.remove(&oid)
-            && let Some(table) = self.session.table(oid)
-            && self.at.of(table).copied != Copied::Nothing
-        {
-            let (context, is_past) = (&self.feed.context, self.at.lsn < self.session.opened);
-            let followed = self.at.of(table);
-            let relation = if let (Some(many), Some(shape)) = (&self.session.many, &followed.shape) {
-                let (columns, key) = described;
-                self.announced.extend(self.transaction.map(|transaction| (oid, transaction.xid)));
-                let is_gone = partition.is_some_and(|partition| !many.has_partition(table, partition));
-                if !shape.explains(table, &columns, key.as_deref()) {
-                    self.unexplained.push(table);
-                    return Ok(None);
+        if let Some((name, described)) = self.described.remove(&oid) {
+            let session = self.session;
+            let table = session.table(oid).filter(|table| self.at.of(table).copied != Copied::Nothing);
+            let relation = match (&session.many, table) {
+                (Some(many), Some(table)) => self.separate(many, table, described, partition)?,
+                (Some(many), None) if self.at.former.get(&oid) == Some(&name.to_string()) => {
+                    Some(Relation::former(many, &name, None, described))
                 }
-                if is_gone && !followed.outdated && !self.session.settings.ignore_unsent_changes {
-                    self.outdated.push((table, "a partition was detached or dropped"));
-                    if !self.session.has_phases || followed.copied != Copied::All {
-                        return Ok(None);
+                (None, Some(table)) => {
+                    if let Some(partition) = partition.filter(|_| table.partitioned && session.has_phases) {
+                        self.catch_up()?;
+                        self.at.of(table).saw_partition(partition);
                     }
-                    followed.outdated = true;
+                    let (context, is_past) = (&self.feed.context, self.at.lsn < session.opened);
+                    Some(Relation::new(session, context, table, self.at.of(table), described, is_past)?)
                 }
-                Relation::separate(table, many.described[&oid].name.clone(), followed, columns)?
-            } else {
-                Relation::new(self.session, context, table, followed, described, is_past)?
+                (_, None) => None,
             };
-            self.relations.insert(oid, Arc::new(relation));
+            self.relations.remove(&oid);
+            self.relations.extend(relation.map(|relation| (oid, Arc::new(relation))));
         }
         Ok(self.relations.get(&oid).cloned())
+    }
+
+    /// The same for a separate table, which may turn out to need a new snapshot.
+    fn separate(
+        &mut self,
+        many: &Many,
+        table: &'a Table,
+        (columns, key): Description,
+        partition: Option<u32>,
+    ) -> Result<Option<Relation<'a>>> {
+        self.announced.extend(self.transaction.map(|transaction| (table.oid, transaction.xid)));
+        let followed = self.at.of(table);
+        let fits =
+            followed.shape.as_ref().is_some_and(|shape| shape.explains(table, &columns, key.as_deref()));
+        let is_gone = partition.is_some_and(|partition| !many.has_partition(table, partition))
+            && !self.session.settings.ignore_unsent_changes;
+        if !followed.outdated && (!fits || is_gone) {
+            self.outdated
+                .push((table, if fits { "a partition was detached or dropped" } else { ALTERED_AGAIN }));
+            if !self.session.has_phases || followed.copied != Copied::All {
+                return Ok(None);
+            }
+            followed.outdated = true;
+        }
+        let has_all = table.replicated().all(|now| columns.iter().any(|column| column.name == now.name));
+        if followed.outdated && !(fits && has_all) {
+            return Ok(Some(Relation::former(many, &table.name, Some(table), (columns, key))));
+        }
+        Relation::separate(table, many.described[&table.oid].name.clone(), followed, columns).map(Some)
     }
 }
 

@@ -19,6 +19,7 @@ use super::ledger::Ledger;
 use super::lines::Action;
 use super::merge::{BATCH, apply};
 use super::rejected_keys::{self, Change};
+use super::replay_order::NewestChanges;
 use super::target::Target;
 use super::unchanged::load;
 use super::validation::{self, Validation};
@@ -78,14 +79,7 @@ impl Publisher {
         let entry = self.ledger.begin(&connection).await?;
         let next = entry.committed(epoch, self.context.incarnation, self.holder.as_ref())?;
         if entry.epoch < self.newest {
-            return Err(Error::new(
-                Kind::Corrupt,
-                codes::POSTGRES_LEDGER_BEHIND,
-                "the database has lost epochs that were written \
-                to it: it was restored, or a standby has taken over",
-            )
-            .in_split(&self.settings.server.place)
-            .help("write all rows again with `--reset`; a plain restart continues without the lost ones"));
+            return Err(self.lost_epochs());
         }
         if let Some(next) = next {
             self.ledger.create(&connection).await?;
@@ -103,6 +97,14 @@ impl Publisher {
         }
         (self.connection, self.newest) = (Some(connection), entry.epoch.max(Some(epoch)));
         Ok(())
+    }
+
+    fn lost_epochs(&self) -> Error {
+        let message = "the database has lost epochs that were written to it: it was restored, or a standby has taken over";
+        Error::new(Kind::Corrupt, codes::POSTGRES_LEDGER_BEHIND, message).in_split(&self.settings.server.place).help(format!(
+            "write all rows again with `--reset`; to continue without the lost ones, {} and start the pipeline again",
+            self.ledger.release()
+        ))
     }
 
     /// Returns how many rows were moved to the table of rejected rows.
@@ -132,7 +134,7 @@ impl Publisher {
                 connection.run(&self.temporary).await?;
             }
         }
-        let (mut count, mut used) = (0, false);
+        let (mut count, mut used, mut newest) = (0, false, NewestChanges::default());
         for part in staged {
             let batches = self.staging.get(part).await?;
             // Rows that can conflict are written in the same batches as in the dry run.
@@ -143,6 +145,7 @@ impl Publisher {
                     let changes = Change::all(&self.settings, &rows, None, &target.key)?;
                     rows = rejected_keys::current(connection, &self.settings, rows, &changes).await?;
                 }
+                newest.add(&self.settings, &rows)?;
                 let refused = match &target {
                     _ if rows.num_rows() == 0 => continue,
                     Ok(target) if copy_new(connection, target, &rows).await? => Refused::new(),
@@ -157,6 +160,7 @@ impl Publisher {
                 count += refused.len();
             }
         }
+        newest.record(connection, &self.settings, &self.context).await?;
         Ok(count)
     }
 
@@ -234,6 +238,10 @@ impl Committer for Publisher {
         self.newest = self.ledger.read(&connection).await?.epoch;
         self.connection = Some(connection);
         Ok(self.newest)
+    }
+
+    fn check_has(&self, epoch: Epoch) -> Result<()> {
+        if self.newest.is_some_and(|newest| newest < epoch) { Err(self.lost_epochs()) } else { Ok(()) }
     }
 
     fn place(&self) -> Option<String> {

@@ -130,20 +130,32 @@ pub(super) async fn current(
     rows: RecordBatch,
     changes: &[Change],
 ) -> Result<RecordBatch> {
+    let mut kept = vec![true; rows.num_rows()];
+    tracked(connection, settings, changes, "incarnation > seq")
+        .await?
+        .into_iter()
+        .for_each(|row| kept[row] = false);
+    filter_record_batch(&rows, &BooleanArray::from(kept)).map_err(broken)
+}
+
+/// The rows whose key is in the ledger, and meets a condition there.
+pub(super) async fn tracked(
+    connection: &Connection,
+    settings: &Settings,
+    changes: &[Change],
+    condition: &str,
+) -> Result<Vec<usize>> {
     let values =
         list(changes.iter().filter_map(|of| Some(format!("({}, {}, {})", of.row, of.key.as_ref()?, of.seq))));
     if values.is_empty() {
-        return Ok(rows);
+        return Ok(Vec::new());
     }
     let query = format!(
-        "SELECT number FROM (VALUES {values}) changes (number, digest, seq) JOIN {} ON {} AND sink = digest AND incarnation > seq",
+        "SELECT number FROM (VALUES {values}) changes (number, digest, seq) JOIN {} ON {} AND sink = digest AND {condition}",
         settings.ledger.sql(),
         ours(settings)
     );
-    let mut kept = vec![true; rows.num_rows()];
-    let replaced = connection.rows(&query).await?;
-    replaced.iter().filter_map(|row| row.get(0)?.parse().ok()).for_each(|row: usize| kept[row] = false);
-    filter_record_batch(&rows, &BooleanArray::from(kept)).map_err(broken)
+    Ok(connection.rows(&query).await?.iter().filter_map(|row| row.get(0)?.parse().ok()).collect())
 }
 
 fn ours(settings: &Settings) -> String {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
-use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_connector_sdk::staged::{Gathered, PART_BYTES};
 use conveyor_model::manifest::StagedRef;
@@ -15,7 +14,6 @@ use conveyor_model::waits::Waiting;
 use conveyor_model::{Batch, Epoch, Result};
 use tokio::time::Instant;
 
-use super::Settings;
 use super::dry_run::DryRun;
 use super::ledger::Ledger;
 use super::lines::Action;
@@ -25,6 +23,7 @@ use super::rejected_keys::{Change, RejectedKeys};
 use super::target::Target;
 use super::truncations::{Arrivals, Routes};
 use super::validation::{self, Validation};
+use super::{Settings, WriteMode, replay_order};
 use crate::connection::Connection;
 use crate::rows::broken;
 use crate::server::Outage;
@@ -38,7 +37,7 @@ const POOLED_PARTS: usize = 4;
 /// Rows are numbered in the order in which they are taken.
 pub(super) struct Writer {
     settings: Settings,
-    schema: SchemaRef,
+    context: SinkContext,
     ledger: Ledger,
     had_table: bool,
     routes: Routes,
@@ -70,7 +69,7 @@ impl Writer {
         staging: Arc<dyn Staging>,
     ) -> Result<Self> {
         let mut writer = Self {
-            schema: context.schema.clone(),
+            context: context.clone(),
             ledger: Ledger::new(&settings, &context.pipeline, &context.name),
             had_table: false,
             routes: Routes::default(),
@@ -112,7 +111,7 @@ impl Writer {
         }
         let connection = self.settings.connect().await?;
         self.note_published(self.ledger.begin(&connection).await?.epoch);
-        let target = Target::open(&connection, &self.settings, &self.schema).await?;
+        let target = Target::open(&connection, &self.settings, &self.context.schema).await?;
         if std::mem::replace(&mut self.had_table, true) && !target.existed {
             self.settings.report_loss()?;
         }
@@ -193,13 +192,27 @@ impl Writer {
         Ok(refused)
     }
 
-    /// The truncations that are out of order, and the other rows that the table rejects.
+    /// The truncations and replayed rows that are out of order, and the other rows that the table rejects.
     async fn all_refused(&mut self, rows: &RecordBatch, arrivals: &Arrivals) -> Result<Refused> {
-        if !self.routes.must_check(arrivals) {
+        let is_replayed = replay_order::is_checked(&self.settings, &self.context);
+        if !self.routes.must_check(arrivals) && !is_replayed {
             return self.refused(rows).await;
         }
         let (connection, trial) = self.take_session().await?;
-        let mut refused = self.routes.check(&connection, &self.settings, arrivals).await?;
+        let mut refused = Refused::new();
+        if self.routes.must_check(arrivals) {
+            refused = self.routes.check(&connection, &self.settings, arrivals).await?;
+        }
+        if is_replayed && self.settings.mode == WriteMode::Upsert {
+            refused.extend(replay_order::conflicting(&connection, &trial.target, rows).await?);
+        } else if is_replayed {
+            let changes = Change::all(&self.settings, rows, None, &trial.target.key)?;
+            refused.extend(
+                replay_order::overtaken(&connection, (&self.settings, &self.context), rows, &changes).await?,
+            );
+        }
+        refused.sort_by_key(|(row, _)| *row);
+        refused.dedup_by_key(|(row, _)| *row);
         self.session = Some((connection, trial));
         let is_kept = |row: &usize| refused.binary_search_by_key(row, |(row, _)| *row).is_err();
         let kept: Vec<usize> = (0..rows.num_rows()).filter(is_kept).collect();

@@ -90,6 +90,8 @@ pub(crate) struct Feed {
     pub(crate) rows: u64,
     /// The cluster's sinks understand [phases](crate::layout::Phase).
     pub(crate) has_phases: bool,
+    /// A sink applies the changes to a table.
+    pub(crate) is_applied: bool,
     /// The next rows are sent while a snapshot is unfinished.
     pub(crate) in_snapshot: bool,
     pub(super) schema: SchemaRef,

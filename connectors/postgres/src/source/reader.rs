@@ -43,6 +43,7 @@ pub(super) struct Reader {
     pause: Duration,
     ended: bool,
     has_phases: bool,
+    is_applied: bool,
     in_snapshot: bool,
 }
 
@@ -51,6 +52,7 @@ impl Reader {
         let state = context.restore.get(settings.split()).filter(|_| context.subtask == 0).cloned();
         let mut reader = Self {
             has_phases: false,
+            is_applied: false,
             in_snapshot: false,
             server,
             schema: project(&context.full_schema, &context.projection)?,
@@ -92,6 +94,7 @@ impl Reader {
             backlog: self.backlog.clone(),
             rows: 0,
             has_phases: self.has_phases,
+            is_applied: self.is_applied,
             in_snapshot: self.in_snapshot,
             warned: self.warned.clone(),
             schema: self.schema.clone(),
@@ -157,10 +160,7 @@ impl Source for Reader {
             }
             // A preview cannot resume.
             Event::Ended(Err(error)) if matches!(self.settings, Settings::Preview(_)) => return Err(error),
-            Event::Ended(Err(error))
-                if error.code() == codes::POSTGRES_TABLE_ALTERED
-                    && matches!(&self.settings, Settings::Changes(of) if of.is_separate()) =>
-            {
+            Event::Ended(Err(error)) if error.code() == codes::POSTGRES_TABLE_ALTERED => {
                 (self.task, self.pause) = (None, IDLE);
             }
             Event::Ended(Err(error)) => {
@@ -205,6 +205,10 @@ impl Source for Reader {
 
     fn set_level(&mut self, newest: u32) {
         self.has_phases = newest >= level::FOURTH;
+    }
+
+    fn set_applied(&mut self) {
+        self.is_applied = true;
     }
 
     fn has_input(&self) -> bool {

@@ -25,6 +25,92 @@ fn job(sql: &str) -> (Database, Session, Rig) {
     (db, copy, rig)
 }
 
+fn edit(rig: &Rig, from: &str, to: &str) {
+    let text = std::fs::read_to_string(rig.path(MANIFEST)).expect("the manifest");
+    std::fs::write(rig.path(MANIFEST), text.replace(from, to)).expect("the manifest is written");
+}
+
+/// Makes the job copy only the table `t`, with merged columns.
+fn merge_columns(rig: &Rig) {
+    edit(rig, "public.*", "t");
+    edit(rig, "{_table}", "t");
+}
+
+#[test]
+fn a_copy_gets_what_alter_table_writes_and_rows_that_shared_a_key() {
+    for is_merged in [false, true] {
+        let (db, copy, rig) =
+            job("CREATE TABLE t (id int PRIMARY KEY, v int); ALTER TABLE t REPLICA IDENTITY FULL");
+        if is_merged {
+            merge_columns(&rig);
+            copy.sql("CREATE TABLE t (id int PRIMARY KEY, v bigint, n int)");
+        }
+        for sql in [
+            "INSERT INTO t VALUES (1, 1), (2, 2), (3, 3), (4, 4)",
+            "DELETE FROM t WHERE id = 4; ALTER TABLE t ADD n int DEFAULT 5; ALTER TABLE t ALTER n DROP DEFAULT",
+            "ALTER TABLE t ALTER v TYPE bigint USING v * 100",
+            "ALTER TABLE t DROP CONSTRAINT t_pkey; UPDATE t SET id = id + 1; ALTER TABLE t ADD PRIMARY KEY (id)",
+            "ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (id) DEFERRABLE",
+            "UPDATE t SET id = id + 1",
+        ] {
+            db.sql(sql);
+            rig.ok(&RUN);
+            let query = "SELECT jsonb_strip_nulls(to_jsonb(t)) FROM t ORDER BY id";
+            assert_eq!(copy.sql(query), db.sql(query), "{sql}");
+        }
+    }
+}
+
+#[test]
+fn a_row_that_failed_in_a_step_is_not_replayed_over_a_newer_one() {
+    for mode in ["separate", "changes", "upsert"] {
+        let (db, copy, rig) = job("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1)");
+        if mode != "separate" {
+            merge_columns(&rig);
+            edit(&rig, r#""changes""#, &format!("{mode}, key: [id]"));
+        }
+        edit(
+            &rig,
+            "mode: job",
+            "mode: job\n  steps: [{name: v, validate: {rules: {r: _change <> 'insert'}}}]",
+        );
+        rig.ok(&RUN);
+        db.sql("UPDATE t SET v = 2; INSERT INTO t VALUES (2, 2)");
+        rig.ok(&RUN);
+        edit(&rig, "'insert'", "''");
+        rig.replay();
+        assert_eq!(copy.sql("SELECT id, v FROM t ORDER BY id"), ["1|2", "2|2"], "{mode}");
+        edit(&rig, r#""table":"#, r#"replayOverwrites: true, "table":"#);
+        rig.replay();
+        assert_eq!(copy.sql("SELECT id, v FROM t ORDER BY id"), ["1|1", "2|2"], "{mode}");
+    }
+}
+
+#[test]
+fn a_destination_that_has_lost_epochs_stops_each_start() {
+    let (db, copy, rig) = job("CREATE TABLE t (id int PRIMARY KEY)");
+    rig.ok(&RUN);
+    copy.sql("UPDATE conveyor_ledger SET epoch = 0 WHERE sink = 'out'");
+    db.sql("INSERT INTO t VALUES (1)");
+    let said = rig.refused(&["run", MANIFEST, "--accept-state-loss"]);
+    assert!(said.contains("postgres-ledger-behind"), "{said}");
+    copy.sql(said.split('`').find(|part| part.starts_with("DELETE")).unwrap());
+    rig.ok(&RUN);
+    assert_equal(&db, &copy, "t");
+}
+
+#[test]
+fn merged_columns_stop_at_a_partition_that_came_and_went() {
+    let (db, copy, rig) = job("CREATE TABLE t (id int PRIMARY KEY) PARTITION BY LIST (id)");
+    copy.sql("CREATE TABLE t (id int PRIMARY KEY)");
+    merge_columns(&rig);
+    rig.ok(&RUN);
+    db.sql("CREATE TABLE t1 PARTITION OF t FOR VALUES IN (1); INSERT INTO t VALUES (1)");
+    rig.ok(&RUN);
+    db.sql("CREATE TABLE t2 PARTITION OF t FOR VALUES IN (2); INSERT INTO t VALUES (2); DROP TABLE t2");
+    assert!(rig.refused(&RUN).contains("postgres-unsent-changes"));
+}
+
 #[test]
 fn a_key_in_two_partitions_loses_no_row() {
     let (db, copy, rig) =
@@ -149,9 +235,7 @@ fn a_replay_undoes_no_newer_change() {
             job("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (0, -1), (9, 9)");
         copy.sql("CREATE TABLE t (id int PRIMARY KEY, v int CHECK (v > 0))");
         if is_merged {
-            let text = std::fs::read_to_string(rig.path(MANIFEST)).unwrap();
-            std::fs::write(rig.path(MANIFEST), text.replace("public.*", "t").replace("{_table}", "t"))
-                .unwrap();
+            merge_columns(&rig);
         }
         for sql in [
             "",
@@ -191,6 +275,23 @@ steps: [{{sql: \"SELECT _change || regexp_replace(_row, '[^0-9]', '', 'g') AS li
         (
             "ALTER TABLE a ADD q int DEFAULT 5; VACUUM FULL a; ALTER TABLE a ALTER q DROP DEFAULT",
             "truncate insert1345",
+        ),
+        (
+            "UPDATE a SET n = 6; ALTER TABLE a RENAME n TO m; UPDATE a SET m = 7",
+            "update1645 update1745 truncate insert1745",
+        ),
+        (
+            "UPDATE a SET m = 8; ALTER TABLE a ALTER m DROP DEFAULT, ALTER m TYPE bool USING NULL",
+            "update1845 truncate insert145",
+        ),
+        ("UPDATE a SET o = 2; ALTER TABLE a ADD r int DEFAULT 9", "update125 truncate insert1259"),
+        ("DELETE FROM a; DROP TABLE a; CREATE TABLE a (id int PRIMARY KEY)", "delete1 truncate"),
+        ("INSERT INTO a VALUES (2); ALTER TABLE a RENAME TO b; UPDATE b SET id = 3", "insert2 insert3"),
+        ("INSERT INTO b VALUES (4); DROP TABLE b", "insert4"),
+        ("CREATE TYPE e AS ENUM (); CREATE TABLE c (id e PRIMARY KEY)", ""),
+        (
+            "ALTER TYPE e ADD VALUE '1'; INSERT INTO c VALUES ('1'); ALTER TYPE e RENAME VALUE '1' TO '2'",
+            "insert1 truncate insert2",
         ),
         ("INSERT INTO p VALUES (1), (2); DROP TABLE p1", "insert1 insert2 truncate insert2"),
         (

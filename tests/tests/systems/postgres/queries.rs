@@ -51,6 +51,21 @@ fn ties_and_late_commits_are_read_once() {
 }
 
 #[test]
+fn a_new_column_repeats_no_row() {
+    let db = Database::with("CREATE TABLE t (id int, day int); INSERT INTO t VALUES (1, 1)");
+    let mut reading = Reading::new(db.settings(json!({"query": "TABLE t", "incremental": "day"})), &["id"]);
+    assert_eq!(reading.rest(), ["1"]);
+    db.sql("ALTER TABLE t ADD a int; INSERT INTO t VALUES (2, 2)");
+    reading.plan(&["id"]);
+    assert_eq!(reading.rest(), ["2"]);
+    db.sql("ALTER TABLE t ADD b int; INSERT INTO t VALUES (3, 2)");
+    reading.plan(&["id"]);
+    assert_eq!(reading.failure(), "postgres-query-changed");
+    reading.context.config["key"] = json!(["id", "day", "a"]);
+    assert_eq!(reading.rest(), ["3"]);
+}
+
+#[test]
 fn lookups_in_bulk_and_by_key_agree_and_are_refreshed() {
     let db = Database::with(
         "CREATE TABLE people (id uuid, region int, name text, PRIMARY KEY (id, region));

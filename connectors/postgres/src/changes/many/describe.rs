@@ -12,14 +12,16 @@ use conveyor_model::hash::fnv1a;
 use conveyor_model::types::type_name;
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::altered;
+use super::{Many, altered};
 use crate::catalog::Table;
 use crate::changes::pattern::ColumnPattern;
+use crate::changes::pgoutput;
 use crate::changes::snapshot::key_of;
 use crate::connection::Connection;
 use crate::layout::{Attribute, Layout, Partition, Phase};
 use crate::rows::Untyped;
-use crate::sql::any_of;
+use crate::sql::{TableName, any_of};
+use crate::types::Builtin;
 
 /// Object ids below this are built in.
 const FIRST_USER_OID: u32 = 16384;
@@ -44,8 +46,8 @@ const TYPES: &str = "
         LEFT JOIN pg_extension e ON e.oid = d.refobjid";
 
 /// What the rows of a table say about it.
+#[derive(Clone, Default)]
 pub(in crate::changes) struct Described {
-    oid: u32,
     /// The value of `_table`.
     pub(in crate::changes) name: String,
     /// It uses an enum or a composite type.
@@ -85,6 +87,46 @@ impl Described {
         // Joins the two objects.
         let (definition, further) = (self.definition.as_slice(), further.to_string());
         Buffer::from_vec([&definition[..definition.len() - 1], b",", &further.as_bytes()[1..]].concat())
+    }
+}
+
+impl Many {
+    /// Describes a table as the stream does. Columns that it still has keep their definitions.
+    pub(in crate::changes) fn describe_former(
+        &self,
+        table: &TableName,
+        now: Option<&Table>,
+        columns: &[&pgoutput::Attribute],
+        key: &[&pgoutput::Attribute],
+    ) -> Described {
+        let current = now.and_then(|now| serde_json::from_slice(&self.described[&now.oid].definition).ok());
+        let current: Definition = current.unwrap_or_default();
+        let column = |pgoutput::Attribute { name, kind }: &pgoutput::Attribute| {
+            let is_same = now.and_then(|now| now.column(name)).is_some_and(|now| now.declared == *kind);
+            current.columns.iter().find(|column| is_same && column.name == *name).cloned().unwrap_or_else(
+                || {
+                    let is_text = self.strings.iter().any(|pattern| pattern.matches(table, name));
+                    Column {
+                        name: name.clone(),
+                        sql: Builtin::from_oid(kind.oid).unwrap_or(Builtin::TEXT).name().to_owned(),
+                        kind: type_name(&if is_text { DataType::Utf8View } else { kind.arrow() }),
+                        not_null: false,
+                    }
+                },
+            )
+        };
+        let definition = Definition {
+            schema: table.schema.clone(),
+            name: table.name.clone(),
+            columns: columns.iter().copied().map(column).collect(),
+            key: key.iter().map(|column| column.name.clone()).collect(),
+            generated: Vec::new(),
+            types: current.types,
+        };
+        let mut text = serde_json::json!(definition);
+        text["layout"] = serde_json::json!({});
+        let text = Buffer::from_vec(text.to_string().into_bytes());
+        Described { name: definition.qualified(), definition: text, ..Described::default() }
     }
 }
 
@@ -175,7 +217,6 @@ fn describe_one(
         Some((at, element.is_some(), labels.iter().cloned().collect()))
     });
     Ok(Described {
-        oid: table.oid,
         name: definition.qualified(),
         has_labels,
         attributes,
@@ -246,8 +287,8 @@ fn add_type(
 pub(in crate::changes) struct Packer {
     rows: StringViewBuilder,
     definitions: StringViewBuilder,
-    /// The buffer of each table and phase in `definitions`, and its length.
-    blocks: BTreeMap<(u32, Option<Phase>), (u32, u32)>,
+    /// By the address of a definition and by phase: its buffer in `definitions`, and the length.
+    blocks: BTreeMap<(usize, Option<Phase>), (u32, u32)>,
     text: Vec<u8>,
     packed: Untyped,
 }
@@ -273,10 +314,11 @@ impl Packer {
         self.text.clear();
         serde_json::Serializer::new(&mut self.text).collect_map(values).expect("strings are valid JSON");
         self.rows.append_value(simdutf8::basic::from_utf8(&self.text).expect("JSON is UTF-8"));
-        let (block, length) = *self.blocks.entry((table.oid, phase)).or_insert_with(|| {
-            let text = table.text(phase);
-            (self.definitions.append_block(text.clone()), text.len() as u32)
-        });
+        let (block, length) =
+            *self.blocks.entry((table.definition.as_ptr().addr(), phase)).or_insert_with(|| {
+                let text = table.text(phase);
+                (self.definitions.append_block(text.clone()), text.len() as u32)
+            });
         self.definitions.try_append_view(block, 0, length).expect("the view is a whole block of JSON");
         self.packed.rows += 1;
         self.packed.bytes += self.text.len();

@@ -100,19 +100,14 @@ impl Shape {
 }
 
 impl Followed {
-    /// Has the table copied again, in place of its unread changes.
-    pub(in crate::changes) fn copy_again(&mut self, table: &Table, why: &str) {
-        self.copy_after_changes(table, why, false);
-    }
-
-    /// Has it copied again. Its unread changes come first if it was complete, and rows can be marked with phases.
-    pub(in crate::changes) fn copy_after_changes(&mut self, table: &Table, why: &str, has_phases: bool) {
+    /// Has the table copied again: `after_changes` that are unread, if it was complete, or else in their place.
+    pub(in crate::changes) fn copy_again(&mut self, table: &Table, why: &str, after_changes: bool) {
         self.truncation = None;
         if self.copied == Copied::Nothing {
             return;
         }
         tracing::warn!("the table `{}` is copied again, because {why}", table.name);
-        if has_phases && self.copied == Copied::All {
+        if after_changes && self.copied == Copied::All {
             self.outdated = true;
         } else {
             self.discard();
@@ -129,8 +124,7 @@ impl Progress {
     /// Remembers a table that is no longer read, because its targets still have its rows.
     pub(in crate::changes) fn leave(&mut self, name: String) {
         tracing::warn!(
-            "the table `{name}` is no longer read: it was dropped, renamed or left out. Its targets keep their rows, \
-             and changes that were not read yet are skipped"
+            "the table `{name}` is no longer read: it was dropped, renamed or left out. Its targets keep their rows"
         );
         if self.gone.len() >= GONE {
             self.gone.remove(0);
@@ -141,12 +135,15 @@ impl Progress {
 
 impl Many {
     /// Updates a table's position to the catalog.
-    pub(in crate::changes) fn reconcile(&self, table: &Table, at: &mut Progress) {
+    pub(in crate::changes) fn reconcile(&self, table: &Table, at: &mut Progress, has_phases: bool) {
         let (listed, name, gone) = (&self.listing.tables[&table.oid], table.name.to_string(), at.gone.len());
         if !at.tables.contains_key(&name) {
             at.gone.retain(|gone| *gone != name);
         }
         let returns = at.gone.len() < gone;
+        let replaced =
+            at.tables.get(&name).filter(|of| has_phases && of.oid != table.oid && of.copied == Copied::All);
+        at.former.extend(replaced.map(|followed| (followed.oid, name)));
         let followed = at.of(table);
         followed.again |= returns;
         if let Some(before) = followed.shape.take() {
@@ -161,9 +158,9 @@ impl Many {
                 before.difference(&now, table, listed)
             };
             if let Some(why) = why {
-                followed.copy_again(table, &why);
+                followed.copy_again(table, &why, has_phases && followed.oid == table.oid);
             }
-            followed.shape = Some(now).filter(|_| followed.copied != Copied::Nothing);
+            followed.shape = Some(now).filter(|_| followed.copied != Copied::Nothing && !followed.outdated);
         }
         followed.shape.get_or_insert_with(|| Shape::new(table, self, Vec::new()));
         (followed.oid, followed.limits) = (table.oid, table.published.limits.clone());

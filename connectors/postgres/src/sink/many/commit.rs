@@ -22,6 +22,7 @@ use crate::connection::Connection;
 use crate::layout::Phase;
 use crate::rows::broken;
 use crate::sink::ledger::Ledger;
+use crate::sink::replay_order::NewestChanges;
 use crate::sink::target::Target;
 use crate::sink::{Settings, rejected_keys};
 use crate::sql::{TableName, quoted};
@@ -69,18 +70,21 @@ impl<'a> Commit<'a> {
         staging: &dyn Staging,
         staged: &[StagedRef],
     ) -> Result<usize> {
+        let mut newest = NewestChanges::default();
         for part in staged {
             let Some(mut rows) = load(staging, part).await? else { continue };
             if is_replay(self.context) {
                 let changes = piece::changes(self.settings, &piece::split(&rows, true)?.0)?;
                 rows = rejected_keys::current(self.connection, self.settings, rows, &changes).await?;
             }
+            newest.add(self.settings, &rows)?;
             let (pieces, mut refused) = piece::split(&rows, is_replay(self.context))?;
             for piece in &pieces {
                 refused.extend(self.take(piece, &rows).await?);
             }
             self.set_aside(&rows, refused).await?;
         }
+        newest.record(self.connection, self.settings, self.context).await?;
         alter::restore(self.connection, &self.foreign_keys).await?;
         Ok(self.refused)
     }

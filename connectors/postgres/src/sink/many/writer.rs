@@ -23,9 +23,9 @@ use crate::codes;
 use crate::connection::Connection;
 use crate::rows::broken;
 use crate::server::Outage;
-use crate::sink::Settings;
 use crate::sink::ledger::Ledger;
 use crate::sink::rejected_keys::RejectedKeys;
+use crate::sink::{Settings, replay_order};
 use crate::sql::TableName;
 
 /// An epoch is requested after this many dry runs that repeat the unpublished rows.
@@ -119,6 +119,12 @@ impl Writer {
         if !is_replay(&self.context) && self.rejected.are_affected(&refused) {
             let changes = piece::changes(&self.settings, pieces)?;
             self.rejected.record(&connection, &self.settings, &changes, &refused).await?;
+        }
+        if replay_order::is_checked(&self.settings, &self.context) {
+            let changes = piece::changes(&self.settings, pieces)?;
+            refused.extend(
+                replay_order::overtaken(&connection, (&self.settings, &self.context), rows, &changes).await?,
+            );
         }
         self.connection = Some(connection);
         Ok((refused, markers))
@@ -249,6 +255,7 @@ impl Sink for Writer {
         self.outage.end(&self.settings.server);
         refused.extend(rejected);
         refused.sort_by_key(|(row, _)| *row);
+        refused.dedup_by_key(|(row, _)| *row);
         let mut kept = vec![true; batch.num_rows()];
         refused.iter().map(|(row, _)| row).chain(&markers).for_each(|row| kept[*row] = false);
         self.gathered

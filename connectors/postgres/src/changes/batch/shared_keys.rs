@@ -1,4 +1,4 @@
-//! Keeps the changes of a table exact if two of its partitions can have the same key.
+//! Keeps the changes of a table exact if two rows can have the same key: in two partitions, or under a deferrable constraint.
 
 use std::collections::BTreeMap;
 
@@ -6,21 +6,25 @@ use conveyor_model::Result;
 
 use super::{Change, Pending, await_visible};
 use crate::catalog::Table;
-use crate::changes::ALL_ROWS;
 use crate::changes::many::unique;
 use crate::changes::pgoutput::Cell;
+use crate::changes::{ALL_ROWS, Session};
 use crate::connection::Connection;
+use crate::layout::Phase;
 use crate::sql::{list, names, nullable, quoted};
 
 impl Pending<'_> {
     /// Fails if a changed key is in two partitions. One that was so only for a while has a delete, which would remove
     /// the remaining row from the targets, so that row is delivered again.
-    pub(super) async fn check_partitions(&mut self, connection: &Connection) -> Result<()> {
+    pub(super) async fn check_shared_keys(&mut self, session: &Session<'_>) -> Result<()> {
+        let connection = &session.connection;
         // For each table, the last change of each key.
         let mut tables: BTreeMap<u32, (&Table, BTreeMap<String, usize>)> = BTreeMap::new();
         for (number, change) in self.changes.iter().enumerate() {
             let table = change.relation.table;
-            let Some(key) = table.partition_keys.unenforced().filter(|_| !change.cells.is_empty()) else {
+            let Some(key) = shared_key(session, table)
+                .filter(|_| !change.cells.is_empty() && change.relation.phase != Some(Phase::Outdated))
+            else {
                 continue;
             };
             let values = key.iter().filter_map(|name| table.column(name)).map(|column| {
@@ -33,12 +37,12 @@ impl Pending<'_> {
         for (table, mut last) in tables.into_values() {
             await_visible(connection, &list(last.values().map(|at| self.changes[*at].transaction.xid)))
                 .await?;
-            let (key, values) =
-                (names(&table.partition_keys.common), list(last.keys().map(|key| format!("({key})"))));
+            let key = names(shared_key(session, table).unwrap_or_default());
+            let values = list(last.keys().map(|key| format!("({key})")));
             unique::check(connection, table, &format!("({key}) IN (VALUES {values})")).await?;
             last.retain(|_, at| self.changes[*at].kind == "delete");
             if !last.is_empty() {
-                remaining.extend(self.current_rows(connection, table, &last).await?);
+                remaining.extend(self.current_rows(connection, table, &key, &last).await?);
             }
         }
         for (at, cells) in remaining.into_iter().rev() {
@@ -53,9 +57,10 @@ impl Pending<'_> {
         &self,
         connection: &Connection,
         table: &Table,
+        key: &str,
         changes: &BTreeMap<String, usize>,
     ) -> Result<Vec<(usize, Vec<Cell>)>> {
-        let (from, key) = (table.only(), names(&table.partition_keys.common));
+        let from = table.only();
         let filter = table.published.filter.as_deref().unwrap_or("true");
         let columns = list(table.replicated().map(|column| format!("kept.{}", quoted(&column.name))));
         let values = list(changes.iter().map(|(key, at)| format!("({at}, {key})")));
@@ -68,13 +73,22 @@ impl Pending<'_> {
             let at: usize = row.get(0)?.parse().ok()?;
             let relation = &self.changes.get(at)?.relation;
             let mut cells = vec![Cell::Null; relation.columns.len()];
-            for (from, to) in relation.planned.iter().enumerate() {
+            for (from, column) in table.replicated().enumerate() {
+                let to = relation.columns.iter().position(|sent| sent.name == column.name);
                 if let (Some(text), Some(to)) = (row.get(from + 1), to) {
-                    cells[*to] = Cell::Text(text.to_owned().into());
+                    cells[to] = Cell::Text(text.to_owned().into());
                 }
             }
             Some((at, cells))
         });
         Ok(rows.collect())
+    }
+}
+
+/// The key that the targets have, if the table does not always enforce it.
+fn shared_key<'a>(session: &Session<'_>, table: &'a Table) -> Option<&'a [String]> {
+    match session.many {
+        Some(_) => table.partition_keys.unenforced(),
+        None => table.deferrable_key().filter(|_| session.is_applied),
     }
 }

@@ -32,7 +32,7 @@ spec:
   checkpoint: {{interval: 100ms}}
   source:
     name: in
-    file: {{path: in.ndjson}}
+    file: {{path: 'in*.ndjson'}}
     schema: {{id: int64, at: timestamp}}
     eventTime: {{column: at}}
   steps:
@@ -161,12 +161,15 @@ def of_a_cluster(program: str, wanted: Set[str]) -> Iterator[str]:
             (PLACE / f"{mode}.yaml").write_text(SHOWN.format(mode=mode))
             cluster.run("apply", "-f", f"{mode}.yaml")
         yield from rest(json.loads(page("127.77.0.1", "/openapi.json")))
-        # Some have a value for a while only.
+        # Some have a value only while rows arrive.
         seen: set[str]
         seen, end = set(), time.monotonic() + SHOWN_WITHIN
         while time.monotonic() < end and not (wanted and wanted <= seen):
             for n in (1, 2):
                 seen |= {*metrics("router", page(f"127.77.0.{n}", "/metrics")), *metrics("sidecar", page(f"127.77.1.{n}", "/metrics"))}
+            now = time.monotonic_ns()
+            (PLACE / "next").write_text(json.dumps({"id": now, "at": "2026-01-02T03:04:07Z"}) + "\n")
+            (PLACE / "next").rename(PLACE / f"in-{now}.ndjson")
             time.sleep(0.1)
         yield from seen
 

@@ -62,7 +62,7 @@ impl UnplannedWarner {
 /// The dead letter of a record whose unplanned values are required.
 pub(crate) fn rejection(what: &str) -> RowError {
     let message = format!(
-        "the inferred schema lacks {what}: add it to the source's `schema`, or set `dropUnknown: true`, and replay the record"
+        "the inferred schema lacks {what}: give its column with the whole type in the source's `schema`, or set `dropUnknown: true`, and replay the record"
     );
     RowError::new(crate::codes::VALUES_DROPPED, message)
 }

@@ -97,6 +97,8 @@ fn dropped_values_are_counted_unless_the_manifest_leaves_them_out() {
         ("", "{sql: 'SELECT t.*, 1 AS selected FROM input t'}", Some(3)),
         ("", "{sql: SELECT DISTINCT * FROM input}", Some(3)),
         ("", "{flatten: {}}", Some(3)),
+        ("", "{dedupe: {key: [o]}}, {select: [id]}", Some(1)),
+        ("", "{compute: {j: to_json(id), a: o.a}}, {select: [j, a]}", None),
         ("", "{select: [o]}, {flatten: {}}", Some(1)),
         ("", "{flatten: {}}, {select: [o_a]}", None),
         ("", "{sql: SELECT to_json(o) AS text FROM input}", Some(1)),

@@ -14,7 +14,7 @@ use conveyor_model::transform::RemoteStep;
 
 use super::Catalog;
 use super::flow::{Kind, Vertex};
-use super::needs::before;
+use super::needs::{before, columns_of};
 use super::output::{column, output};
 use crate::diagnostic::At;
 use crate::graph::{Graph, GraphStep};
@@ -142,14 +142,24 @@ impl Probing<'_> {
         };
         match op {
             Op::Cast { columns } => columns.iter().map(|column| column.name.clone()).collect(),
-            Op::Compute { columns } if columns.iter().any(|column| encodes(&column.expr)) => read(),
+            Op::Compute { columns } => columns
+                .iter()
+                .filter(|of| encodes(&of.expr))
+                .flat_map(|of| columns_of(&of.expr, input))
+                .collect(),
+            _ if op.keyword() == "dedupe" => read(),
             Op::Sql { query } if encodes(query) => read(),
             _ if is_distinct() || matches!(RemoteStep::of(op), Ok(Some(_))) => {
                 let (read, names) = (read(), input.fields().iter().map(|field| field.name().clone()));
                 let reads_all = names.clone().all(|name| name.contains(PROBE) || read.contains(&name));
                 if reads_all { names.collect() } else { read }
             }
-            _ => BTreeSet::new(),
+            _ => match vertex.windowed() {
+                Some(Windowed::Join(join)) => join.on.into_iter().flat_map(<[String; 2]>::from).collect(),
+                step => {
+                    step.iter().filter_map(Windowed::grouping).flat_map(|groups| groups.key.clone()).collect()
+                }
+            },
         }
     }
 }

@@ -106,8 +106,10 @@ impl Observation {
     }
 
     /// Fails if rows have changed outside the stream, and records the new state otherwise. Call once the stream has
-    /// reached [`Self::lsn`], so that it has shown whether a whole table was truncated.
-    pub(super) fn compare(&self, session: &Session<'_>, at: &mut Progress) -> Result<()> {
+    /// reached [`Self::lsn`], so that it has shown whether a whole table was truncated. Returns the tables with merged columns
+    /// that the next session may have to send again.
+    pub(super) fn compare<'a>(&self, session: &'a Session<'_>, at: &mut Progress) -> Result<Vec<&'a Table>> {
+        let mut changed = Vec::new();
         if at.until.is_none() {
             self.check_logged(session)?;
         }
@@ -142,10 +144,13 @@ impl Observation {
                     table.key().iter().filter_map(|name| Some(table.column(name)?.number)).collect();
                 followed.stale.extend(before.written(now).filter(|number| !key.contains(number)));
                 followed.stale.extend(key.iter().filter(|_| before.had_no_key(now, table)));
+                changed.extend(
+                    (before.columns != now.columns || before.had_no_key(now, table)).then_some(table),
+                );
             }
             self.record(table, followed);
         }
-        Ok(())
+        Ok(changed)
     }
 
     /// Why the rows that were delivered may differ from the table's, unless the user accepts that.

@@ -1,6 +1,6 @@
 //! Detects statements that change a table's rows without sending changes, by their traces in the catalog.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::Result;
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,9 @@ pub(super) struct Fingerprint {
     /// The object id of its primary key's constraint, which `REINDEX` keeps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key: Option<u32>,
+    /// The numbers of that key's columns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    keyed: Option<BTreeSet<i16>>,
     /// By column number: the transaction that last altered it, and its type.
     pub(super) columns: BTreeMap<i16, (u32, u32)>,
     /// The columns in which existing rows may have got values when they were added.
@@ -65,6 +68,7 @@ impl Fingerprint {
         let query = format!(
             "SELECT c.oid::int8, json_build_object('file', relfilenode::int8, 'toast', nullif(reltoastrelid, 0)::int8, 'types', ({TYPES}),
                 'key', (SELECT oid::int8 FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p'),
+                'keyed', (SELECT conkey FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p'),
                 'swap', (SELECT xmin::text::int8 FROM pg_class WHERE oid = c.reltoastrelid),
                 'columns', (SELECT coalesce(json_object_agg(attnum, ARRAY[xmin::text::int8, atttypid::int8]), '{{}}')
                     FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
@@ -136,6 +140,11 @@ impl Fingerprint {
         }
         if self.unsent.zip(now.unsent).is_some_and(|(before, now)| before != now) {
             return Some("it has no replica identity, and rows were updated or deleted".to_owned());
+        }
+        if is_merged && session.is_applied && self.keyed.is_some() && self.keyed != now.keyed {
+            return Some(
+                "its primary key has changed, and the targets and their `key` must follow".to_owned(),
+            );
         }
         if !is_merged && self.had_no_key(now, table) {
             return Some("its primary key was created again".to_owned());

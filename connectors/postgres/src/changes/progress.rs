@@ -8,7 +8,7 @@ use super::children::Child;
 use super::fingerprint::Fingerprint;
 use super::history::Timeline;
 use super::many::Shape;
-use crate::catalog::Table;
+use crate::catalog::{Column, Table};
 use crate::types::Type;
 
 /// How far the tables are read.
@@ -80,10 +80,16 @@ impl Followed {
         self.copied != Copied::All || self.outdated
     }
 
-    /// Has all rows sent again if a stale column is among the `delivered` ones. Returns whether it is.
-    pub(super) fn refresh(&mut self, table: &Table, delivered: &[String]) -> bool {
+    /// Has all rows sent again if a stale, renamed or replaced column is among the `delivered` ones.
+    pub(super) fn refresh(&mut self, table: &Table, delivered: &[String]) {
+        // A target has its values under another name, or those of another column under this one.
+        let has_moved = |column: &Column| match self.numbers.get(&column.name) {
+            Some(number) => *number != column.number,
+            None => self.numbers.values().any(|number| *number == column.number),
+        };
         let due =
-            table.replicated().filter(|of| delivered.contains(&of.name) && self.stale.remove(&of.number));
+            table.replicated().filter(|of| self.copied != Copied::Nothing && delivered.contains(&of.name));
+        let due = due.filter(|of| self.stale.remove(&of.number) || has_moved(of));
         let names = crate::sql::list(due.map(|column| &column.name));
         if !names.is_empty() {
             tracing::warn!(
@@ -92,7 +98,6 @@ impl Followed {
             );
             self.outdated = true;
         }
-        !names.is_empty()
     }
 
     /// Records which column each name currently refers to.

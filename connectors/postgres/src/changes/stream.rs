@@ -205,15 +205,13 @@ impl<'a> Stream<'a> {
         let lsn = self.at.lsn;
         if let Some(observation) = self.observation.take_if(|observation| observation.lsn <= lsn) {
             let before = self.at.tables.clone();
-            observation.compare(self.session, self.at)?;
+            for table in observation.compare(self.session, self.at)? {
+                self.outdated.push((table, "it was altered"));
+            }
             for table in &self.session.tables {
                 self.at.of(table).number(table);
                 if self.at.of(table).truncation.is_some() {
                     self.outdated.push((table, "it was rewritten, and has a new column"));
-                }
-                if self.session.refreshes() && self.at.of(table).refresh(table, &self.feed.context.projection)
-                {
-                    self.outdated.push((table, "`ALTER TABLE` has written values"));
                 }
             }
             self.at.former.clear();

@@ -222,7 +222,7 @@ fn no_column(table: &Table, schema: &Schema, field: &Field, mode: WriteMode) -> 
             quoted(name),
             declaration(field).unwrap_or_default(),
             if mode == WriteMode::Changes {
-                ", with the `DEFAULT` that the source's column was added with"
+                ", with the `DEFAULT` that the source's column was added with; if that was renamed, rename it here instead"
             } else {
                 ""
             }

@@ -49,6 +49,8 @@ fn a_copy_gets_what_alter_table_writes_and_rows_that_shared_a_key() {
             "INSERT INTO t VALUES (1, 1), (2, 2), (3, 3), (4, 4)",
             "DELETE FROM t WHERE id = 4; ALTER TABLE t ADD n int DEFAULT 5; ALTER TABLE t ALTER n DROP DEFAULT",
             "ALTER TABLE t ALTER v TYPE bigint USING v * 100",
+            "ALTER TABLE t DROP n; ALTER TABLE t ADD n int",
+            "ALTER TABLE t RENAME v TO x; ALTER TABLE t RENAME n TO v; ALTER TABLE t RENAME x TO n",
             "ALTER TABLE t DROP CONSTRAINT t_pkey; UPDATE t SET id = id + 1; ALTER TABLE t ADD PRIMARY KEY (id)",
             "ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (id) DEFERRABLE",
             "UPDATE t SET id = id + 1",
@@ -58,6 +60,8 @@ fn a_copy_gets_what_alter_table_writes_and_rows_that_shared_a_key() {
             let query = "SELECT jsonb_strip_nulls(to_jsonb(t)) FROM t ORDER BY id";
             assert_eq!(copy.sql(query), db.sql(query), "{sql}");
         }
+        db.sql("ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (id, n)");
+        assert!(!is_merged || rig.refused(&RUN).contains("its primary key has changed"));
     }
 }
 

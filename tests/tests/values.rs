@@ -79,6 +79,9 @@ fn json_files_merge_as_one_file_does() {
     let (_, apart, said) = run(folder(&[("a.ndjson", first), ("b.ndjson", second)]).path(), "", "", &[]);
     assert!(apart == together && apart.contains(r#""at":{"x":2},"zone":"b""#), "{apart} {together}");
     assert!(said.contains("differs between files: `e.by`\n"), "{said}");
+    let (empty, filled) = (r#"{"l":[],"o":{"a":null}}"#, r#"{"l":[1],"o":{"a":2}}"#);
+    let (_, rows, said) = run(folder(&[("a.ndjson", empty), ("b.ndjson", filled)]).path(), "", "", &[]);
+    assert!(rows.contains(filled), "{rows} {said}");
 }
 
 #[test]

@@ -110,7 +110,7 @@ fn what_can_be_read_in_two_ways_is_asked() {
     for (sample, wanted) in [
         ("day,x\n03/02/2024,1\n01/02/2024,2\n", json!({})),
         ("day,x\n13/02/2024,1\n01/22/2024,2\n", json!({})),
-        ("1,Ana,7.5\n2,Bo,8\n", json!({})),
+        ("name,1,2\nBo,8,5\n", json!({})),
         ("name,\nAl,vip\nBo,\nCy,\n", json!({"skipLines": 1})),
         ("id name\n1 Ana\n", json!({})),
         ("id;price\n1;1,234\n2;2,345\n", json!({"delimiter": ";"})),
@@ -128,9 +128,7 @@ fn what_can_be_read_in_two_ways_is_asked() {
 }
 
 #[test]
-fn a_first_line_that_is_like_the_records_is_doubted() {
-    let doubted =
-        |sample| look(sample, &[]).unwrap().warnings.iter().any(|(_, why)| why.contains("`header: false`"));
+fn a_first_line_that_is_like_the_records_is_refused() {
     for sample in [
         "28.02.2025;Gas;-61,20\n03.03.2025;Salary;1.900,00\n",
         "2025-02-28T08:00:00Z,start,kim\n2025-02-28T09:00:00Z,stop,kim\n",
@@ -138,12 +136,19 @@ fn a_first_line_that_is_like_the_records_is_doubted() {
         "08:15,start\n09:00,stop\n",
         "Gas,$61.20\nRent,($700.00)\n",
         "2019,a\n2020,b\n",
+        "1,Ana,7.5\n2,Bo,8\n",
         "28.02.2025;Gas;-61,20\n",
     ] {
-        assert!(doubted(sample), "{sample}");
+        assert!(
+            look(sample, &[]).is_err_and(|error| error.to_string().contains("`header: false`")),
+            "{sample}"
+        );
     }
     for sample in ["shop,2025-01-31,2025-02-28\nUlm,5,6\n", "id,1,2\n7,8,9\n", "Q1,Q2\n1,2\n", "id,name\n"] {
-        assert!(!doubted(sample), "{sample}");
+        assert!(
+            look(sample, &[]).unwrap().warnings.iter().all(|(_, why)| !why.contains("`header: false`")),
+            "{sample}"
+        );
     }
 }
 

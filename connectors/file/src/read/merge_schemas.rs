@@ -37,6 +37,8 @@ struct Column {
 enum Conflict {
     /// Incompatible types at this path; the first is kept.
     Types(String, DataType, DataType),
+    /// Different nested types that have a common one. An empty JSON list or object has counted as text in it.
+    Widened,
     /// Incompatible types in JSON files, resolved as within one file.
     Json,
     /// Timestamps with and without a zone, which only text can distinguish.
@@ -79,9 +81,10 @@ impl MergedSchema {
     pub(crate) fn add_json(&mut self, types: JsonTypes) {
         self.json.add(types);
         for column in self.columns.iter_mut().filter(|column| column.apart.is_some()) {
+            let is_widened = column.apart.take_if(|apart| matches!(apart, Conflict::Widened)).is_some();
             if let Some(kind) = self.json.column(column.field.name()) {
                 column.field.set_data_type(kind);
-                column.apart = Some(Conflict::Json);
+                column.apart = (!is_widened).then_some(Conflict::Json);
             }
         }
     }
@@ -162,7 +165,7 @@ impl MergedSchema {
         self.columns.iter().filter_map(|column| {
             let name = column.field.name();
             match column.apart.as_ref()? {
-                Conflict::Json => None,
+                Conflict::Widened | Conflict::Json => None,
                 Conflict::Zones => Some(format!(
                     "`{name}` is text because some files have times with a zone and others without; set `{}` if \
                      those without are in UTC",
@@ -191,6 +194,9 @@ impl Column {
             }
             (None, ..) => merged(known, other, self.field.name(), &mut self.apart),
         };
+        if known != other && (known.is_nested() || other.is_nested()) {
+            self.apart.get_or_insert(Conflict::Widened);
+        }
         self.field.set_data_type(wider);
     }
 }

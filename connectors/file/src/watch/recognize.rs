@@ -311,6 +311,6 @@ pub(super) async fn continues(
 /// The error for other content under the name of a file that was read.
 fn replaced(url: &str) -> Error {
     file_changed(url).help(
-        "if each file of this name has new rows, set `onReplace: read` next to `path`. For files that grow, set `follow: true`. If you move the file away, the rows that were read stay; a reset reads everything again",
+        "for files that grow or are rotated, set `mode: streaming` and `follow: true`. Otherwise, if each file of this name has new rows, set `onReplace: read` next to `path`. If you move the file away, the rows that were read stay; a reset reads everything again",
     )
 }

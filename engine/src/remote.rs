@@ -169,7 +169,8 @@ impl Remote {
             name: step.name.as_str().into(),
             config: remote.config,
             input: Arc::new(step.input.project(&reads).map_err(lacking)?),
-            output: remote.output,
+            // Its metadata is the planner's.
+            output: arrow::datatypes::Schema::new(remote.output.fields().clone()).into(),
             subtask,
             clock: shared.clock.clone(),
         };

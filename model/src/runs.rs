@@ -17,6 +17,10 @@ use crate::windows::{Aggregate, Emit, Join, JoinType, TimeCondition, WINDOW_END,
 /// The key of [`LaterRuns`] in a manifest, and in the stored settings of each `aggregate`, `top` and `join`.
 pub const SETTING: &str = "laterRuns";
 
+/// The key of a hash of a transform's script: in the metadata of the output that it describes, and in the stored settings of its
+/// step if the job keeps input.
+pub const CODE: &str = "conveyor.code";
+
 /// In the state of a sink's ack: the sink receives a full result.
 pub const FULL_RESULT: &str = "#full-result";
 

@@ -3,7 +3,7 @@
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Mode, Node, NodeInput, NodeOutput, Plan, Port, SourcePlan};
-use conveyor_model::runs::{LaterRuns, Role, Roles, SETTING};
+use conveyor_model::runs::{CODE, LaterRuns, Role, Roles, SETTING};
 use conveyor_model::step::{Op, Step};
 use conveyor_model::windows::{Aggregate, Emit};
 
@@ -32,6 +32,26 @@ pub(crate) fn store(plan: &mut Plan, setting: &str) {
             extension.settings[SETTING] = setting.into();
         }
     }
+}
+
+/// Takes the hash of each script out of its connector's settings, and stores it with the step if the job keeps input.
+pub(crate) fn store_code(plan: &mut Plan, registry: &Registry) {
+    let keeps_input = Roles::of(plan, registry).keeps_input();
+    for step in plan.nodes.iter_mut().flat_map(|node| &mut node.steps) {
+        if let Op::Extension(extension) = &mut step.op
+            && let Some(code) =
+                extension.settings.get_mut("config").and_then(|of| of.as_object_mut()?.shift_remove(CODE))
+            && keeps_input
+        {
+            // Earlier releases reject a new key of the settings themselves.
+            extension.settings["output"]["metadata"][CODE] = code;
+        }
+    }
+}
+
+fn code(step: &Step) -> Option<&serde_json::Value> {
+    let Op::Extension(extension) = &step.op else { return None };
+    extension.settings["output"]["metadata"].get(CODE)
 }
 
 /// Notes what each step of a job covers, and warns of later runs that will be refused or may surprise.
@@ -139,7 +159,13 @@ fn difference((old, before): Placed<'_>, (new, after): Placed<'_>, role: Role) -
             steps.into_iter().filter(|step| edits::written(step)).map(|step| describe(&step.op)).collect();
         (conditions, steps)
     };
-    let differs = kept_ports(role).any(|port| path(old, before.0, port) != path(new, after.0, port));
+    let has_new_code = |port| {
+        let [had, has] = [(old, before.0), (new, after.0)]
+            .map(|(plan, node)| Upstream::of(plan, node, port).steps.into_iter().filter_map(code));
+        had.zip(has).any(|(had, has)| had != has)
+    };
+    let differs = kept_ports(role)
+        .any(|port| path(old, before.0, port) != path(new, after.0, port) || has_new_code(port));
     (differs && LaterRuns::of(new) != Some(LaterRuns::Lenient)).then_some(
         "the steps before it change, but it holds the rows read so far as the previous steps made them",
     )

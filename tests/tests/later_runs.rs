@@ -218,3 +218,21 @@ fn an_edit_of_the_source_erases_no_value_that_a_step_holds() {
     job.edit(&spec.replace("sales-*", "sales*"));
     job.run(&[], "state-would-be-lost", "a,1 b,2 c,");
 }
+
+#[test]
+fn a_report_does_not_mix_two_versions_of_a_function() -> Result<()> {
+    let python = conveyor_tests::python::with("pyarrow==26.0.1")?;
+    let steps = format!("{{python: {{file: f.py, function: f, python: '{}'}}}}, {TOTALS}", python.display());
+    let job = Job::new(&report(REPLACE).replace(TOTALS, &steps));
+    let times = |factor| {
+        format!("def f(rows): return [dict(row, n=row['n'] * {factor}) for row in rows.to_pylist()]")
+    };
+    job.put("f.py", &times(1));
+    job.run(&[], "", "a,1 b,2");
+    job.put("sales-2.csv", "shop,n\na,3\n");
+    job.run(&[], "", "a,4 b,2");
+    job.put("f.py", &times(10));
+    job.run(&[], "state-would-be-lost", "a,4 b,2");
+    job.run(&["--reset"], "", "a,40 b,20");
+    Ok(())
+}

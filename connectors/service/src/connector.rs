@@ -8,8 +8,10 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::staged::HELD_BYTES;
 use conveyor_model::Result;
 use conveyor_model::connector::{ConnectorSpec, Probe};
+use conveyor_model::hash::fnv1a;
 use conveyor_model::lookup::{KeyedTable, LookupConnector, LookupRequest};
 use conveyor_model::plan::{Delivery, Mode};
+use conveyor_model::runs::CODE;
 use conveyor_model::service::ServiceRef;
 use conveyor_model::settings::{Role, Table};
 use conveyor_model::sink::{Committer, Held, Sink, SinkConnector, SinkContext, SinkRequest, Staging};
@@ -92,7 +94,11 @@ impl TransformConnector for Connector {
         let (service, protocol) = self.reach(&request.config).await?;
         let described = protocol.adapter().describe_transform(&service, request).await?;
         by_key::check(&service.settings, &described.reads)?;
-        Ok(Described { config: planned(described.config, protocol), ..described })
+        let mut output = described.output.as_ref().clone();
+        if let Some(script) = request.config["file"].as_str().and_then(|path| std::fs::read(path).ok()) {
+            output.metadata.insert(CODE.to_owned(), format!("{:016x}", fnv1a(script)));
+        }
+        Ok(Described { config: planned(described.config, protocol), output: output.into(), ..described })
     }
 
     async fn open(&self, context: TransformContext) -> Result<Arc<dyn Transform>> {

@@ -151,7 +151,7 @@ fn output_schema(service: &Service, description: &Description, declared: &[Field
             codes::SCHEMA_NEEDED,
             format!("{service} does not say which columns it returns"),
         )
-        .help("declare them in the service, or in the manifest as in `schema: {id: int64, name: string}`");
+        .help("declare them in the service, or all of them next to the connector, as in `schema: {id: int64, name: string}`");
         let why = &description.schema_error;
         if why.contains("the function returned None") {
             let help = "return a batch from the function, also when its input has no rows";

@@ -147,7 +147,7 @@ impl Operator for Written {
         );
         Err(Error::bad_input(codes::RESULT_OUTDATED, why).help(
             "give the sink a `key` that every result keeps, such as the rank of `top`, or write to a file with \
-             `existing: replace`; `laterRuns: lenient` continues and leaves those rows",
+             `existing: replace` and `--reset`; `laterRuns: lenient` continues and leaves those rows",
         ))
     }
 

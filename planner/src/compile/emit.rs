@@ -88,6 +88,7 @@ pub(crate) fn emit(
         schemas: graph.schemas.numbers(),
     };
     crate::later_runs::store(&mut plan, &graph.later_runs);
+    crate::later_runs::store_code(&mut plan, &catalog.registry);
     super::changes::pass_unchanged(&mut plan, catalog);
     plan.format = plan_format::format(&plan, &catalog.registry);
     Ok(plan)

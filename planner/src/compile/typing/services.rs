@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use conveyor_model::runs::CODE;
 use conveyor_model::sink::SinkRequest;
 use conveyor_model::transform::{RemoteStep, TransformRequest};
 use conveyor_model::{Columns, Error};
@@ -46,9 +47,14 @@ impl Typing<'_> {
         }
         schemas.check(reference, ("step", id), &described.output, self.diags);
         self.check_duplicates(&described.output, "step", id, at);
+        let mut config = described.config.clone();
+        // `later_runs::store_code` takes it out again.
+        if let Some(code) = described.output.metadata.get(CODE) {
+            config[CODE] = code.as_str().into();
+        }
         (self.diags.errors() == before).then(|| RemoteStep {
             connector: connector.clone(),
-            config: described.config.clone(),
+            config,
             reads: described.reads.clone(),
             output: normal(&described.output),
         })

@@ -248,7 +248,7 @@ impl From<Discovered> for Probe {
 pub struct DiscoverRequest {
     /// Name of the source in the manifest.
     pub name: Arc<str>,
-    /// Its settings, validated against its [`ConnectorSpec`]: durations in milliseconds, sizes in bytes.
+    /// Its settings, validated against its [spec](SourceConnector::spec): durations in milliseconds, sizes in bytes.
     pub config: serde_json::Value,
     /// Columns whose type the manifest declares. They override inference.
     pub declared: Vec<arrow_schema::FieldRef>,

@@ -5,6 +5,7 @@ use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Mode, Node, NodeInput, NodeOutput, Plan, Port, SourcePlan};
 use conveyor_model::runs::{CODE, LaterRuns, Role, Roles, SETTING};
 use conveyor_model::step::{Op, Step};
+use conveyor_model::transform::RemoteStep;
 use conveyor_model::windows::{Aggregate, Emit};
 
 use crate::diagnostic::Diagnostic;
@@ -38,13 +39,16 @@ pub(crate) fn store(plan: &mut Plan, setting: &str) {
 pub(crate) fn store_code(plan: &mut Plan, registry: &Registry) {
     let keeps_input = Roles::of(plan, registry).keeps_input();
     for step in plan.nodes.iter_mut().flat_map(|node| &mut node.steps) {
-        if let Op::Extension(extension) = &mut step.op
-            && let Some(code) =
-                extension.settings.get_mut("config").and_then(|of| of.as_object_mut()?.shift_remove(CODE))
-            && keeps_input
+        if let Ok(Some(mut remote)) = RemoteStep::of(&step.op)
+            && let Some(code) = remote.config.as_object_mut().and_then(|all| all.shift_remove(CODE))
         {
-            // Earlier releases reject a new key of the settings themselves.
-            extension.settings["output"]["metadata"][CODE] = code;
+            if let Some(code) = code.as_str().filter(|_| keeps_input) {
+                // Earlier releases reject a new key of the settings themselves.
+                std::sync::Arc::make_mut(&mut remote.output)
+                    .metadata
+                    .insert(CODE.to_owned(), code.to_owned());
+            }
+            step.op = remote.into();
         }
     }
 }

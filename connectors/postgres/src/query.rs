@@ -256,9 +256,9 @@ impl Query<'_> {
     async fn follow(&mut self, column: &str) -> Result<()> {
         let digest = digest(if self.settings.key.is_empty() { &self.columns } else { &self.settings.key });
         // Digests over different columns cannot identify the rows already read.
-        let digest_of = fnv1a(&digest);
-        if std::mem::replace(&mut self.at.digest_of, digest_of) != digest_of && !self.at.seen.is_empty() {
-            self.digest_again(column, &digest).await?;
+        let earlier = std::mem::replace(&mut self.at.digest_of, fnv1a(&digest));
+        if earlier != self.at.digest_of && !self.at.seen.is_empty() {
+            self.digest_again(column, earlier, &digest).await?;
         }
         self.warn_if_behind(column).await?;
         self.check_closed(column).await?;
@@ -299,14 +299,21 @@ impl Query<'_> {
         }
     }
 
-    /// Takes the rows with the position's value for those that were read, unless they have become more.
-    async fn digest_again(&mut self, column: &str, digest: &str) -> Result<()> {
+    /// Gives the rows with the position's value `new` digests, unless one is unread. If columns were only appended, their
+    /// `earlier` digests show that; otherwise only their number does.
+    async fn digest_again(&mut self, column: &str, earlier: u64, new: &str) -> Result<()> {
+        let mut prefixes = (1..self.columns.len()).map(|width| digest(&self.columns[..width]));
+        let earlier = prefixes.find(|digest| fnv1a(digest) == earlier).unwrap_or_else(|| "NULL".to_owned());
         let test =
             self.at.value.as_deref().map_or("IS NULL".to_owned(), |value| format!("= {}", literal(value)));
         let (from, read) = (&self.from, self.at.seen.len());
-        let query = format!("SELECT {digest} FROM {from} WHERE {column} {test} LIMIT {}", read + 1);
+        let query = format!("SELECT {new}, {earlier} FROM {from} WHERE {column} {test} LIMIT {}", read + 1);
         let rows = self.connection.rows(&query).await?;
-        if rows.len() > read {
+        let mut digests = rows.iter().filter_map(|row| parse_digest(row.get(1)?));
+        let mut seen = self.at.seen.clone();
+        if rows.len() > read
+            || digests.any(|digest| seen.binary_search(&digest).map(|at| seen.remove(at)).is_err())
+        {
             let message = format!(
                 "the query's columns have changed, so its new rows with {column} {test} cannot be told from those that were read"
             );

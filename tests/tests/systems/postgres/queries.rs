@@ -63,6 +63,9 @@ fn a_new_column_repeats_no_row() {
     assert_eq!(reading.failure(), "postgres-query-changed");
     reading.context.config["key"] = json!(["id", "day", "a"]);
     assert_eq!(reading.rest(), ["3"]);
+    db.sql("UPDATE t SET id = 4 WHERE id = 3");
+    reading.context.config["key"] = json!([]);
+    assert_eq!(reading.failure(), "postgres-query-changed");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::sidecars::fleet::SessionId;
 /// An input to the control loop.
 pub(crate) enum Input {
     /// A sidecar has connected.
-    Attached { session: SessionId, hello: Box<v1::SidecarHello>, outbox: Arc<Outbox> },
+    Attached { session: SessionId, search: Option<u64>, hello: Box<v1::SidecarHello>, outbox: Arc<Outbox> },
     /// It has sent a message.
     Said { session: SessionId, message: Box<v1::sidecar_message::Message> },
     /// The stream has ended.

@@ -39,6 +39,8 @@ const STORE_WITHIN: Duration = Duration::from_secs(1);
 const LEADER: &str = "conveyor-leader";
 /// The metadata key of a refusal because of the store's id.
 const OTHER_STORE: &str = "conveyor-other-store";
+/// The metadata key with the number of a sidecar's search for the leader.
+const SEARCH: &str = "conveyor-search";
 
 pub(crate) enum SessionEnd {
     /// Nothing runs here any more, so the process may exit.
@@ -57,6 +59,8 @@ pub(crate) struct Agent {
     clusters: Clusters,
     /// The highest term seen in the current cluster.
     term: u64,
+    /// How many searches for a leader have begun.
+    searches: u64,
     /// Services discovered on this host.
     services: watch::Receiver<Vec<v1::FoundService>>,
     /// The current session's inquiries that are being answered.
@@ -80,6 +84,7 @@ impl Agent {
             news,
             clusters: Clusters::default(),
             term: 0,
+            searches: 0,
             services,
             inquiries: JoinSet::new(),
         }
@@ -129,6 +134,7 @@ impl Agent {
     /// Tries all routers until one accepts this sidecar, the `lost` one last. `None` if the process is
     /// shutting down and runs nothing, so that there is nothing to drain.
     async fn seek(&mut self, lost: Option<String>, drain: &CancellationToken) -> Option<Session> {
+        self.searches += 1;
         let mut search = Search::new(Instant::now(), self.host.routers.all(), lost.as_deref(), jitter_seed());
         let mut asked = FuturesUnordered::new();
         let mut warn_at = Instant::now() + WARN_AFTER;
@@ -177,11 +183,12 @@ impl Agent {
     /// Asks a router to accept this sidecar in its current state.
     fn ask(&self, router: String) -> impl Future<Output = (String, Result<Session, Refused>)> + use<> {
         let (host, dialer, mut hello) = (self.host.clone(), self.dialer.clone(), self.hello());
+        let search = self.searches;
         async move {
             let asking = async {
                 let channel = dialer.connect(&router, Expect::Role(Role::Router), Traffic::Control).await?;
                 hello.store = store_id(&host).await;
-                Session::open(client(channel), &router, hello).await
+                Session::open(client(channel), &router, hello, search).await
             };
             let answer = asking.await;
             if answer.as_ref().is_err_and(|refused| refused.has_other_store) {

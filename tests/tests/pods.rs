@@ -373,3 +373,20 @@ fn a_tap_goes_through_the_router_if_sidecars_cannot_be_dialled() -> Result<()> {
     assert!(wrong.to_string().contains("unknown-column"), "{wrong}");
     Ok(())
 }
+
+#[test]
+fn a_sidecar_that_dials_a_slow_router_under_several_names_attaches_once() -> Result<()> {
+    let mut pods = Pods::cluster(&[&[]])?;
+    let name = |zeros| pods.routers[0].address.replace(':', &format!(":{}", "0".repeat(zeros)));
+    let names = Vec::from_iter((0..12).map(name)).join(",");
+    pods.routers[0].process.signal("STOP")?;
+    pods.add_sidecar(&[("CLUSTER_ENDPOINT", &names)])?;
+    pods.logs(1, &["no router accepts this sidecar"])?;
+    pods.routers[0].process.signal("CONT")?;
+    pods.attached(2)?;
+    pods.apply("p", &format!("{WIDE}, parallelism: 2, sink: {{blackhole: {{}}}}"))?;
+    pods.commits("p", &Value::Null)?;
+    let log = pods.sidecars[1].log();
+    ensure!(!log.contains("the router ended the stream"), "{log}");
+    Ok(())
+}

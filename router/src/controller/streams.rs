@@ -17,7 +17,9 @@ use crate::sidecars::levels::too_old;
 impl Controller {
     pub(super) fn on_input(&mut self, input: Input) {
         match input {
-            Input::Attached { session, hello, outbox } => self.on_attached(session, *hello, outbox),
+            Input::Attached { session, search, hello, outbox } => {
+                self.on_attached(session, search, *hello, outbox)
+            }
             Input::Said { session, message } => self.on_message(session, *message),
             Input::Detached { session } => {
                 let sidecar = self.fleet.of_session(session).map(str::to_owned);
@@ -36,7 +38,13 @@ impl Controller {
         }
     }
 
-    fn on_attached(&mut self, session: SessionId, hello: v1::SidecarHello, outbox: Arc<Outbox>) {
+    fn on_attached(
+        &mut self,
+        session: SessionId,
+        search: Option<u64>,
+        hello: v1::SidecarHello,
+        outbox: Arc<Outbox>,
+    ) {
         let now_us = self.now_us();
         let sidecar = hello.sidecar.clone();
         if let Some(rival) = self.fleet.rival(&hello) {
@@ -50,6 +58,9 @@ impl Controller {
                 "the sidecar at {there} is already called {sidecar}: give each its own SIDECAR_ID"
             ));
         }
+        if search.is_some_and(|search| self.fleet.has_stream_of(&sidecar, search)) {
+            return outbox.refuse("this sidecar is already attached".to_owned());
+        }
         if let Some(why) = too_old(&hello, self.world.log.level()) {
             tracing::warn!(sidecar, endpoint = hello.endpoint, why, "refused");
             return outbox.refuse(why);
@@ -60,6 +71,7 @@ impl Controller {
             self.on_services_changed();
         }
         let replaced = self.fleet.attach(now_us, session, hello);
+        self.fleet.set_search(session, search);
         self.gathering.attached(now_us, &sidecar);
         self.report_sidecar_level();
         let ms = |d: std::time::Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);

@@ -9,6 +9,8 @@ fn sidecar(id: &str, services: &[(&str, u16)]) -> Sidecar {
         ..v1::FoundService::default()
     };
     Sidecar {
+        search: None,
+        confirmed: true,
         hello: v1::SidecarHello {
             sidecar: id.into(),
             lookups: vec!["svc".into()],

@@ -19,6 +19,10 @@ pub(crate) struct Sidecar {
     pub(crate) hello: v1::SidecarHello,
     /// Its stream, while it has one.
     pub(crate) session: Option<SessionId>,
+    /// The sidecar's search for a leader that opened the stream. Earlier releases do not number them.
+    pub(crate) search: Option<u64>,
+    /// It has sent a heartbeat on the stream, so it has seen the welcome.
+    pub(crate) confirmed: bool,
     /// When its lease ends, in microseconds of the monotonic clock.
     pub(crate) expires_us: u64,
     /// Whether it is shutting down and takes no new tasks.
@@ -87,6 +91,21 @@ impl Fleet {
         (there.session.is_some() && there.hello.boot != hello.boot).then_some(there)
     }
 
+    /// Whether the sidecar has a stream from this search or a later one. A search tries all names of a router at once and
+    /// keeps the first stream that is accepted, so another must not replace that.
+    pub(crate) fn has_stream_of(&self, sidecar: &str, search: u64) -> bool {
+        self.sidecars
+            .get(sidecar)
+            .is_some_and(|there| there.session.is_some() && there.search >= Some(search))
+    }
+
+    /// Records which search has opened a stream.
+    pub(crate) fn set_search(&mut self, session: SessionId, search: Option<u64>) {
+        if let Some(sidecar) = self.session_mut(session) {
+            sidecar.search = search;
+        }
+    }
+
     /// Attaches a sidecar, replacing its earlier stream. Returns whether this replaces an earlier process of
     /// the same name, whose members are then lost.
     pub(crate) fn attach(&mut self, now_us: u64, session: SessionId, hello: v1::SidecarHello) -> bool {
@@ -102,6 +121,8 @@ impl Fleet {
             services: hello.services.clone(),
             hello,
             session: Some(session),
+            search: None,
+            confirmed: false,
             expires_us: now_us + self.lease.whole_us,
             draining,
             drained: false,
@@ -123,7 +144,7 @@ impl Fleet {
     pub(crate) fn heartbeat(&mut self, now_us: u64, session: SessionId, beat: &v1::Heartbeat) -> bool {
         let until = now_us + self.lease.whole_us;
         let Some(sidecar) = self.session_mut(session) else { return false };
-        sidecar.expires_us = until;
+        (sidecar.expires_us, sidecar.confirmed) = (until, true);
         sidecar.resident_bytes = beat.resident_bytes;
         sidecar.cpu_cores = beat.cpu_cores;
         let changed = sidecar.services != beat.services;
@@ -133,12 +154,15 @@ impl Fleet {
         changed
     }
 
-    /// Records a broken stream, leaving the sidecar a short time to reconnect.
+    /// Records a broken stream, leaving the sidecar a short time to reconnect. One that has only given up waiting for the
+    /// welcome keeps its lease.
     pub(crate) fn detach(&mut self, now_us: u64, session: SessionId) {
         let until = now_us + self.lease.broken_us;
         if let Some(sidecar) = self.session_mut(session) {
             sidecar.session = None;
-            sidecar.expires_us = sidecar.expires_us.min(until);
+            if sidecar.confirmed {
+                sidecar.expires_us = sidecar.expires_us.min(until);
+            }
         }
         self.by_session.remove(&session);
     }
@@ -265,7 +289,19 @@ mod tests {
     fn a_lease_that_is_nearly_over_does_not_grow_when_the_stream_breaks() {
         let mut fleet = Fleet::new(LEASE);
         fleet.attach(0, 1, hello("a", "x"));
+        fleet.heartbeat(0, 1, &v1::Heartbeat::default());
         fleet.detach(2_900, 1);
+        assert_eq!(fleet.next_expiry(), Some(3_000));
+    }
+
+    #[test]
+    fn a_search_gets_one_stream_and_an_abandoned_one_does_not_shorten_the_lease() {
+        let mut fleet = Fleet::new(LEASE);
+        fleet.attach(0, 1, hello("a", "x"));
+        fleet.set_search(1, Some(2));
+        assert_eq!([1, 2, 3].map(|search| fleet.has_stream_of("a", search)), [true, true, false]);
+        fleet.detach(10, 1);
+        assert!(!fleet.has_stream_of("a", 2));
         assert_eq!(fleet.next_expiry(), Some(3_000));
     }
 

@@ -27,6 +27,8 @@ pub const LEADER: &str = "conveyor-leader";
 
 /// The metadata key of a refusal because of the store's id.
 const OTHER_STORE: &str = "conveyor-other-store";
+/// The metadata key with the number of a sidecar's search for the leader.
+const SEARCH: &str = "conveyor-search";
 
 /// Timeout for a new stream's hello.
 const HELLO_WITHIN: Duration = Duration::from_secs(10);
@@ -114,6 +116,7 @@ impl Control for ControlService {
     ) -> Result<Response<Outgoing>, Status> {
         let peer = self.guard.peer_of(request.extensions(), &[Role::Sidecar])?;
         let leading = self.leader_client.hub().leading().ok_or_else(|| self.not_leader())?;
+        let search = request.metadata().get(SEARCH).and_then(|number| number.to_str().ok()?.parse().ok());
         let mut incoming = request.into_inner();
         let hello = hello(&mut incoming).await?;
         // With TLS, a sidecar's id must match its certificate.
@@ -132,7 +135,7 @@ impl Control for ControlService {
         self.check_store(&hello).await?;
         let session = leading.next_session();
         let outbox = Arc::new(Outbox::default());
-        let attached = Input::Attached { session, hello: Box::new(hello), outbox: outbox.clone() };
+        let attached = Input::Attached { session, search, hello: Box::new(hello), outbox: outbox.clone() };
         if leading.inputs.send(attached).await.is_err() {
             return Err(self.not_leader());
         }

@@ -7,8 +7,7 @@ use std::time::Duration;
 use conveyor_model::retry::RetryPolicy;
 use tokio::time::Instant;
 
-/// Stagger between the first attempts. Two names may refer to one router, which would accept the sidecar
-/// twice; usually the first responds before the second is tried.
+/// Stagger between the first attempts. Two names may refer to one router, and one of an earlier release accepts the sidecar twice.
 const APART: Duration = Duration::from_millis(100);
 /// Initial retry delay.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
-use super::{Agent, Refused, SessionEnd};
+use super::{Agent, Refused, SEARCH, SessionEnd};
 use crate::codes;
 use crate::heartbeat::{CpuMeter, bounded, resident_bytes};
 
@@ -50,13 +50,16 @@ impl Session {
         mut client: ControlClient<Channel>,
         address: &str,
         hello: v1::SidecarHello,
+        search: u64,
     ) -> Result<Self, Refused> {
         let (out, outgoing) = mpsc::channel(OUTGOING);
         let (known_term, said) = (hello.term, hello.running.clone());
         let first = v1::SidecarMessage { message: Some(ToRouter::Hello(hello)) };
         let opening = async {
             let said = out.send(first).await;
-            let answers = client.attach(Request::new(ReceiverStream::new(outgoing))).await;
+            let mut request = Request::new(ReceiverStream::new(outgoing));
+            request.metadata_mut().insert(SEARCH, search.into());
+            let answers = client.attach(request).await;
             if said.is_err() {
                 return Err(Refused::from(lost("the stream ended before the hello")));
             }

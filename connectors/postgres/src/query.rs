@@ -3,7 +3,7 @@
 //! A poll notes the column's maximum, waits for the transactions open at that moment, and then reads up to
 //! that value. Rows with equal values are distinguished by a digest.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -106,6 +106,9 @@ pub(super) struct Progress {
     value: Option<String>,
     /// Sorted digests of the rows read with that value, one per row.
     seen: Vec<u64>,
+    /// By column, the sum of the hashes of those rows' values. It identifies them after a column is dropped. Empty if unknown.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    sums: BTreeMap<String, u64>,
     /// If there were too many: all rows with a digest below this have also been read.
     floor: Option<u64>,
     /// Rows with that value are complete; without an incremental column, all rows have been read.
@@ -127,6 +130,14 @@ pub(super) struct Progress {
 
 fn parse_digest(hex: &str) -> Option<u64> {
     u64::from_str_radix(hex.get(..16)?, 16).ok()
+}
+
+/// Adds a hash of each of a row's first values to its column's sum.
+fn add_hashes(sums: &mut [u64], row: &tokio_postgres::SimpleQueryRow) {
+    for (at, sum) in sums.iter_mut().enumerate() {
+        // Sums of single rounds would be equal for many pairs of short texts.
+        *sum = sum.wrapping_add(fnv1a(row.get(at).map_or(0, fnv1a).to_le_bytes()));
+    }
 }
 
 /// The settings that a stored style stands for.
@@ -167,6 +178,7 @@ impl Progress {
             self.seen.drain(..at);
             (self.floor, at) = (Some(digest), 0);
         }
+        self.sums.clear();
         self.seen.insert(at + copy, digest);
         true
     }
@@ -299,30 +311,43 @@ impl Query<'_> {
         }
     }
 
-    /// Gives the rows with the position's value `new` digests, unless one is unread. If columns were only appended, their
-    /// `earlier` digests show that; otherwise only their number does.
+    /// Gives the rows with the position's value `new` digests, unless one may be unread. They are recognized by their `earlier`
+    /// digests, which ignore the names of columns, or by the values of the columns that remain.
     async fn digest_again(&mut self, column: &str, earlier: u64, new: &str) -> Result<()> {
-        let mut prefixes = (1..self.columns.len()).map(|width| digest(&self.columns[..width]));
-        let earlier = prefixes.find(|digest| fnv1a(digest) == earlier).unwrap_or_else(|| "NULL".to_owned());
+        let width = self.columns.len();
+        let mut prefixes = (1..=width).map(|width| digest(&self.columns[..width]));
+        let earlier = prefixes.find(|digest| fnv1a(digest) == earlier);
         let test =
             self.at.value.as_deref().map_or("IS NULL".to_owned(), |value| format!("= {}", literal(value)));
-        let (from, read) = (&self.from, self.at.seen.len());
-        let query = format!("SELECT {new}, {earlier} FROM {from} WHERE {column} {test} LIMIT {}", read + 1);
-        let rows = self.connection.rows(&query).await?;
-        let mut digests = rows.iter().filter_map(|row| parse_digest(row.get(1)?));
-        let mut seen = self.at.seen.clone();
-        if rows.len() > read
-            || digests.any(|digest| seen.binary_search(&digest).map(|at| seen.remove(at)).is_err())
-        {
+        let (selected, from, most) = (&self.selected, &self.from, self.at.seen.len() + 1);
+        let old = earlier.as_deref().unwrap_or(new);
+        let query = format!("SELECT {selected}, {new}, {old} FROM {from} WHERE {column} {test} LIMIT {most}");
+        let mut rows = self.connection.stream(&query).await?;
+        let (mut seen, mut digests, mut sums, mut are_seen) =
+            (self.at.seen.clone(), Vec::new(), vec![0; width], true);
+        while let Some(row) = rows.next().await? {
+            let found =
+                row.get(width + 1).and_then(parse_digest).and_then(|old| seen.binary_search(&old).ok());
+            are_seen &= found.map(|at| seen.remove(at)).is_some();
+            digests.extend(row.get(width).and_then(parse_digest));
+            add_hashes(&mut sums, &row);
+        }
+        let are_equal: Vec<bool> = self
+            .columns
+            .iter()
+            .zip(sums)
+            .filter_map(|(name, sum)| Some(*self.at.sums.get(name)? == sum))
+            .collect();
+        if !are_seen && (earlier.is_some() || are_equal.is_empty() || are_equal.contains(&false)) {
             let message = format!(
                 "the query's columns have changed, so its new rows with {column} {test} cannot be told from those that were read"
             );
             return Err(Error::bad_input(codes::POSTGRES_QUERY_CHANGED, message).in_split(&self.feed.server.place).help(
-                "run it once with the earlier `key`, or without one with the earlier columns in their order as `key`; or read \
-                 all rows again with `--reset`",
+                "run it once with the earlier `key`, or without one with the earlier columns in their order as `key`; give those \
+                 rows a greater value, which sends them again; or read all rows again with `--reset`",
             ));
         }
-        self.at.seen = rows.iter().filter_map(|row| parse_digest(row.get(0)?)).collect();
+        self.at.seen = digests;
         self.at.seen.sort_unstable();
         (self.at.floor, self.at.style) = (None, self.style.clone());
         self.feed.send(Texts::new(self.columns.len()).take(&self.columns), &self.at).await
@@ -382,6 +407,8 @@ impl Query<'_> {
         );
         let mut rows = self.connection.stream(&query).await?;
         let (mut texts, mut last, mut copy, mut of_value) = (Texts::new(width), (0, 0), 0, 0);
+        // A row is hashed only once it is known to be tied or the last.
+        let (mut sums, mut previous) = (vec![0; width], None);
         while let Some(row) = rows.next().await? {
             let digest = row.get(width + 1).and_then(parse_digest);
             let rank = row.get(width + 3).and_then(|rank| rank.parse::<u64>().ok());
@@ -389,6 +416,10 @@ impl Query<'_> {
             if rank != last.0 && row.get(width + 2) == Some("f") {
                 self.at.move_to(row.get(width).unwrap_or_default());
                 self.at.style.clone_from(&self.style);
+            }
+            match previous.take().filter(|_| rank == last.0) {
+                Some(tied) => add_hashes(&mut sums, &tied),
+                None => sums.fill(0),
             }
             of_value = if rank == last.0 { of_value + 1 } else { 1 };
             copy = if std::mem::replace(&mut last, (rank, digest)) == last { copy + 1 } else { 0 };
@@ -398,6 +429,12 @@ impl Query<'_> {
             if texts.is_full(self.feed.batch_rows()) {
                 self.feed.send(texts.take(&self.columns), &self.at).await?;
             }
+            previous = Some(row);
+        }
+        let gets_sums = self.at.sums.is_empty() && previous.is_some();
+        if let Some(row) = previous {
+            add_hashes(&mut sums, &row);
+            self.at.sums = self.columns.iter().cloned().zip(sums).collect();
         }
         if self.at.floor.take().is_some() {
             let value = self.at.value.as_deref().unwrap_or("null");
@@ -406,7 +443,7 @@ impl Query<'_> {
                 "over {TIES} rows share a value of `incremental`: rows that get this value from now on cannot be read"
             );
             (self.at.closed, self.at.seen, self.at.tied) = (true, Vec::new(), Some(of_value));
-        } else if texts.rows == 0 {
+        } else if texts.rows == 0 && !gets_sums {
             return Ok(());
         }
         self.feed.send(texts.take(&self.columns), &self.at).await

@@ -69,6 +69,24 @@ fn a_new_column_repeats_no_row() {
 }
 
 #[test]
+fn a_dropped_or_renamed_column_repeats_no_row_and_hides_none() {
+    let db =
+        Database::with("CREATE TABLE t (a int, b int, id int, day int); INSERT INTO t VALUES (1, 1, 1, 1)");
+    let mut reading = Reading::new(db.settings(json!({"query": "TABLE t", "incremental": "day"})), &["id"]);
+    assert_eq!(reading.rest(), ["1"]);
+    for (change, id) in [("DROP a", "2"), ("RENAME b TO c", "3")] {
+        db.sql(&format!("ALTER TABLE t {change}; INSERT INTO t VALUES (1, {id}, {id})"));
+        reading.plan(&["id"]);
+        assert_eq!(reading.rest(), [id]);
+    }
+    db.sql("ALTER TABLE t DROP c; UPDATE t SET id = 4 WHERE id = 3");
+    reading.plan(&["id"]);
+    assert_eq!(reading.failure(), "postgres-query-changed");
+    db.sql("UPDATE t SET day = 4 WHERE day = 3");
+    assert_eq!(reading.rest(), ["4"]);
+}
+
+#[test]
 fn lookups_in_bulk_and_by_key_agree_and_are_refreshed() {
     let db = Database::with(
         "CREATE TABLE people (id uuid, region int, name text, PRIMARY KEY (id, region));

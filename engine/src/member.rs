@@ -10,7 +10,7 @@ use conveyor_epoch::{Backoff, Start};
 use conveyor_model::life::Holder;
 use conveyor_model::log::Committed;
 use conveyor_model::manifest::Manifest;
-use conveyor_model::plan::{Delivery, FORMAT, NEWEST, NodeInput, Plan};
+use conveyor_model::plan::{Delivery, FORMAT, NEWEST, NodeInput, Plan, SinkPlan};
 use conveyor_model::progress::{self, Progress, Report};
 use conveyor_model::{Epoch, Error, Incarnation, Life, Result, TaskId, level};
 use tokio::sync::{mpsc, watch};
@@ -230,23 +230,34 @@ impl Member {
         let mut publisher = opened.await?;
         publisher.check_ledgers(part.newest_published).await?;
         if !publisher.has_nothing_to_do()
-            && let Some(epoch) = self.published().await?
+            && let Some((epoch, under)) = self.published().await?
         {
-            publisher.check_has(epoch)?;
+            let registry = &self.components.registry;
+            let is_same = |now: &SinkPlan| {
+                sinks(&under).any(|(_, was)| was.name == now.name && registry.same_target(was, now))
+            };
+            for (_, sink) in sinks(&part.plan).filter(|(_, sink)| is_same(sink)) {
+                publisher.check_has(&sink.name, epoch)?;
+            }
         }
         publisher.claim(&part.holder()).await?;
         Ok(publisher)
     }
 
-    /// The newest epoch that is known to have been published under the current plan.
-    async fn published(&self) -> Result<Option<Epoch>> {
+    /// The newest epoch that is known to have been published, with its plan.
+    async fn published(&self) -> Result<Option<(Epoch, Arc<Plan>)>> {
         let mut newest = self.committed().await?;
+        let version = newest.as_ref().map(|of| of.plan_version);
         if !self.part.settled {
             let Some((_, parent)) = newest.and_then(|manifest| manifest.parent) else { return Ok(None) };
             // Old manifests are deleted.
             newest = self.components.manifests.read(&self.part.plan.pipeline, &parent).await.ok();
         }
-        Ok(newest.filter(|of| of.plan_version == self.part.plan_version).map(|manifest| manifest.epoch))
+        let plan = match version == Some(self.part.plan_version) {
+            true => Some(self.part.plan.clone()),
+            false => self.components.before.as_ref().map(|before| before.plan.clone()),
+        };
+        Ok(newest.filter(|of| Some(of.plan_version) == version).map(|manifest| manifest.epoch).zip(plan))
     }
 
     /// Publishes epoch after epoch as they are committed.

@@ -228,9 +228,10 @@ impl Publisher {
     }
 
     /// Fails if a target has lost this epoch. Call after [`Self::check_ledgers`].
-    pub(crate) fn check_has(&self, epoch: Epoch) -> Result<()> {
+    pub(crate) fn check_has(&self, sink: &str, epoch: Epoch) -> Result<()> {
         self.sinks
             .iter()
+            .filter(|target| *target.name == *sink)
             .try_for_each(|target| target.committer.check_has(epoch).map_err(|error| error.at(&target.name)))
     }
 

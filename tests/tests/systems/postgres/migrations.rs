@@ -98,6 +98,8 @@ fn a_destination_that_has_lost_epochs_stops_each_start() {
     db.sql("INSERT INTO t VALUES (1)");
     let said = rig.refused(&["run", MANIFEST, "--accept-state-loss"]);
     assert!(said.contains("postgres-ledger-behind"), "{said}");
+    edit(&rig, "mode: job", "mode: job\n  steps: [{filter: _change <> ''}]");
+    assert!(rig.refused(&["run", MANIFEST, "--accept-state-loss"]).contains("postgres-ledger-behind"));
     copy.sql(said.split('`').find(|part| part.starts_with("DELETE")).unwrap());
     rig.ok(&RUN);
     assert_equal(&db, &copy, "t");

@@ -19,6 +19,7 @@ pub(crate) use self::written::STATE as WRITTEN;
 use crate::codes;
 use crate::member::Portion;
 use crate::operator::{BuildContext, Operator, StepInfo};
+use crate::operators::window::upserts::Upserts;
 
 /// The step holds all that this input has had since its state began.
 const KEPT: [&str; 2] = ["#kept-left", "#kept-right"];
@@ -157,6 +158,9 @@ impl Continuation {
         (part, registry): (&Portion, &Registry),
         context: &BuildContext<'_>,
     ) -> Result<Vec<&'static str>> {
+        if let Some((_, first)) = operators.first_mut() {
+            first.set_upserts(Upserts::of(&part.plan, node, registry, context)?);
+        }
         let (mut role, past) = (self.roles.get(node.id), self.past(node));
         if let NodeOutput::Sink(sink) = &node.output
             && role.full_output

@@ -16,6 +16,7 @@ use conveyor_model::{Batch, Clock, Result, RowCounters, Watermark};
 use futures::future::BoxFuture;
 
 use crate::lookups::LookupTables;
+use crate::operators::window::upserts::Upserts;
 use crate::state::{Changes, MemoryBudget};
 
 /// A state snapshot taken at a barrier, to be serialized while processing continues.
@@ -118,6 +119,10 @@ pub trait Operator: Send {
 
     /// Tells a step with two inputs which of them to keep for a job's later runs. Called before its state is restored.
     fn keep_input(&mut self, _role: Role, _setting: Option<LaterRuns>) {}
+
+    /// Tells a step that writes updates how they reach sinks that upsert.
+    #[doc(hidden)]
+    fn set_upserts(&mut self, _upserts: Upserts) {}
 
     /// The pipeline is draining: remaining rows were already in flight or buffered. May be repeated.
     fn on_drain(&mut self) {}

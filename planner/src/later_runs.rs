@@ -20,12 +20,12 @@ use crate::{codes, edits};
 pub(crate) const KEY: Key = key(
     SETTING,
     Shape::OneOf(&["combined", "lenient", "separate"]),
-    "Whether a job's joins and reports also cover the input of earlier runs. By default they do, and the job stops where that is in doubt.",
+    "Whether a job's joins and reports also cover the input of earlier runs. By default they do, and the job stops where that is in doubt. `lenient` also lets updates leave outdated rows in a sink.",
 );
 
-/// Stores the setting of a job, if it is not empty, with the steps that it applies to.
+/// Stores the setting, if it is not empty, with the steps that it applies to. Only `lenient` applies to streams.
 pub(crate) fn store(plan: &mut Plan, setting: &str) {
-    if setting.is_empty() || plan.mode != Mode::Job {
+    if setting.is_empty() || plan.mode != Mode::Job && setting != "lenient" {
         return;
     }
     for step in plan.nodes.iter_mut().flat_map(|node| &mut node.steps).filter(|step| step.folds_rows()) {

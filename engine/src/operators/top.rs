@@ -21,6 +21,7 @@ use super::layout::{Layout, column_index, conform, kernel, no_such_column};
 use super::window::assign::Bounds;
 use super::window::identity;
 use super::window::panes::{Fold, Panes};
+use super::window::upserts::Upserts;
 use crate::operator::{BuildContext, Emitter, Operator};
 use crate::partition::KeyEncoder;
 use crate::state::{StateKind, StepState};
@@ -45,6 +46,7 @@ struct Top {
     /// The type of the window's bounds, if the output has them.
     bound_type: Option<DataType>,
     layout: Layout,
+    upserts: Upserts,
 }
 
 pub(crate) fn build(
@@ -81,6 +83,7 @@ pub(crate) fn build(
         bound_type,
         layout: Layout::new(step, &made)?,
         settings,
+        upserts: Upserts::default(),
     };
     Ok(Box::new(Panes::new(step, FORM, &grouping, top, context)?))
 }
@@ -137,6 +140,26 @@ impl Top {
         out.emit(Batch::new(self.layout.assemble(stored, &made)?, origin));
         Ok(())
     }
+
+    /// Some of the stored `sides` as output rows, with their group and rank as their position.
+    fn by_rank(&self, sides: &[&RecordBatch], ranked: &[Ranked], window: Option<Bounds>) -> Result<Emitter> {
+        let mut out = Emitter::default();
+        let rows = interleave_record_batch(sides, &Vec::from_iter(ranked.iter().map(|of| of.row)))
+            .map_err(kernel)?;
+        self.emit(&rows, ranked.iter().map(|of| of.rank as i64).collect(), window, &mut out)?;
+        for batch in out.take_batches() {
+            let positions = ranked.iter().map(|of| u64::from(of.group) << 32 | of.rank as u64).collect();
+            out.emit(Batch::new(batch.rows().clone(), identity::results(&self.name, positions, None)));
+        }
+        Ok(out)
+    }
+}
+
+/// A row of a group, by its side and its index there.
+struct Ranked {
+    row: (usize, usize),
+    group: u32,
+    rank: usize,
 }
 
 impl Fold for Top {
@@ -190,6 +213,10 @@ impl Fold for Top {
         Ok(table.has_more())
     }
 
+    fn set_upserts(&mut self, upserts: Upserts) {
+        self.upserts = upserts;
+    }
+
     fn update(
         &mut self,
         table: &mut Ranking,
@@ -214,7 +241,7 @@ impl Fold for Top {
         };
         let (mut kept, mut written, mut changed, mut ranks) =
             (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let (mut old_ranks, mut merged) = (Vec::new(), Vec::new());
+        let (mut old_ranks, mut merged, mut after) = (Vec::new(), Vec::new(), Vec::new());
         for (rows, group) in groups.iter().zip(0..) {
             merged.clear();
             merged
@@ -231,11 +258,18 @@ impl Fold for Top {
                     ranks.push(rank as i64);
                 }
                 kept.push((side, row));
+                after.extend((!self.upserts.is_empty()).then_some(Ranked { row: (side, row), group, rank }));
             }
             match changed.len() > changed_before {
                 true => written.push((key(rows.start), first..kept.len())),
                 false => kept.truncate(first),
             }
+        }
+        if !kept.is_empty() && !after.is_empty() {
+            let ranked = |row: usize| Ranked { row: (0, row), group: owners[row], rank: old_ranks[row] };
+            let before = Vec::from_iter((0..owners.len()).map(ranked));
+            let [before, after] = [before, after].map(|rows| self.by_rank(&[&old, &new], &rows, window));
+            self.upserts.check(&mut before?, &mut after?)?;
         }
         if !kept.is_empty() {
             let mut rows = interleave_record_batch(&[&old, &new], &kept).map_err(kernel)?;

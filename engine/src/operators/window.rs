@@ -4,3 +4,4 @@ pub(crate) mod assign;
 pub(crate) mod identity;
 pub(crate) mod panes;
 pub(crate) mod time;
+pub(crate) mod upserts;

@@ -93,7 +93,7 @@ fn after_updates(step: &str, vertex: &Vertex, flow: &[Vertex], diags: &mut Diagn
     };
     if drops_rows || vertex.inputs.iter().any(|port| port.when.is_some()) {
         let message = format!(
-            "this filters the updates of `{step}`: once a group stops passing, the sink keeps its last row that passed"
+            "this filters the updates of `{step}`: once a group stops passing, a sink that upserts stops the run, and another keeps its last row that passed"
         );
         let help = format!("filter before `{step}`, or when the sink's target is read");
         diags.warning(codes::FILTERED_UPDATES, &vertex.at, message, help);

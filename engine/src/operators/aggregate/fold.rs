@@ -6,7 +6,8 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray as _, Int64Array, RecordBatch};
+use arrow::array::{ArrayRef, AsArray as _, Int64Array, RecordBatch, UInt32Array};
+use arrow::compute::take_arrays;
 use arrow::datatypes::{DataType, Field, Schema, UInt32Type, UInt64Type};
 use conveyor_expr::PARTIAL_ROWS;
 use conveyor_model::{Batch, Result};
@@ -15,9 +16,10 @@ use super::distinct::Distinct;
 use super::results::Part;
 use super::{Compiled, EncodedKeys, Table, arguments};
 use crate::operator::Emitter;
-use crate::operators::layout::conform;
+use crate::operators::layout::{conform, kernel};
 use crate::operators::window::assign::Bounds;
 use crate::operators::window::panes::Fold;
+use crate::operators::window::upserts::Upserts;
 use crate::state::{HashRange, StateKind, StepState, ValueKey};
 
 /// Kinds of state: chunks of keys with their states, and the states by key that updates add to.
@@ -32,6 +34,7 @@ pub(super) struct Folding {
     kinds: Vec<StateKind>,
     /// One for each `count(DISTINCT)`.
     sets: Vec<SetKinds>,
+    upserts: Upserts,
 }
 
 struct SetKinds {
@@ -70,7 +73,7 @@ impl Folding {
             kinds.push(kind(&format!("pairs of {name}"), fields, &pair));
             kinds.push(kind(&format!("counted by {name}"), Vec::new(), &[]));
         }
-        Ok(Self { compiled, empty, kinds, sets })
+        Ok(Self { compiled, empty, kinds, sets, upserts: Upserts::default() })
     }
 
     fn batch(&self, kind: usize, columns: Vec<ArrayRef>) -> Result<RecordBatch> {
@@ -239,6 +242,10 @@ impl Fold for Folding {
         Ok(pane.emitted < pane.table.len())
     }
 
+    fn set_upserts(&mut self, upserts: Upserts) {
+        self.upserts = upserts;
+    }
+
     fn update(
         &mut self,
         pane: &mut Pane,
@@ -259,6 +266,16 @@ impl Fold for Folding {
         let totals = self.batch(TOTALS, pane.table.states(part.groups.clone())?)?;
         state.put_rows(TOTALS, slot, &totals, (0..rows).map(|row| (part.encoded.get(row), row..row + 1)))?;
         self.emit(&pane.table, &part, window, out)?;
+        if !self.upserts.is_empty() && !owners.is_empty() {
+            let (mut before, mut old, mut new) =
+                (self.empty.empty()?, Emitter::default(), Emitter::default());
+            let keys = take_arrays(&part.keys, &UInt32Array::from(owners), None).map_err(kernel)?;
+            let groups = before.assign(&keys, earlier.num_rows())?;
+            before.merge(&groups, earlier.columns())?;
+            self.emit(&before, &self.compiled.part(&before, 0..before.len())?, window, &mut old)?;
+            self.emit(&pane.table, &part, window, &mut new)?;
+            self.upserts.check(&mut old, &mut new)?;
+        }
         pane.table.reset(part.groups);
         Ok(pane.emitted < pane.table.len())
     }

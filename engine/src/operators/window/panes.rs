@@ -22,6 +22,7 @@ use conveyor_model::{Batch, Error, Result, Watermark};
 
 use super::assign::{Bounds, Windows};
 use super::time::EventTimes;
+use super::upserts::Upserts;
 use crate::codes;
 use crate::operator::{BuildContext, Emitter, Operator};
 use crate::operators::layout::kernel;
@@ -80,6 +81,9 @@ pub(crate) trait Fold: Send {
         state: &mut StepState,
         out: &mut Emitter,
     ) -> Result<bool>;
+
+    /// Sets what [`Fold::update`] checks its rows with.
+    fn set_upserts(&mut self, upserts: Upserts);
 
     /// Like [`Fold::finish`], but adds the table to the totals in the values of `slot` and emits what changed.
     fn update(
@@ -312,6 +316,10 @@ fn by_pane(batch: &Batch, panes: &[i64]) -> Result<Vec<(i64, Batch)>> {
 }
 
 impl<F: Fold> Operator for Panes<F> {
+    fn set_upserts(&mut self, upserts: Upserts) {
+        self.fold.set_upserts(upserts);
+    }
+
     fn on_batch(&mut self, batch: Batch, out: &mut Emitter) -> Result<()> {
         self.on_input(Port::Main, batch, out)
     }

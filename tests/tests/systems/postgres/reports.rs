@@ -46,3 +46,28 @@ fn a_renamed_sink_of_another_data_directory_appends_no_row_twice() {
     rig.ok(&["run", MANIFEST, "--data-dir", "other"]);
     assert_eq!(db.sql("TABLE t"), ["1"]);
 }
+
+#[test]
+fn updates_stop_before_they_leave_an_outdated_row() {
+    let total = "aggregate: {key: [shop], emit: updates, compute: {n: sum(n)}}";
+    let top = "top: {orderBy: [n DESC], limit: 2, emit: updates, as: place}";
+    for (steps, key, last, kept) in [
+        (format!("- {total}\n- filter: n < 9"), "shop", "a,9", ["a|1", "b|5"]),
+        (format!("- {top}\n- filter: n < 9"), "place", "c,9", ["b|2", "b|3"]),
+    ] {
+        let db = Database::with("");
+        let rig = Rig::new(Form::Run, &[]);
+        let sink = db.settings(json!({"table": "t", "mode": "upsert", "key": [key]}));
+        let spec = format!("{SOURCE}\nsteps:\n{steps}\nsink: {{name: out, postgres: {sink}}}");
+        rig.manifest(&spec);
+        for (file, rows) in [("1.csv", "a,1\nb,2"), ("2.csv", "b,3")] {
+            fs::write(rig.path(file), format!("shop,n\n{rows}\n")).unwrap();
+            rig.ok(&["run", MANIFEST]);
+        }
+        fs::write(rig.path("3.csv"), format!("shop,n\n{last}\n")).unwrap();
+        assert!(rig.refused(&["run", MANIFEST]).contains("[result-outdated]"), "{steps}");
+        assert_eq!(db.sql("SELECT shop, n FROM t ORDER BY 1, 2"), kept);
+        rig.manifest(&format!("laterRuns: lenient\n{spec}"));
+        rig.ok(&["run", MANIFEST]);
+    }
+}

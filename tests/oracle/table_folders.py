@@ -5,17 +5,24 @@ import os
 import subprocess
 import sys
 import tempfile
+import threading
+from collections.abc import Callable
 from pathlib import Path
 
 import pyarrow as pa
+import pyarrow.parquet as pq
 from deltalake import DeltaTable, write_deltalake
 from pyiceberg.catalog.sql import SqlCatalog
 
 
+def write_manifest(path: str, mode: str) -> None:
+    spec = {"mode": mode, "checkpoint": {"interval": "500ms"}, "source": {"file": {"path": path}}, "sink": {"stdout": {"format": "ndjson"}}}
+    Path("p.yaml").write_text(json.dumps({"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": "p"}, "spec": spec}))
+
+
 def read(path: str, state: str) -> list[int] | str:
     """The ids that a job reads with this data directory, or its error code."""
-    spec = {"mode": "job", "source": {"file": {"path": path}}, "sink": {"stdout": {"format": "ndjson"}}}
-    Path("p.yaml").write_text(json.dumps({"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": "p"}, "spec": spec}))
+    write_manifest(path, "job")
     done = subprocess.run([sys.argv[1], "run", "p.yaml", "--data-dir", state], capture_output=True, text=True)
     if done.returncode:
         return next((code for code in ("delta-table", "iceberg-table") if code in done.stderr and not done.stdout), done.stderr)
@@ -61,7 +68,32 @@ def iceberg() -> None:
     expect("t/data", "fourth", "iceberg-table")
 
 
-for check in (delta, iceberg):
+def follow(path: str, append: Callable[[pa.Table], object]) -> None:
+    """A stream reads each commit, but not the file of a writer that died."""
+    append(pa.table({"id": [0]}))
+    pq.write_table(pa.table({"id": [99]}), f"{path}/0-orphan.parquet")
+    write_manifest(path, "streaming")
+    with subprocess.Popen([sys.argv[1], "run", "p.yaml", "--data-dir", f"state-{path}"], stdout=subprocess.PIPE) as run:
+        assert run.stdout
+        deadline = threading.Timer(120, run.kill)
+        deadline.start()
+        try:
+            for n in range(3):
+                assert json.loads(run.stdout.readline()) == {"id": n}
+                append(pa.table({"id": [n + 1]}))
+        finally:
+            deadline.cancel()
+            run.kill()
+
+
+def streams() -> None:
+    follow("d", lambda rows: write_deltalake("d", rows, mode="append"))
+    catalog = SqlCatalog("test", uri="sqlite:///catalog.db", warehouse=Path.cwd().as_uri())
+    catalog.create_namespace("db")
+    follow("t/data", catalog.create_table("db.t", pa.schema({"id": pa.int64()}), location=Path("t").absolute().as_uri()).append)
+
+
+for check in (delta, iceberg, streams):
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)
         check()

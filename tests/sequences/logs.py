@@ -10,8 +10,10 @@ The folder of a failed seed is kept. A seed fixes the steps, but not how they in
 from __future__ import annotations
 
 import argparse
+import bz2
 import gzip
 import json
+import lzma
 import os
 import random
 import shutil
@@ -21,11 +23,13 @@ import sys
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
 
 EQUAL, STOPPED, WRONG = "equal", "stopped with the data intact", "wrong"
 POLL_SECONDS = 0.05
 PATIENCE_SECONDS = 90
+DECODERS: dict[str, Callable[[bytes], bytes]] = {".gz": gzip.decompress, ".xz": lzma.decompress, ".bz2": bz2.decompress}
 
 
 class Stopped(Exception):
@@ -48,6 +52,8 @@ class Sequence:
         self.keep = choose([2, 4, 50])
         self.options = [self.method, f"rotate {self.keep}", "missingok", choose(["ifempty", "notifempty"])]
         self.options += choose([[], ["compress"], ["compress", "delaycompress"]]) + choose([[], [], ["start 0"], ["dateext"]])
+        packer, extension = [("gzip", ".gz"), ("xz", ".xz"), ("bzip2", ".bz2")][seed % 3]
+        self.options += [f"compresscmd {shutil.which(packer) or packer}", f"compressext {extension}"]
         self.paths = choose([["logs"], ["logs/*.log*", "logs/old/*"], ["logs/*.log"], [f"logs/{log.name}" for log in self.logs]])
         if not self.paths[0].endswith(".log"):
             # The manual requires these names to be in the path, and excludes `copy` with `extension`.
@@ -174,7 +180,7 @@ class Sequence:
             kept: Counter[str] = Counter()
             for path in self.folder.glob("logs/**/*.log*"):
                 data = path.read_bytes()
-                kept.update((gzip.decompress(data) if path.suffix == ".gz" else data).decode().splitlines())
+                kept.update(DECODERS.get(path.suffix, bytes)(data).decode().splitlines())
             if stop.args[0] not in (1, 2, 3) or self.missing() - kept:
                 raise Wrong(f"exit code {stop}: a crash, or lines are lost") from stop
             print((self.folder / "messages").read_text()[-500:])

@@ -14,6 +14,7 @@ pub(crate) const FILE_VANISHED: &str = "file-vanished";
 pub(crate) const FILES_UNCLEAR: &str = "files-unclear";
 pub(crate) const FOLDER_COLUMNS: &str = "folder-columns";
 pub(crate) const FOLDER_NOT_FOUND: &str = "folder-not-found";
+pub(crate) const HUDI_TABLE: &str = "hudi-table";
 pub(crate) const ICEBERG_TABLE: &str = "iceberg-table";
 pub(crate) const IPC_ENDIANNESS: &str = "ipc-endianness";
 pub(crate) const LEDGER_UNREADABLE: &str = "ledger-unreadable";

@@ -16,7 +16,7 @@ use conveyor_objects::EnvSecrets;
 use serde_json::Value;
 
 use super::{edit, probe};
-use crate::base::config::{Format, by_name};
+use crate::base::config::{Format, by_output_name};
 use crate::base::overlap;
 use crate::base::store::unescape;
 use crate::commit::FileCommitter;
@@ -103,7 +103,7 @@ impl TypedSink for FileSinkConnector {
             identity: Some(edit::target(path)),
             // The query string may contain a token.
             description: path.split('?').next().map(str::to_owned),
-            memory_estimate: match config.format.or(by_name(path).0) {
+            memory_estimate: match config.format.or(by_output_name(path).0) {
                 Some(Format::Parquet) => {
                     Held { bytes: config.max_row_group_bytes, setting: Some("maxRowGroupBytes") }
                 }

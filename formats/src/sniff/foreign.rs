@@ -8,8 +8,8 @@ use crate::codes;
 const KINDS: [(&[u8], &str, &str); 14] = [
     (b"\x1F\x8B", "compressed with gzip", "set `compression: gzip`, or name it `.gz`"),
     (b"\x28\xB5\x2F\xFD", "compressed with zstd", "set `compression: zstd`, or name it `.zst`"),
-    (b"BZh91AY&SY", "compressed with bzip2", "write it with gzip or zstd"),
-    (b"\xFD7zXZ", "compressed with xz", "write it with gzip or zstd"),
+    (b"BZh91AY&SY", "compressed with bzip2", "name it `.bz2`"),
+    (b"\xFD7zXZ", "compressed with xz", "name it `.xz`"),
     (b"PK\x03\x04", "a zip archive or an Excel workbook", "unpack it, or save the sheet as CSV"),
     (b"\xD0\xCF\x11\xE0", "an Excel workbook", "save the sheet as CSV"),
     (b"PAR1\x15", "Parquet", "set `format: parquet`"),

@@ -55,12 +55,17 @@ impl Format {
     }
 }
 
+/// Extensions of compressed files.
+pub(crate) const PACKED: [&str; 6] = [".gz", ".gzip", ".zst", ".zstd", ".xz", ".bz2"];
+
 /// Detects format and compression from a name's extensions: `x.csv.gz`.
 pub(crate) fn by_name(name: &str) -> (Option<Format>, Compression) {
     let lower = name.to_ascii_lowercase();
     let (stem, compression) = match lower.rsplit_once('.') {
         Some((stem, "gz" | "gzip")) => (stem, Compression::Gzip),
         Some((stem, "zst" | "zstd")) => (stem, Compression::Zstd),
+        Some((stem, "xz")) => (stem, Compression::Xz),
+        Some((stem, "bz2")) => (stem, Compression::Bzip2),
         _ => (lower.as_str(), Compression::None),
     };
     let format = match stem.rsplit_once('.').map(|(_, extension)| extension) {
@@ -75,9 +80,17 @@ pub(crate) fn by_name(name: &str) -> (Option<Format>, Compression) {
     (format, compression)
 }
 
+/// Like [`by_name`], for the path of a sink.
+pub(crate) fn by_output_name(name: &str) -> (Option<Format>, Compression) {
+    match by_name(name) {
+        (_, Compression::Xz | Compression::Bzip2) => (None, Compression::None),
+        found => found,
+    }
+}
+
 /// Strips log rotation suffixes: `app.log.1`, `app.log-20261218` and `app.log.2.gz` become `app.log`.
 fn unrotated(name: &str) -> &str {
-    let packed = [".gz", ".gzip", ".zst", ".zstd"].iter().find_map(|end| name.strip_suffix(end));
+    let packed = PACKED.iter().find_map(|end| name.strip_suffix(end));
     packed.unwrap_or(name).trim_end_matches(|c: char| c.is_ascii_digit() || matches!(c, '.' | '-' | '_'))
 }
 
@@ -316,6 +329,7 @@ impl SourceConfig {
             Packing::None => CompressionSetting::None,
             Packing::Gzip => CompressionSetting::Gzip,
             Packing::Zstd => CompressionSetting::Zstd,
+            Packing::Xz | Packing::Bzip2 => return None,
         };
         (self.compression == CompressionSetting::Auto && !self.follow)
             .then(|| Self { compression, ..self.clone() })

@@ -1,4 +1,4 @@
-//! Streaming gzip and zstd decompression in bounded memory, whatever the file declares, with an output limit.
+//! Streaming decompression in bounded memory, whatever the file declares, with an output limit.
 
 use std::io::{BufReader, Read};
 use std::sync::Arc;
@@ -21,6 +21,8 @@ const CARRIED: usize = 64 << 10;
 const RATIO_FROM: u64 = 64 << 20;
 /// Maximum zstd window size, as a power of two: 128 MiB, the default of `zstd -d`.
 const ZSTD_WINDOW_LOG: u32 = 27;
+/// Maximum memory of the xz decoder; `xz -9` needs half of it.
+const XZ_KIB: u32 = 128 << 10;
 
 /// A file's compression codec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +33,10 @@ pub(crate) enum Packing {
     Gzip,
     /// zstd, one or more frames.
     Zstd,
+    /// xz, only for reading.
+    Xz,
+    /// bzip2, only for reading.
+    Bzip2,
 }
 
 /// What has to be done to a text file before its lines can be read.
@@ -42,6 +48,10 @@ pub(crate) enum Compression {
     Gzip,
     /// Decompress with zstd.
     Zstd,
+    /// Decompress with xz.
+    Xz,
+    /// Decompress with bzip2.
+    Bzip2,
     /// Decompress, then transcode.
     Recoded(Transcoding),
 }
@@ -53,6 +63,8 @@ impl Compression {
             Compression::None => Packing::None,
             Compression::Gzip => Packing::Gzip,
             Compression::Zstd => Packing::Zstd,
+            Compression::Xz => Packing::Xz,
+            Compression::Bzip2 => Packing::Bzip2,
             Compression::Recoded(recode) => recode.packed,
         }
     }
@@ -92,6 +104,10 @@ fn start(file: &Arc<SourceFile>, how: Compression, limits: Limits, most_carried:
             Packing::None => pump.all(&mut reader),
             Packing::Gzip => pump.all(&mut flate2::read::MultiGzDecoder::new(&mut reader)),
             Packing::Zstd => zstd(&mut reader, pump),
+            Packing::Xz => {
+                pump.all(&mut lzma_rust2::XzReader::new_mem_limit(BufReader::new(&mut reader), true, XZ_KIB))
+            }
+            Packing::Bzip2 => pump.all(&mut bzip2::read::MultiBzDecoder::new(&mut reader)),
         };
         if let Err(e) = end {
             out.send(Err(reader.take_error().unwrap_or(e)));

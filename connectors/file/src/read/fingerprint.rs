@@ -16,7 +16,7 @@ use super::quarantine::is_content_error;
 use super::sniff::format_of;
 use super::split::{Progress, Split};
 use crate::base::chunks;
-use crate::base::config::{FileFormat, SourceConfig};
+use crate::base::config::{FileFormat, PACKED, SourceConfig};
 use crate::base::decompress::{Compression, decompress};
 use crate::base::listing::SourceFile;
 use crate::codes;
@@ -227,9 +227,6 @@ async fn sum_of_unpacked(
     }
     Ok((offset >= range.end).then_some(sum))
 }
-
-/// Extensions of compressed files.
-const PACKED: [&str; 4] = [".gz", ".gzip", ".zst", ".zstd"];
 
 /// The name without its compression extension.
 pub(crate) fn unpacked(url: &str) -> &str {

@@ -1,6 +1,7 @@
-//! Refuses the folder of a Delta or Iceberg table if its Parquet files are not exactly the table's rows.
+//! Refuses the folder of a Delta, Iceberg or Hudi table if its Parquet files are not exactly the table's rows.
 
 mod delta;
+mod hudi;
 mod iceberg;
 
 use std::collections::{BTreeMap, HashSet};
@@ -18,6 +19,8 @@ use crate::base::store::{Location, Store};
 const HELP: &str = "export the table as plain Parquet, or name each of its current files in `paths`. If some of the table \
     was read already, also set `existing: replace` on the sink or empty its target, and use `--reset`";
 
+type Urls = HashSet<Arc<str>>;
+
 /// What a source has read so far.
 #[derive(Clone, Copy)]
 pub(crate) struct Reading<'a> {
@@ -33,7 +36,7 @@ struct Folder {
     store: Store,
     root: String,
     /// The URLs of its files that are about to be read.
-    new: HashSet<Arc<str>>,
+    new: Urls,
 }
 
 impl Folder {
@@ -46,25 +49,29 @@ impl Folder {
     }
 }
 
-/// Checks new files against the metadata of their tables.
+/// Checks new files against the metadata of their tables. Returns those that a stream must not read before their commit.
 ///
 /// # Errors
-/// `delta-table` or `iceberg-table`.
+/// `delta-table`, `iceberg-table` or `hudi-table`.
 pub(crate) async fn check(
     files: &[Arc<SourceFile>],
     config: &SourceConfig,
     reading: Reading<'_>,
-) -> Result<()> {
+) -> Result<Urls> {
+    let mut uncommitted = Urls::new();
     if config.patterns()?.iter().all(|path| path.ends_with(".parquet") && !is_pattern(path)) {
-        return Ok(());
+        return Ok(uncommitted);
     }
     for folder in folders(files, delta::root) {
-        delta::check(&folder, reading).await?;
+        uncommitted.extend(delta::check(&folder, reading).await?);
     }
     for folder in folders(files, iceberg::root) {
-        iceberg::check(&folder, reading).await?;
+        uncommitted.extend(iceberg::check(&folder, reading).await?);
     }
-    Ok(())
+    for folder in folders(files, |names| Some(names.len())) {
+        hudi::check(&folder).await?;
+    }
+    Ok(uncommitted)
 }
 
 /// Groups files by table. `root` says how many of the names of a file's folders are the table's path.

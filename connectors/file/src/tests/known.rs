@@ -276,3 +276,23 @@ async fn a_delta_table_is_refused_once_it_has_removed_a_file_that_would_be_read(
         assert_eq!(pipeline.start(Mode::Job).await.err().as_ref().map(|error| error.code()), code);
     }
 }
+
+#[tokio::test]
+async fn a_hudi_table_is_refused_once_it_has_replaced_rows() {
+    for change in
+        ["day/a-0_0-2-3_20260102.parquet", "day/.a-0_20260102.log.1_0-2-3", ".hoodie/20260102.replacecommit"]
+    {
+        let mut pipeline = Pipeline::new(0);
+        let input = pipeline.input.clone();
+        [".hoodie", "day"].iter().for_each(|name| fs::create_dir(input.join(name)).unwrap());
+        fs::write(input.join(".hoodie/hoodie.properties"), "hoodie.table.name=t").unwrap();
+        for (file, code) in [("day/a-0_0-1-2_20260101.parquet", None), (change, Some("hudi-table"))] {
+            fs::write(input.join(file), "PAR1").unwrap();
+            assert_eq!(
+                pipeline.start(Mode::Job).await.err().as_ref().map(|error| error.code()),
+                code,
+                "{file}"
+            );
+        }
+    }
+}

@@ -56,10 +56,11 @@ impl Scanner {
         let was_read = |url: &str| self.shared.records.lock().get(url).is_some();
         let is_first_read = self.shared.records.lock().all().next().is_none();
         let reading = tables::Reading { mode: self.context.mode, is_first_read, was_read: &was_read };
-        if let Err(error) = tables::check(&files, &self.config, reading).await {
-            self.undecided.extend(come.into_iter().map(|(_, found)| found));
-            return Err(error);
-        }
+        let uncommitted = tables::check(&files, &self.config, reading).await;
+        let waiting = come
+            .extract_if(.., |(file, _)| uncommitted.as_ref().map_or(true, |urls| urls.contains(&file.url)));
+        self.undecided.extend(waiting.map(|(_, found)| found));
+        uncommitted?;
         let (mut unknown, mut error) = (Vec::new(), None);
         for (file, found) in come {
             match self.match_content(&file, found.entry.is_copy(), first).await {

@@ -9,7 +9,7 @@ use conveyor_formats::{CsvOptions, TextFormat};
 use conveyor_model::plan::Mode;
 use conveyor_model::{Error, Result};
 
-use crate::base::config::{Format, by_name, is_tsv, one_byte};
+use crate::base::config::{Format, by_output_name, is_tsv, one_byte};
 use crate::base::decompress::Compression;
 use crate::base::store::StoreOptions;
 use crate::codes;
@@ -159,7 +159,7 @@ impl SinkPlan {
             return Err(Error::bad_input(codes::PATH_MISSING, "`path` does not say where to write"));
         }
         crate::base::store::no_secret(&config.path)?;
-        let (named, named_compression) = by_name(&config.path);
+        let (named, named_compression) = by_output_name(&config.path);
         let single = named.is_some() && !config.path.ends_with('/');
         let format = config.format.or(named).unwrap_or(Format::Ndjson);
         if config.spreadsheet && format != Format::Csv {

@@ -109,6 +109,7 @@ fn text(
     let sink = Shared::default();
     let stream = match compression.packed() {
         Packing::None => return Ok(inner),
+        Packing::Xz | Packing::Bzip2 => unreachable!("no setting or name of a sink selects them"),
         Packing::Gzip => {
             Stream::Gzip(flate2::write::GzEncoder::new(sink.clone(), flate2::Compression::fast()))
         }

@@ -7,14 +7,14 @@ use conveyor_model::Result;
 pub(crate) use conveyor_objects::Folder as Target;
 pub(crate) use conveyor_objects::files::aside;
 
-use crate::base::config::by_name;
+use crate::base::config::by_output_name;
 use crate::base::listing::SourceFile;
 use crate::base::ranges::Remote;
 use crate::base::store::store_error;
 
 /// Whether a sink with this path writes a single file.
 pub(crate) fn is_one_file(path: &str) -> bool {
-    by_name(path).0.is_some() && !path.ends_with('/')
+    by_output_name(path).0.is_some() && !path.ends_with('/')
 }
 
 /// A part written by this sink.

@@ -1,7 +1,5 @@
 //! Compares files with the log of their Delta table.
 
-use std::collections::HashSet;
-
 use arrow::array::AsArray;
 use bytes::Bytes;
 use conveyor_model::plan::Mode;
@@ -11,7 +9,7 @@ use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
 use serde_json::Value;
 
-use super::{Folder, HELP, Reading};
+use super::{Folder, HELP, Reading, Urls};
 use crate::base::chunks;
 use crate::base::folder::join;
 use crate::base::store::unescape;
@@ -22,12 +20,14 @@ pub(super) fn root(names: &[&str]) -> Option<usize> {
     Some(names.iter().rposition(|name| !name.contains('=')).map_or(0, |at| at + 1))
 }
 
-/// Fails if the log has removed a file that is or was read, or has not added one that a job would read.
-pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<()> {
+/// Fails if the log has removed a file that is or was read, or has not added one that a job would read. A stream waits for those.
+pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<Urls> {
     let Folder { store, root, new } = folder;
     let commits = folder.list("_delta_log/*.json").await?;
-    let mut unknown =
-        if reading.mode == Mode::Job && !commits.is_empty() { new.clone() } else { HashSet::new() };
+    let mut unknown = if commits.is_empty() { Urls::new() } else { new.clone() };
+    let mut knows_all =
+        commits.first().is_some_and(|first| first.url.ends_with("/00000000000000000000.json"));
+    let is_stream = reading.mode == Mode::Streaming;
     let url = |path: &str| Some(store.url(&Path::parse(join(root, &unescape(path))).ok()?));
     for commit in commits {
         let text = chunks::get(&commit, 0..commit.size, true).await?;
@@ -44,21 +44,29 @@ pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<()> {
         }
     }
     // A checkpoint stands for commits that were deleted. It does not say whether its files replace some that were read.
-    if !unknown.is_empty() && reading.is_first_read {
+    if !unknown.is_empty() && (reading.is_first_read || is_stream) {
         let parts = folder.list("_delta_log/*.checkpoint*.parquet").await?;
         let newest = parts.last().and_then(|part| part.url.rsplit_once(".checkpoint")).unwrap_or_default().0;
         for part in parts.iter().filter(|part| part.url.starts_with(newest)) {
             let paths = current_files(chunks::get(part, 0..part.size, true).await?).unwrap_or_default();
-            for current in paths.iter().filter_map(|path| url(path)) {
-                unknown.remove(&current);
+            knows_all |= !paths.is_empty();
+            for (current, is_whole) in
+                paths.iter().filter_map(|(path, is_whole)| Some((url(path)?, is_whole)))
+            {
+                if unknown.remove(&current) && !is_whole {
+                    return Err(refusal(&current));
+                }
             }
         }
     }
-    unknown.iter().min().map_or(Ok(()), |url| Err(refusal(url)))
+    match unknown.iter().min() {
+        Some(url) if !is_stream || !knows_all => Err(refusal(url)),
+        _ => Ok(unknown),
+    }
 }
 
-/// The paths in a checkpoint, except those of files with deleted rows.
-fn current_files(checkpoint: Bytes) -> Option<Vec<String>> {
+/// The paths in a checkpoint, and whether each file has no deleted rows.
+fn current_files(checkpoint: Bytes) -> Option<Vec<(String, bool)>> {
     let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
     let reader = ParquetRecordBatchReaderBuilder::try_new_with_options(checkpoint, options).ok()?;
     let columns = ProjectionMask::columns(reader.parquet_schema(), ["add.path", "add.deletionVector"]);
@@ -67,8 +75,8 @@ fn current_files(checkpoint: Bytes) -> Option<Vec<String>> {
         let added = rows.ok()?.column_by_name("add")?.clone();
         let paths = added.as_struct_opt()?.column_by_name("path")?.as_string_opt::<i32>()?;
         let deleted = added.as_struct_opt()?.column_by_name("deletionVector");
-        let is_whole = |row: &usize| added.is_valid(*row) && deleted.is_none_or(|of| of.is_null(*row));
-        all.extend((0..added.len()).filter(is_whole).map(|row| paths.value(row).to_owned()));
+        let file = |row| (paths.value(row).to_owned(), deleted.is_none_or(|of| of.is_null(row)));
+        all.extend((0..added.len()).filter(|row| added.is_valid(*row)).map(file));
     }
     Some(all)
 }

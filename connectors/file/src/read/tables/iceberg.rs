@@ -2,13 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use arrow::array::AsArray as _;
+use arrow_avro::reader::ReaderBuilder;
+use arrow_avro::schema::AvroSchema;
 use conveyor_model::plan::Mode;
 use conveyor_model::{Error, Result};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::{Folder, HELP, Reading};
+use super::{Folder, HELP, Reading, Urls};
 use crate::base::chunks;
 use crate::base::listing::SourceFile;
+use crate::base::store::unescape;
 use crate::codes;
 
 /// The table is above its folder `data`.
@@ -16,11 +20,11 @@ pub(super) fn root(names: &[&str]) -> Option<usize> {
     names.iter().rposition(|name| *name == "data")
 }
 
-/// Fails if the table may have replaced or deleted rows that are or were read.
-pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<()> {
+/// Fails if the table may have replaced or deleted rows that are or were read. Returns the files without a commit.
+pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<Urls> {
     let all = folder.list("metadata/*.metadata.json").await?;
     let versions = all.iter().filter_map(|file| Some(((version(file)?, file.modified_us), file)));
-    let Some((_, newest)) = versions.max_by_key(|(age, _)| *age) else { return Ok(()) };
+    let Some((_, newest)) = versions.max_by_key(|(age, _)| *age) else { return Ok(Urls::new()) };
     let text = chunks::get(newest, 0..newest.size, true).await?;
     let table: Value = serde_json::from_slice(&text).unwrap_or_default();
     let snapshots = table["snapshots"].as_array().map_or(&[][..], Vec::as_slice);
@@ -40,11 +44,57 @@ pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<()> {
         "rows that are replaced, deleted or not committed"
     } else if schema.is_some_and(|schema| fields(schema) != fields(&table["schemas"])) {
         "columns that are renamed or dropped"
+    } else if has_only_current {
+        return Ok(Urls::new());
+    } else if let Some(waiting) = uncommitted(folder, current).await? {
+        return Ok(waiting);
     } else {
-        return Ok(());
+        "rows that are not committed, and its manifests cannot be read"
     };
     let message = format!("the folder is an Iceberg table, and its files may have {why}");
     Err(Error::bad_input(codes::ICEBERG_TABLE, message).in_split(&newest.url).help(HELP))
+}
+
+/// The new files that the manifests of a snapshot lack. Only names are compared, as the table may have moved.
+async fn uncommitted(folder: &Folder, snapshot: Option<&Value>) -> Result<Option<Urls>> {
+    let Some(snapshot) = snapshot else { return Ok(Some(folder.new.clone())) };
+    let all = folder.list("metadata/*.avro").await?;
+    let mut names = BTreeSet::from([file_name(snapshot["manifest-list"].as_str().unwrap_or_default())]);
+    for field in
+        [&[("manifest_file", "manifest_path")][..], &[("manifest_entry", "data_file"), ("r2", "file_path")]]
+    {
+        let files = Vec::from_iter(all.iter().filter(|file| names.contains(&file_name(&file.url))));
+        if files.len() < std::mem::take(&mut names).len() {
+            return Ok(None);
+        }
+        for file in files {
+            let Some(listed) = names_in(&chunks::get(file, 0..file.size, true).await?, field) else {
+                return Ok(None);
+            };
+            names.extend(listed);
+        }
+    }
+    Ok(Some(folder.new.iter().filter(|url| !names.contains(&file_name(url))).cloned().collect()))
+}
+
+/// The file names in a nested field, given with the name of each record. No other field is decoded: an empty `partition` cannot be.
+fn names_in(avro: &[u8], field: &[(&str, &str)]) -> Option<Vec<String>> {
+    let schema = field.iter().rfold(json!("string"), |inner, (record, name)| {
+        json!({"type": "record", "name": record, "fields": [{"name": name, "type": inner}]})
+    });
+    let mut names = Vec::new();
+    for rows in
+        ReaderBuilder::new().with_reader_schema(AvroSchema::new(schema.to_string())).build(avro).ok()?
+    {
+        let column = rows.ok()?.column(0).clone();
+        let paths = column.as_struct_opt().map_or(&column, |record| record.column(0));
+        names.extend(paths.as_string_opt::<i32>()?.iter().flatten().map(file_name));
+    }
+    Some(names)
+}
+
+fn file_name(url: &str) -> String {
+    unescape(url.rsplit('/').next().unwrap_or(url))
 }
 
 /// The number in `v3.metadata.json` or `00003-UUID.metadata.json`.

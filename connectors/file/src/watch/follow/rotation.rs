@@ -415,8 +415,7 @@ impl LogSource {
                 self.aside.add(id, reason(&vanished(&record.url)));
             } else if self.next_scan_us == 0 {
                 tracing::warn!(file = %id, position = record.at().next,
-                    "a followed file was removed or truncated during the stop; if it was rotated to another folder, add that folder to `paths`; \
-                     if it was compressed with xz or bzip2, decompress it");
+                    "a followed file was removed or truncated during the stop; if it was rotated to another folder, add that folder to `paths`");
             }
         }
         self.lose(id, is_ours || !exists(&record.url));

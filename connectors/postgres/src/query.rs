@@ -340,10 +340,10 @@ impl Query<'_> {
             .collect();
         if !are_seen && (earlier.is_some() || are_equal.is_empty() || are_equal.contains(&false)) {
             let message = format!(
-                "the query's columns have changed, so its new rows with {column} {test} cannot be told from those that were read"
+                "the query's columns or `key` have changed, so its new rows with {column} {test} cannot be told from those that were read"
             );
             return Err(Error::bad_input(codes::POSTGRES_QUERY_CHANGED, message).in_split(&self.feed.server.place).help(
-                "run it once with the earlier `key`, or without one with the earlier columns in their order as `key`; give those \
+                "run it once with the earlier `key`, or if columns were only added with the earlier ones as `key`; give those \
                  rows a greater value, which sends them again; or read all rows again with `--reset`",
             ));
         }

@@ -120,7 +120,7 @@ impl Upserts {
             } else if new.failed.is_empty() && old.keys.iter().any(|key| !keys.contains(key)) {
                 (
                     "would leave a row that is no longer in the result",
-                    "key the sink by group and rank, and filter before this step",
+                    "key the sink by group and rank without `ties`, and filter before this step",
                 )
             } else {
                 continue;

@@ -19,7 +19,7 @@ fn every_crash_point_is_listed_and_every_listed_one_exists() {
     let mut files = Vec::new();
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     // Files are written by the crate below.
-    for source in ["src", "../objects/src"] {
+    for source in ["src", "objects/src"] {
         sources(&here.join(source), &mut files);
     }
     let mut named = BTreeSet::new();

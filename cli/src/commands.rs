@@ -41,11 +41,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use conveyor_api::client::Action;
+use conveyor_compile::targets::Targets;
 use conveyor_engine::SystemClock;
 use conveyor_model::connector::Registry;
 use conveyor_model::{Clock, Error, Result};
 use conveyor_planner::Diagnostic;
-use conveyor_router::targets::Targets;
 use conveyor_telemetry::Telemetry;
 
 use crate::args::copies::{CopyCommand, CutoverArgs};
@@ -143,7 +143,7 @@ async fn renamed(node: Option<&Node>, loaded: &Loaded, registry: &Registry) -> V
     let mut all = Vec::new();
     for compiled in &loaded.compiled {
         all.extend(
-            conveyor_router::renamed::warnings(&targets, known, &loaded.objects, &compiled.plan).await,
+            conveyor_compile::renamed::warnings(&targets, known, &loaded.objects, &compiled.plan).await,
         );
     }
     all

@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 use conveyor_api::client::{ManifestOrigin, Rejection};
 use conveyor_api::objects::KINDS;
 use conveyor_api::views::Finding;
+use conveyor_compile::manifests::Selection;
 use conveyor_model::connector::Registry;
 use conveyor_model::stored::ObjectKey;
 use conveyor_model::{Error, Kind, PipelineId, Result};
 use conveyor_planner::schemas::Draft;
 use conveyor_planner::{Diagnostic, Document, ManifestText, Parsed, Severity, params};
-use conveyor_router::manifests::Selection;
 use serde::Deserialize as _;
 
+pub use conveyor_compile::manifests::{Failure, Loaded};
 pub use conveyor_control::node::Known;
-pub use conveyor_router::manifests::{Failure, Loaded};
 
 use crate::args::{DataDir, Files, NAMESPACE};
 use crate::codes;
@@ -58,7 +58,8 @@ pub(crate) async fn load_in(
     let mut documents = read_with_values(files, registry)?;
     // Problems with the directory are reported when it is opened.
     if let Ok(Some(node)) = Node::view(data).await {
-        conveyor_router::instances::resolve(&mut documents, registry, node.log.as_ref(), &node.store).await?;
+        conveyor_compile::instances::resolve(&mut documents, registry, node.log.as_ref(), &node.store)
+            .await?;
     }
     compile(&documents, files, registry, true, known).await
 }
@@ -82,7 +83,7 @@ pub(crate) async fn compile(
         ended: known.ended,
         restore: known.positions,
     };
-    conveyor_router::manifests::compile(documents, &selection, registry).await
+    conveyor_compile::manifests::compile(documents, &selection, registry).await
 }
 
 /// Adds advice to the errors about missing objects, which a cluster may store. `advice` gets the kind in lower case.
@@ -154,7 +155,7 @@ impl Bundle {
         // The outcome says that a pipeline waits.
         let new = |one: &&Finding| {
             one.code != codes::PIPELINE_WAITS
-                && !conveyor_router::folders::is_known_in(&here, &one.code, &one.message)
+                && !conveyor_compile::folders::is_known_in(&here, &one.code, &one.message)
         };
         found.iter().filter(new).map(|one| self.diagnostic(one.clone())).collect()
     }

@@ -223,8 +223,8 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
+    use conveyor_compile::manifests::{self, Selection};
     use conveyor_planner::Document;
-    use conveyor_router::manifests::{self, Selection};
 
     use super::*;
 

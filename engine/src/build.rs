@@ -325,7 +325,11 @@ impl Builder<'_> {
         steps: &[Step],
         id: TaskId,
     ) -> Result<(Chain, BTreeMap<String, Vec<Run>>)> {
-        let lookups = self.lookups.for_task(self.metrics.node(node.id).waits(), &self.shared);
+        let lookups = self.lookups.for_task(
+            self.metrics.node(node.id).waits(),
+            &self.shared.progress,
+            &self.shared.remote_calls,
+        );
         let context = BuildContext {
             subtask: id.subtask,
             parallelism: node.parallelism,

@@ -7,48 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use arrow::array::{Array, AsArray, RecordBatch};
-use arrow::compute::cast;
-use arrow::datatypes::{DataType, TimeUnit, TimestampMicrosecondType, TimestampNanosecondType};
+use arrow::array::{Array, RecordBatch};
 use conveyor_model::origin::NO_MARK;
 use conveyor_model::plan::{EventTime, Mode};
 use conveyor_model::source::{FirstEventTime, RECORDS_POSITION};
-use conveyor_model::{Clock, Error, Positions, Result, SplitState, Watermark, planted};
+use conveyor_model::{Clock, Positions, Result, SplitState, Watermark, planted};
 
-use crate::codes;
-use crate::operators::time_reader::TimeReader;
-
-/// Event times of a column, in microseconds since 1970; null where there is none.
-///
-/// # Errors
-/// If the column is missing or holds neither timestamps nor dates.
-pub(crate) fn times(rows: &RecordBatch, column: &str) -> Result<arrow::array::TimestampMicrosecondArray> {
-    let values = rows.column_by_name(column).ok_or_else(|| {
-        Error::bad_input(codes::EVENT_TIME_COLUMN, format!("there is no event-time column {column}"))
-    })?;
-    match values.data_type() {
-        DataType::Timestamp(TimeUnit::Microsecond, _) => {
-            Ok(values.as_primitive::<TimestampMicrosecondType>().clone().with_timezone_opt(None::<Arc<str>>))
-        }
-        DataType::Timestamp(TimeUnit::Nanosecond, _) => {
-            Ok(values.as_primitive::<TimestampNanosecondType>().unary(|time| time.div_euclid(1000)))
-        }
-        DataType::Timestamp(..) | DataType::Date32 | DataType::Date64 => {
-            let cast = cast(values, &DataType::Timestamp(TimeUnit::Microsecond, None)).map_err(|e| {
-                Error::bad_input(
-                    codes::EVENT_TIME_COLUMN,
-                    format!("event times of {column} are out of range"),
-                )
-                .because(e)
-            })?;
-            Ok(cast.as_primitive::<TimestampMicrosecondType>().clone())
-        }
-        other => Err(Error::bad_input(
-            codes::EVENT_TIME_COLUMN,
-            format!("event-time column {column} has type {other}, not a timestamp or a date"),
-        )),
-    }
-}
+use crate::operators::time_reader::{TimeReader, times};
 
 /// Finds the first event time that `maxAhead` allows.
 pub(crate) fn first_time(

@@ -19,7 +19,7 @@ pub(crate) use self::written::STATE as WRITTEN;
 use crate::codes;
 use crate::member::Portion;
 use crate::operator::{BuildContext, Operator, StepInfo};
-use crate::operators::window::upserts::Upserts;
+use crate::operators::{Upserts, may_repeat};
 
 /// The step holds all that this input has had since its state began.
 const KEPT: [&str; 2] = ["#kept-left", "#kept-right"];
@@ -37,14 +37,6 @@ pub(crate) fn is_marker(key: &str) -> bool {
 /// Whether a node had this marker at a commit.
 pub(crate) fn has_marker(manifest: &Manifest, node: &str, marker: &str) -> bool {
     manifest.tasks.iter().any(|task| task.node == node && task.ack.state.contains_key(marker))
-}
-
-/// The error for input that may replace earlier input as well as add to it.
-pub(crate) fn may_repeat(why: &str) -> Error {
-    Error::bad_input(codes::INPUT_MAY_REPEAT, format!("{why}, so rows could count twice")).help(
-        "set `laterRuns: combined` if the new rows add to the earlier ones, or `laterRuns: separate` if each run gets \
-         all the input that it needs; `--reset` starts again from what the sources have now",
-    )
 }
 
 /// What the last commit says of an `aggregate`, `top` or `join`.

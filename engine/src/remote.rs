@@ -4,7 +4,6 @@
 //! watermark leaves with the answer to the last rows before it; a barrier, idleness and the end wait until the window is empty.
 
 mod answer;
-pub(crate) mod call;
 mod call_size;
 
 use std::collections::VecDeque;
@@ -21,7 +20,6 @@ use tokio::task::{JoinError, JoinSet};
 use tracing::Instrument as _;
 
 use self::answer::Numbering;
-use self::call::{Callee, Caller, Outcome};
 use self::call_size::CallSize;
 use crate::batch_size::BatchSizer;
 use crate::chain::Flow;
@@ -29,8 +27,9 @@ use crate::codes;
 use crate::edge::inlet_set::{Arrival, InletSet};
 use crate::metrics::{OpenSpan, StageMeter};
 use crate::operator::StepInfo;
-use crate::service_wait::ServiceWait;
 use crate::task::Shared;
+use conveyor_operators::service_call::{Callee, Caller, Outcome, parts};
+use conveyor_operators::service_wait::ServiceWait;
 
 /// What a task handles next.
 pub(crate) enum Next {
@@ -354,7 +353,7 @@ impl Remote {
         let Input { rows: whole, mut watermark, .. } =
             self.window.remove(at).expect("it was just found").input;
         // The last part gets the watermark.
-        for (from, length) in call::parts(rows) {
+        for (from, length) in parts(rows) {
             let input = Input::new(whole.slice(from, length), watermark.take());
             self.window.insert(at, Slot { input, state: State::Queued { alone } });
         }

@@ -9,7 +9,7 @@ use conveyor_model::Result;
 use conveyor_model::source::RecordChange;
 use conveyor_model::state::StateStore;
 
-use crate::operators::state::Snapshot;
+use crate::operators::snapshot::Snapshot;
 use crate::partition::KeyEncoder;
 use crate::restore::Run;
 use crate::state::{KeyedState, Layout, MemoryBudget};

@@ -1,5 +1,7 @@
 //! Whole pipelines against fakes: commits, restarts, faults, laws.
 
+mod chains;
+mod extensions;
 mod faults;
 mod laws;
 mod remote;

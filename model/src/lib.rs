@@ -11,6 +11,7 @@ extern crate self as conveyor_model;
 pub mod advice;
 pub mod batch;
 pub mod cause;
+pub mod changes;
 pub mod clock;
 pub mod codes;
 pub mod columns;

@@ -21,7 +21,7 @@ pub const INSERTS_ONLY: &str = "changes-as-rows";
 /// A source's full schema has it if a sink applies the changes, and its rows have it if they reach only such sinks.
 pub fn unchanged_columns() -> Field {
     let meaning = [("conveyor.missing".to_owned(), "unchanged".to_owned())];
-    Field::new("_missing", DataType::Utf8View, true).with_metadata(meaning.into())
+    Field::new(crate::changes::MISSING, DataType::Utf8View, true).with_metadata(meaning.into())
 }
 
 /// A source whose data can be copied.

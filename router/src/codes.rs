@@ -1,5 +1,6 @@
 //! The error codes of this crate. They are stable: scripts rely on them.
 
+pub(crate) use conveyor_compile::codes::PIPELINE_DISABLED;
 pub(crate) use conveyor_model::codes::*;
 
 pub(crate) const BACKUP_DAMAGED: &str = "backup-damaged";
@@ -15,7 +16,6 @@ pub(crate) const CLUSTER_NOT_EMPTY: &str = "cluster-not-empty";
 pub(crate) const COMMAND_IN_CLUSTER: &str = "command-in-cluster";
 pub(crate) const CROSS_ORIGIN: &str = "cross-origin";
 pub(crate) const CSRF_TOKEN: &str = "csrf-token";
-pub(crate) const DEFAULT_CHANGED: &str = "default-changed";
 pub(crate) const DELETED_BEFORE: &str = "deleted-before";
 pub(crate) const GRAPHQL_FAILED: &str = "graphql-failed";
 pub(crate) const GRAPHQL_SUBSCRIPTION: &str = "graphql-subscription";
@@ -24,7 +24,6 @@ pub(crate) const GRAPHQL_TOO_DEEP: &str = "graphql-too-deep";
 pub(crate) const HEADER_INVALID: &str = "header-invalid";
 pub(crate) const IF_MATCH_INVALID: &str = "if-match-invalid";
 pub(crate) const IF_NONE_MATCH_INVALID: &str = "if-none-match-invalid";
-pub(crate) const INSTANCE_UNFINISHED: &str = "instance-unfinished";
 pub(crate) const ISOLATION_SETTINGS: &str = "isolation-settings";
 pub(crate) const LAST_ROUTER: &str = "last-router";
 pub(crate) const MANIFEST_INVALID: &str = "manifest-invalid";
@@ -47,14 +46,12 @@ pub(crate) const NOTHING_APPLIED: &str = "nothing-applied";
 pub(crate) const OBJECT_IN_USE: &str = "object-in-use";
 pub(crate) const PAGE_SIZE_INVALID: &str = "page-size-invalid";
 pub(crate) const PATH_NOT_ALLOWED: &str = "path-not-allowed";
-pub(crate) const PIPELINE_DISABLED: &str = "pipeline-disabled";
 pub(crate) const PAGE_TOKEN_INVALID: &str = "page-token-invalid";
 pub(crate) const PIPELINE_NOT_IN_MANIFEST: &str = "pipeline-not-in-manifest";
 pub(crate) const PLAN_DIFFERS: &str = "plan-differs";
 pub(crate) const PRIVATE_OBJECT: &str = "private-object";
 pub(crate) const QUESTION_MALFORMED: &str = "question-malformed";
 pub(crate) const RECORD_UNREADABLE: &str = "record-unreadable";
-pub(crate) const RELATIVE_PATH: &str = "relative-path";
 pub(crate) const RESTORE_BUSY: &str = "restore-busy";
 pub(crate) const RESTORE_OVERTAKEN: &str = "restore-overtaken";
 pub(crate) const RESTORE_UNREADABLE: &str = "restore-unreadable";
@@ -62,7 +59,6 @@ pub(crate) const ROUTER_ADDRESS_UNSPECIFIED: &str = "router-address-unspecified"
 pub(crate) const ROUTER_NOT_REACHED: &str = "router-not-reached";
 pub(crate) const ROUTER_UNANSWERED: &str = "router-unanswered";
 pub(crate) const ROUTER_UNREACHABLE: &str = "router-unreachable";
-pub(crate) const ROWS_AGAIN: &str = "rows-again";
 pub(crate) const ROWS_STAY: &str = "rows-stay";
 pub(crate) const SCHEMA_UNREADABLE: &str = "schema-unreadable";
 pub(crate) const SECRET_NOT_ALLOWED: &str = "secret-not-allowed";

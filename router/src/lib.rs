@@ -8,36 +8,36 @@ mod assignment;
 mod background;
 mod codes;
 mod config;
+#[doc(hidden)]
 pub mod control;
 mod controller;
 mod deployment;
+#[doc(hidden)]
 pub mod failed_results;
-pub mod folders;
 mod graph;
 mod graphql;
 mod hub;
 mod input;
-pub mod instances;
 mod isolation;
 mod leadership;
 mod listeners;
+#[doc(hidden)]
 pub mod logs;
-pub mod manifests;
-pub mod migration;
 mod monitor;
 mod network;
 mod node;
 mod reconcile;
-pub mod renamed;
+#[doc(hidden)]
 pub mod rest;
 mod restarts;
 mod run;
 mod runner;
 mod services;
 mod sidecars;
+#[doc(hidden)]
 pub mod standalone;
-pub mod targets;
 #[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
 pub mod testing;
 mod transport;
 
@@ -46,6 +46,8 @@ mod tests;
 
 pub use config::{Config, HttpSettings, Options, RouterComponents, Settings};
 pub use control::Control;
+#[doc(hidden)]
+pub use conveyor_compile::{folders, instances, manifests, migration, renamed, targets};
 pub use conveyor_epoch::Settings as EpochSettings;
 pub use isolation::Isolation;
 #[doc(hidden)]

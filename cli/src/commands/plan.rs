@@ -182,7 +182,7 @@ async fn show(args: &PlanArgs, registry: &Registry) -> Result<bool, Failure> {
         let diff = match &node {
             Some(node) => {
                 let (state, old) = node.known(plan, false).await?;
-                conveyor_router::migration::diff(&node.store, registry, &state, old.as_ref(), plan).await?
+                conveyor_compile::migration::diff(&node.store, registry, &state, old.as_ref(), plan).await?
             }
             None => conveyor_planner::diff(None, plan, registry),
         };

@@ -3,13 +3,13 @@
 use std::fmt;
 use std::sync::Arc;
 
+use conveyor_compile::folders::relative_outputs;
+use conveyor_compile::targets::Targets;
 use conveyor_engine::{Metrics, Summary, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::Plan;
 use conveyor_model::{Clock, Epoch, Error, Life, PipelineId, Result};
 use conveyor_planner::Severity;
-use conveyor_router::folders::relative_outputs;
-use conveyor_router::targets::Targets;
 use conveyor_store::dlq::Era;
 use futures::future::BoxFuture;
 

@@ -1,5 +1,6 @@
 //! The error codes of this crate. They are stable: scripts rely on them.
 
+pub(crate) use conveyor_data_files::codes::{PARTITION_FAILED, PARTITION_VALUE};
 pub(crate) use conveyor_model::codes::*;
 
 pub(crate) const AVRO_CODEC: &str = "avro-codec";
@@ -9,7 +10,6 @@ pub(crate) const CSV_LONG_RECORD: &str = "csv-long-record";
 pub(crate) const DECODER_STUCK: &str = "decoder-stuck";
 pub(crate) const DECOMPRESSION_LIMIT: &str = "decompression-limit";
 pub(crate) const DELTA_TABLE: &str = "delta-table";
-pub(crate) const ENCODE_FAILED: &str = "encode-failed";
 pub(crate) const FILE_VANISHED: &str = "file-vanished";
 pub(crate) const FILES_UNCLEAR: &str = "files-unclear";
 pub(crate) const FOLDER_COLUMNS: &str = "folder-columns";
@@ -22,12 +22,9 @@ pub(crate) const LEDGER_UNWRITABLE: &str = "ledger-unwritable";
 pub(crate) const LOOKUP_ROW: &str = "lookup-row";
 pub(crate) const PART_REFUSED: &str = "part-refused";
 pub(crate) const PART_UNREADABLE: &str = "part-unreadable";
-pub(crate) const PARTITION_FAILED: &str = "partition-failed";
 pub(crate) const PARTITION_NESTED: &str = "partition-nested";
 pub(crate) const PARTITION_REFUSED: &str = "partition-refused";
 pub(crate) const PARTITION_TWICE: &str = "partition-twice";
-pub(crate) const PARTITION_VALUE: &str = "partition-value";
-pub(crate) const PARTITIONS_UNSORTED: &str = "partitions-unsorted";
 pub(crate) const PATH_MISSING: &str = "path-missing";
 pub(crate) const PROJECT_FAILED: &str = "project-failed";
 pub(crate) const READ_STOPPED: &str = "read-stopped";

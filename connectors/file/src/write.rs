@@ -5,10 +5,7 @@ pub(crate) mod config;
 pub(crate) mod encode;
 pub(crate) mod layout;
 mod overflow;
-mod partition;
 pub(crate) mod publish;
-pub(crate) mod reconcile;
-mod spill;
 mod tables;
 pub(crate) mod target;
 
@@ -18,6 +15,8 @@ use arrow::array::RecordBatch;
 use arrow::compute::take_record_batch;
 use async_trait::async_trait;
 use conveyor_connector_sdk::plain::Pace;
+use conveyor_data_files::encode::FLUSH;
+use conveyor_data_files::partition;
 use conveyor_formats::Encoder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Delivery;
@@ -28,14 +27,12 @@ use conveyor_objects::Writer;
 
 use self::config::{SinkConfig, SinkPlan};
 use self::layout::Layout;
-use self::spill::SpillBuffer;
 use self::tables::Tables;
 use self::target::Target;
 use crate::base::store::locate;
 use crate::codes;
+use conveyor_data_files::spill::SpillBuffer;
 
-/// Encoded bytes buffered before they are written to the target.
-const FLUSH: usize = 1 << 20;
 /// Maximum partitions with an open file; rows of the others wait for the end of the epoch.
 const MAX_OPEN: usize = 64;
 /// Memory budget for the overhead of open partition files: the larger it is per file, the fewer are open.

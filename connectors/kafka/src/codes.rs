@@ -1,12 +1,11 @@
 //! The error codes of this crate. They are stable: scripts rely on them.
 
+pub(crate) use conveyor_codecs::codes::{
+    REGISTRY_DENIED, REGISTRY_INCOMPATIBLE, REGISTRY_NO_SUBJECT, REGISTRY_UNREACHABLE, SCHEMA_ID_MISSING,
+};
 pub(crate) use conveyor_model::codes::*;
 
-pub(crate) const AVRO_BROKEN: &str = "avro-broken";
-pub(crate) const DEBEZIUM_EVENT: &str = "debezium-event";
-pub(crate) const DEBEZIUM_UNAVAILABLE: &str = "debezium-unavailable";
 pub(crate) const KAFKA_BATCH: &str = "kafka-batch";
-pub(crate) const KAFKA_COLUMNS: &str = "kafka-columns";
 pub(crate) const KAFKA_COPY_EXPIRES: &str = "kafka-copy-expires";
 pub(crate) const KAFKA_DATA_LOSS: &str = "kafka-data-loss";
 pub(crate) const KAFKA_DENIED: &str = "kafka-denied";
@@ -24,7 +23,6 @@ pub(crate) const KAFKA_POSITION: &str = "kafka-position";
 pub(crate) const KAFKA_PRODUCER_ENDED: &str = "kafka-producer-ended";
 pub(crate) const KAFKA_RECORDS_REFUSED: &str = "kafka-records-refused";
 pub(crate) const KAFKA_REFUSED: &str = "kafka-refused";
-pub(crate) const KAFKA_SETTINGS: &str = "kafka-settings";
 pub(crate) const KAFKA_TIMESTAMP: &str = "kafka-timestamp";
 pub(crate) const KAFKA_TLS: &str = "kafka-tls";
 pub(crate) const KAFKA_TOO_LARGE: &str = "kafka-too-large";
@@ -35,13 +33,4 @@ pub(crate) const KAFKA_TRANSACTION_IN_DOUBT: &str = "kafka-transaction-in-doubt"
 pub(crate) const KAFKA_TRANSACTION_OPEN: &str = "kafka-transaction-open";
 pub(crate) const KAFKA_UNREACHABLE: &str = "kafka-unreachable";
 pub(crate) const KAFKA_VERSION: &str = "kafka-version";
-pub(crate) const PROTOBUF_BROKEN: &str = "protobuf-broken";
-pub(crate) const REGISTRY_ANSWER: &str = "registry-answer";
-pub(crate) const REGISTRY_DENIED: &str = "registry-denied";
-pub(crate) const REGISTRY_INCOMPATIBLE: &str = "registry-incompatible";
-pub(crate) const REGISTRY_NO_SUBJECT: &str = "registry-no-subject";
 pub(crate) const REGISTRY_SCHEMA: &str = "registry-schema";
-pub(crate) const REGISTRY_UNREACHABLE: &str = "registry-unreachable";
-pub(crate) const SCHEMA_ID_MISSING: &str = "schema-id-missing";
-pub(crate) const SCHEMA_ID_UNKNOWN: &str = "schema-id-unknown";
-pub(crate) const SCHEMA_UNUSABLE: &str = "schema-unusable";

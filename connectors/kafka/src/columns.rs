@@ -12,11 +12,6 @@ pub(crate) const PARTITION: &str = "_partition";
 pub(crate) const TIMESTAMP: &str = "_timestamp";
 pub(crate) const HEADERS: &str = "_headers";
 
-/// In a change stream, the time of the commit; null in a snapshot.
-pub(crate) const TIME: &str = "_time";
-/// In a change stream, the columns whose value is unknown.
-pub(crate) const MISSING: &str = "_missing";
-
 /// The members of one header.
 pub(crate) fn header() -> Fields {
     vec![Field::new("key", DataType::Utf8View, true), Field::new("value", DataType::BinaryView, true)].into()

@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub(super) use conveyor_codecs::config::{Envelope, Format, invalid, reveal};
 use conveyor_connector_sdk::oauth::OAuth;
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::tls::Tls;
 use conveyor_model::connector::FieldKind;
-use conveyor_model::secret::{SecretRef, Secrets as _};
+use conveyor_model::secret::SecretRef;
 use conveyor_model::{Error, Result};
-use conveyor_objects::EnvSecrets;
 
-use super::registry::RegistryConfig;
 use super::retry::Retry;
 use super::wire::is_topic_name;
 use crate::codes;
@@ -107,20 +106,6 @@ pub(super) enum Mechanism {
     Bearer,
     #[setting(name = "AWS_MSK_IAM")]
     MskIam,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
-pub(super) enum Format {
-    Json,
-    Avro,
-    Protobuf,
-    Raw,
-    Record,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
-pub(super) enum Envelope {
-    Debezium,
 }
 
 /// The client properties that a manifest may set.
@@ -230,36 +215,8 @@ impl Connection {
     }
 
     pub(super) fn retry(&self) -> Retry {
-        Retry::new(self.retry_timeout.as_millis() as u64)
+        crate::retry::within(self.retry_timeout)
     }
-}
-
-impl Format {
-    pub(super) fn has_schemas(self) -> bool {
-        matches!(self, Self::Avro | Self::Protobuf)
-    }
-
-    /// Whether a value is the bytes of one column.
-    pub(super) fn is_raw(self) -> bool {
-        matches!(self, Self::Raw | Self::Record)
-    }
-
-    pub(super) fn check(self, registry: Option<&RegistryConfig>, envelope: Option<Envelope>) -> Result<()> {
-        if envelope.is_some() && !matches!(self, Self::Json | Self::Avro) {
-            return Err(invalid("`envelope` needs JSON or Avro").help("set `format` to `json` or `avro`"));
-        }
-        match registry {
-            Some(registry) => registry.check(),
-            None if self.has_schemas() => {
-                Err(invalid("Avro and Protobuf need a schema registry").help("add `registry: {url: …}`"))
-            }
-            None => Ok(()),
-        }
-    }
-}
-
-pub(super) fn invalid(message: impl Into<String>) -> Error {
-    Error::bad_input(codes::KAFKA_SETTINGS, message)
 }
 
 pub(super) fn check_topic(name: &str) -> Result<()> {
@@ -273,10 +230,4 @@ pub(super) fn check_topic(name: &str) -> Result<()> {
 pub(super) fn topic_missing(name: &str) -> Error {
     Error::bad_input(codes::KAFKA_TOPIC_MISSING, format!("there is no topic `{name}`"))
         .help("check its name and `brokers`, or create it")
-}
-
-/// Resolves a secret's current value.
-pub(super) fn reveal(secret: &SecretRef) -> Result<String> {
-    String::from_utf8(EnvSecrets.resolve(secret)?)
-        .map_err(|_| invalid("a secret is not UTF-8").help("store it as text"))
 }

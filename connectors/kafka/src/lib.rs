@@ -8,12 +8,9 @@ mod columns;
 mod config;
 mod datasets;
 mod names;
-mod registry;
 mod retry;
 mod sink;
 mod source;
-mod values;
-mod varint;
 mod wire;
 
 use conveyor_model::connector::Registry;

@@ -29,9 +29,9 @@ use self::config::SinkConfig;
 use self::ledger::Ledger;
 use self::target::Target;
 use super::config::{Format, invalid};
-use super::registry::Registry;
 use super::retry::retry_until_ready;
 use super::wire::Producer;
+use conveyor_codecs::registry::Registry;
 
 /// Writes Kafka topics.
 pub struct KafkaSink;

@@ -30,6 +30,7 @@ use std::time::Duration;
 use arrow::array::{ArrayRef, Int64Array};
 use arrow::datatypes::{Field, FieldRef};
 use conveyor_connector_sdk::settings::Settings;
+pub(super) use conveyor_model::changes::{CHANGE, LSN, MISSING, SEQ, TABLE, TIME};
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::DiscoverRequest;
@@ -53,14 +54,6 @@ use super::types::{self, Builtin, Type};
 use crate::codes;
 use crate::layout::Phase;
 
-/// `insert`, `update`, `delete` or `truncate`.
-pub(super) const CHANGE: &str = "_change";
-pub(super) const TABLE: &str = "_table";
-pub(super) const SEQ: &str = "_seq";
-const LSN: &str = "_lsn";
-const TIME: &str = "_time";
-/// Names of the columns whose value is not known.
-pub(super) const MISSING: &str = "_missing";
 /// Columns that the plan does not have, as a JSON object.
 pub(super) const EXTRA: &str = "_extra";
 

@@ -10,18 +10,19 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use conveyor_connector_sdk::retry::Retry;
 use conveyor_connector_sdk::settings::{Setting, Settings};
 use conveyor_connector_sdk::tls::Tls;
 use conveyor_model::connector::FieldKind;
 use conveyor_model::hash::fnv1a;
-use conveyor_model::retry::{RetryPolicy, jitter_seed};
+use conveyor_model::retry::RetryPolicy;
 use conveyor_model::secret::{SecretPlace, SecretRef, Secrets as _};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Error, Kind, Result};
 use conveyor_objects::EnvSecrets;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 pub(super) use self::logged_in::LoggedIn;
 pub(super) use self::login::Login;
@@ -253,30 +254,20 @@ const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(100), Duration
 
 /// Retry state since the last success.
 #[derive(Default)]
-pub(super) struct Outage {
-    since: Option<Instant>,
-    tries: u32,
-}
+pub(super) struct Outage(Option<Retry>);
 
 impl Outage {
     /// The backoff before the next attempt, or the error if it is permanent or `retryTimeout` has elapsed.
     pub(super) fn pause(&mut self, server: &Server, error: Error) -> Result<Duration> {
-        let limit = server.settings.retry_timeout;
-        if error.kind() != Kind::Unavailable || self.since.get_or_insert_with(Instant::now).elapsed() >= limit
-        {
-            return Err(error);
-        }
-        self.tries += 1;
-        if self.tries.is_power_of_two() {
-            tracing::warn!(%error, try_number = self.tries, "will try again");
-        }
-        server.waits(&error);
-        Ok(RETRY.with_jitter(jitter_seed()).delay(self.tries - 1))
+        let retry =
+            self.0.get_or_insert_with(|| Retry::new(RETRY, server.settings.retry_timeout, Duration::ZERO));
+        let why = error.to_string();
+        retry.after(error).inspect(|_| server.waits(why))
     }
 
     /// Records a success.
     pub(super) fn end(&mut self, server: &Server) {
-        if std::mem::take(self).since.is_some() {
+        if self.0.take().is_some() {
             server.proceeds();
         }
     }

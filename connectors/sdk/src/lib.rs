@@ -10,6 +10,7 @@ pub mod conformance;
 pub mod oauth;
 pub mod plain;
 pub mod reread;
+pub mod retry;
 pub mod settings;
 pub mod staged;
 pub mod tables;
@@ -17,3 +18,4 @@ pub mod tables;
 pub mod tls;
 
 pub use conveyor_model::typed;
+pub use {conveyor_formats as formats, conveyor_model as model};

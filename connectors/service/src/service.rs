@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conveyor_connector_sdk::retry;
 use conveyor_model::retry::RetryPolicy;
 use conveyor_model::secret::Secrets as _;
 use conveyor_model::transform::Limits;
@@ -104,7 +105,7 @@ impl Outage {
         if self.failures == 0 || error.kind() != Kind::Unavailable {
             self.waiting.begin(&error);
         }
-        tokio::time::sleep(RETRY.delay(self.failures)).await;
+        retry::pause(RETRY, self.failures).await;
         self.failures = self.failures.saturating_add(1);
     }
 }

@@ -15,7 +15,7 @@ use conveyor_model::progress::Progress;
 use conveyor_model::{Batch, Epoch, Frame, NodeId, Origin, Result, Watermark};
 
 use super::fan_out::OutEdge;
-use crate::operators::aggregate::Combiner;
+use crate::operators::Combiner;
 use crate::topology;
 
 /// The rows that a batch counts as: a partial row stands for several.

@@ -17,11 +17,11 @@ use conveyor_model::{Batch, Frame, NodeId, Origin, RowRef};
 
 use crate::dead_letter_rows::carries_dead_letters;
 use crate::operators::expands;
+use crate::operators::labels::START;
+pub(crate) use crate::operators::labels::plain;
 use crate::partition::hash_key;
 use crate::topology::reaches;
 
-/// Starts a label.
-pub(crate) const START: char = '\u{1f}';
 /// In a label, precedes the number of the row.
 const ROW: char = '.';
 
@@ -97,11 +97,6 @@ impl Labels {
             None => inlet,
         }
     }
-}
-
-/// A split without its labels.
-pub(crate) fn plain(split: &str) -> &str {
-    split.split_once(START).map_or(split, |(plain, _)| plain)
 }
 
 /// The rows with the splits that they were read from, as dead letters name them. A row whose label has a number gets a

@@ -1,7 +1,7 @@
 //! Late rows, marks and watermarks of one source subtask.
 
 use arrow::array::TimestampMicrosecondArray;
-use arrow::datatypes::{Field, Schema};
+use arrow::datatypes::{DataType, Field, Schema, TimeUnit};
 use conveyor_model::Position;
 use conveyor_model::plan::Late;
 use proptest::prelude::*;

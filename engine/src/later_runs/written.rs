@@ -18,7 +18,7 @@ use conveyor_model::{Batch, Error, Result, Watermark};
 
 use crate::member::Portion;
 use crate::operator::{BuildContext, Emitter, Operator, StepInfo};
-use crate::operators::layout::kernel;
+use crate::operators::kernel;
 use crate::partition::{KeyEncoder, hash_key};
 use crate::state::{Changes, StateKind, StepState, ValueKey};
 use crate::{codes, publish};

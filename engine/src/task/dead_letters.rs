@@ -17,9 +17,9 @@ use super::uncommitted::add_codes;
 use crate::edge::fan_out::FanOut;
 use crate::edge::labels;
 use crate::error_ratio::{FailureCount, Record, record, records};
-use crate::event_time::times;
 use crate::metrics::NodeMetrics;
 use crate::operator::{Failed, StepInfo};
+use crate::operators::time_reader::times;
 use crate::{codes, dead_letter_rows};
 
 /// Characters of a row that an error shows.

@@ -2,7 +2,7 @@
 
 mod book;
 mod card;
-#[expect(unreachable_pub, reason = "CONTRIBUTING.md shows this file as the root of a crate")]
+#[expect(unreachable_pub, reason = "this file is copied to be the root of a crate")]
 mod counter;
 mod vcard;
 

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, FieldRef, Schema, SchemaRef};
 use conveyor_model::step::NamedExpr;
-use datafusion_sql::sqlparser::ast::{self, VisitMut, VisitorMut};
+use conveyor_sql::walk::{self, Walk};
+use datafusion_sql::sqlparser::ast::{self, VisitorMut};
 
 pub(crate) use call::is_aggregate;
 pub use call::{AggregateCall, AggregateFunction};
@@ -61,7 +62,7 @@ impl Aggregates {
         let sql = entry.expr.as_str();
         let mut tree = parse::expression(sql)?;
         let mut split = Split { sql, input, calls: &mut self.calls };
-        if let ControlFlow::Break(error) = tree.visit(&mut split) {
+        if let ControlFlow::Break(error) = tree.rewrite(&mut split) {
             return Err(error);
         }
         let calls = self.calls.iter().enumerate();
@@ -143,7 +144,7 @@ fn explain(error: ExprError, tree: &ast::Expr, sql: &str, input: &Schema, group:
     let Some(name) = error.message.split('`').nth(1) else { return error };
     match error.code {
         codes::UNKNOWN_COLUMN if input.column_with_name(name).is_some() => {
-            let place = ast::visit_expressions(tree, |node| match node {
+            let place = walk::find(tree, |node| match node {
                 ast::Expr::Identifier(found) if found.value == name => ControlFlow::Break(offset(sql, found)),
                 _ => ControlFlow::Continue(()),
             });

@@ -16,11 +16,10 @@ use datafusion_expr::{Cast, Expr as Logical, ExprSchemable, Operator, lit};
 use datafusion_optimizer::simplify_expressions::ExprSimplifier;
 use datafusion_physical_expr::expressions::{self, BinaryExpr, Literal, NegativeExpr};
 use datafusion_physical_expr::{PhysicalExpr, create_physical_expr};
-use datafusion_sql::planner::SqlToRel;
 use datafusion_sql::sqlparser::ast;
 
 use crate::error::ExprError;
-use crate::functions::{CONFIG, Functions, check_stable, parser_options};
+use crate::functions::{CONFIG, check_stable, planner};
 use crate::numbers::Numbers;
 use crate::{bounded, codes, fence, lints, pattern, workarounds, zones};
 
@@ -46,14 +45,12 @@ pub(crate) struct Compiled {
 
 /// Types a syntax tree over the columns of `input`.
 pub(crate) fn logical(mut tree: ast::Expr, sql: &str, input: &SchemaRef) -> Result<Logical, ExprError> {
-    let functions = Functions::new(input);
+    let functions = planner(input);
     let numbers = Numbers::take(&mut tree)?;
     let schema = df_schema(input, sql)?;
-    let planned = SqlToRel::new_with_options(&functions, parser_options())
-        .sql_to_expr(tree, &schema, &mut numbers.context())
-        .map_err(|e| {
-            functions.unknown_function(sql).unwrap_or_else(|| ExprError::planning(&e, sql, input))
-        })?;
+    let planned = functions.expression(tree, &schema, &mut numbers.context()).map_err(|e| {
+        functions.unknown_function(sql).unwrap_or_else(|| ExprError::planning(&e, sql, input))
+    })?;
     settled(planned, &numbers, sql, input)
 }
 

@@ -1,29 +1,17 @@
-//! The functions and planning rules that a row expression may use.
+//! The scalar functions and planning rules of row expressions.
 
 use std::collections::HashMap;
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock};
 
-use arrow_schema::{DataType, SchemaRef};
-use datafusion_common::config::ConfigOptions;
-use datafusion_common::{Result, TableReference, plan_err};
-use datafusion_expr::logical_plan::builder::LogicalTableSource;
-use datafusion_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
-use datafusion_expr::{AggregateUDF, HigherOrderUDF, ScalarUDF, TableSource, Volatility, WindowUDF};
+use arrow_schema::SchemaRef;
+pub(crate) use conveyor_sql::functions::{CONFIG, OVER_ROWS, check_stable};
+use conveyor_sql::functions::{Functions, HIGHER_ORDER};
+use datafusion_expr::ScalarUDF;
 use datafusion_functions as functions;
-use datafusion_functions_aggregate as functions_aggregate;
 use datafusion_functions_nested as functions_nested;
-use datafusion_functions_window as functions_window;
-use datafusion_sql::planner::ParserOptions;
 
-use crate::error::{ExprError, nearest};
-use crate::parse::offset_of_word;
+use crate::json::operators::Planner;
 use crate::times::Types;
-use crate::{codes, equivalents};
-
-const REFERENCE: &str = "https://datafusion.apache.org/user-guide/sql/scalar_functions.html";
-
-/// The name of the one table in a stateless SELECT.
-pub(crate) const INPUT: &str = "input";
 
 static SCALARS: LazyLock<HashMap<String, Arc<ScalarUDF>>> = LazyLock::new(|| {
     let all = functions::all_default_functions()
@@ -40,178 +28,26 @@ static SCALARS: LazyLock<HashMap<String, Arc<ScalarUDF>>> = LazyLock::new(|| {
     map
 });
 
-static HIGHER_ORDER: LazyLock<HashMap<String, Arc<HigherOrderUDF>>> = LazyLock::new(|| {
-    let all = functions_nested::all_default_higher_order_functions();
-    all.into_iter().map(|function| (function.name().to_owned(), function)).collect()
-});
-
-/// Names that a row expression cannot use because they span several rows.
-pub(crate) static OVER_ROWS: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let aggregates = functions_aggregate::all_default_aggregate_functions();
-    let windows = functions_window::all_default_window_functions();
-    let aggregates = aggregates.iter().flat_map(|f| f.aliases().iter().cloned().chain([f.name().to_owned()]));
-    let windows = windows.iter().flat_map(|f| f.aliases().iter().cloned().chain([f.name().to_owned()]));
-    aggregates.chain(windows).collect()
-});
-
-pub(crate) static CONFIG: LazyLock<Arc<ConfigOptions>> = LazyLock::new(|| {
-    let mut config = ConfigOptions::default();
-    config.sql_parser.enable_ident_normalization = false;
-    Arc::new(config)
-});
-
-/// How text becomes an expression: names keep their case.
-pub(crate) fn parser_options() -> ParserOptions {
-    ParserOptions::from(&CONFIG.sql_parser)
+/// The planner of SQL over these columns.
+pub(crate) fn planner(input: &SchemaRef) -> Functions {
+    Functions::new(input, &SCALARS, Arc::new(Planner), Arc::new(Types))
 }
 
-/// Resolves functions for the planner and remembers the one it could not find.
-pub(crate) struct Functions {
-    planners: Vec<Arc<dyn ExprPlanner>>,
-    input: SchemaRef,
-    unknown: Mutex<Option<String>>,
-}
-
-impl Functions {
-    pub(crate) fn new(input: &SchemaRef) -> Self {
-        let planners: Vec<Arc<dyn ExprPlanner>> = vec![
-            Arc::new(functions::core::planner::CoreFunctionPlanner::default()),
-            Arc::new(functions_nested::planner::NestedFunctionPlanner),
-            Arc::new(functions_nested::planner::FieldAccessPlanner),
-            Arc::new(functions::datetime::planner::DatetimeFunctionPlanner),
-            Arc::new(functions::unicode::planner::UnicodeFunctionPlanner),
-            Arc::new(crate::json::operators::Planner),
-        ];
-        Self { planners, input: Arc::clone(input), unknown: Mutex::new(None) }
-    }
-
-    /// The error for the function that was asked for and not found, if there was one.
-    pub(crate) fn unknown_function(&self, sql: &str) -> Option<ExprError> {
-        let name = self.unknown.lock().ok()?.take()?;
-        let at = offset_of_word(sql, &name);
-        if OVER_ROWS.contains(&name) {
-            let error = ExprError::new(
-                codes::AGGREGATE,
-                format!("`{name}` works on many rows, but an expression works on one"),
-            );
-            return Some(
-                error.at(at).help("aggregates belong in an `aggregate` step, or in SELECT or HAVING of a `sql` step; the step `top` ranks rows"),
-            );
-        }
-        // Some SQL keywords are function calls without parentheses.
-        let behind = at.and_then(|at| sql.get(at + name.len()..)).unwrap_or_default();
-        if !behind.trim_start().starts_with('(')
-            && let Some(column) = self.input.fields().iter().find(|f| f.name().eq_ignore_ascii_case(&name))
-        {
-            let column = column.name();
-            let why = format!("`{name}` is read as an SQL function here, not as the column `{column}`");
-            return Some(
-                ExprError::new(codes::UNKNOWN_FUNCTION, why)
-                    .at(at)
-                    .help(format!("write \"{column}\" with its quotes")),
-            );
-        }
-        let error = ExprError::new(codes::UNKNOWN_FUNCTION, format!("there is no function `{name}`")).at(at);
-        let names = SCALARS.keys().chain(HIGHER_ORDER.keys()).map(String::as_str);
-        // The map's order is random; sort so that ties give the same suggestion.
-        let mut names: Vec<_> = names.collect();
-        names.sort_unstable();
-        Some(match (equivalents::function(&name), nearest(&name, names)) {
-            (Some(form), _) => error.help(format!("write {form}")),
-            (None, Some(near)) => error.help(format!("did you mean `{near}`?")),
-            (None, None) => error.help(format!("{REFERENCE} lists the functions")),
-        })
-    }
-}
-
-/// Refuses a function whose result is not determined by its arguments.
-pub(crate) fn check_stable(function: &ScalarUDF, sql: &str) -> Result<(), ExprError> {
-    let clocks = ["now", "current_timestamp", "current_date", "current_time", "today"];
-    let volatile = function.signature().volatility == Volatility::Volatile;
-    if !volatile && !clocks.contains(&function.name()) {
-        return Ok(());
-    }
-    let name = function.name();
-    let aliases = function.aliases().iter().map(String::as_str);
-    let at = [name].into_iter().chain(aliases).find_map(|name| offset_of_word(sql, name));
-    Err(ExprError::new(
-        codes::NOT_DETERMINISTIC,
-        format!("`{name}` would give a different result when the row is read again"),
-    )
-    .at(at)
-    .help(match name {
-        "input_file_name" => {
-            "set `nameColumn: file` or `pathColumn: file` on the file source, and use that column"
-        }
-        _ => "results must be the same after a restart and in a replay: take the value from the data",
-    }))
-}
-
-impl ContextProvider for Functions {
-    fn get_table_source(&self, name: TableReference) -> Result<Arc<dyn TableSource>> {
-        match name {
-            TableReference::Bare { table } if table.eq_ignore_ascii_case(INPUT) => {
-                Ok(Arc::new(LogicalTableSource::new(Arc::clone(&self.input))))
-            }
-            other => plan_err!("there is no table `{other}`: the rows are in the table `{INPUT}`"),
-        }
-    }
-
-    fn get_expr_planners(&self) -> &[Arc<dyn ExprPlanner>] {
-        &self.planners
-    }
-
-    fn get_type_planner(&self) -> Option<Arc<dyn TypePlanner>> {
-        Some(Arc::new(Types))
-    }
-
-    fn get_function_meta(&self, name: &str) -> Option<Arc<ScalarUDF>> {
-        let name = name.to_lowercase();
-        let found = SCALARS.get(&name).cloned();
-        if found.is_none()
-            && !HIGHER_ORDER.contains_key(&name)
-            && let Ok(mut unknown) = self.unknown.lock()
-        {
-            *unknown = Some(name);
-        }
-        found
-    }
-
-    fn get_higher_order_meta(&self, name: &str) -> Option<Arc<HigherOrderUDF>> {
-        HIGHER_ORDER.get(&name.to_lowercase()).cloned()
-    }
-
-    fn get_aggregate_meta(&self, _name: &str) -> Option<Arc<AggregateUDF>> {
-        None
-    }
-
-    fn get_window_meta(&self, _name: &str) -> Option<Arc<WindowUDF>> {
-        None
-    }
-
-    fn get_variable_type(&self, _names: &[String]) -> Option<DataType> {
-        None
-    }
-
-    fn options(&self) -> &ConfigOptions {
-        &CONFIG
-    }
-
-    fn udf_names(&self) -> Vec<String> {
-        SCALARS.keys().cloned().collect()
-    }
-
-    fn higher_order_function_names(&self) -> Vec<String> {
-        HIGHER_ORDER.keys().cloned().collect()
-    }
-
-    fn udaf_names(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    fn udwf_names(&self) -> Vec<String> {
-        Vec::new()
-    }
+/// The family, call syntax and other names of each function that an expression may call, for the reference.
+#[doc(hidden)]
+pub fn function_list() -> Vec<(&'static str, String, Vec<String>)> {
+    let scalars = SCALARS.iter().filter(|(name, of)| *name == of.name() && check_stable(of, "").is_ok());
+    let scalars = scalars.map(|(name, of)| (name, of.documentation(), of.aliases()));
+    let all = scalars.chain(HIGHER_ORDER.iter().map(|(name, of)| (name, of.documentation(), &[][..])));
+    all.map(|(name, docs, aliases)| {
+        let syntax = docs.map(|docs| &docs.syntax_example).filter(|syntax| syntax.starts_with(name.as_str()));
+        (
+            docs.map_or("Other Functions", |docs| docs.doc_section.label),
+            syntax.unwrap_or(name).clone(),
+            aliases.to_vec(),
+        )
+    })
+    .collect()
 }
 
 #[cfg(test)]

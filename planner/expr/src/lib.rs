@@ -25,15 +25,12 @@ mod compile;
 mod concat;
 mod days;
 mod digits;
-mod equivalents;
-mod error;
 mod exact;
 mod expr;
 mod fence;
 mod functions;
 mod growth;
 mod guard;
-mod hints;
 mod json;
 pub mod keys;
 mod lints;
@@ -42,17 +39,19 @@ mod maps;
 mod narrow;
 mod numbers;
 mod order;
-mod parse;
 mod pattern;
 mod pushdown;
 #[cfg(feature = "query")]
 mod query;
-mod restricted;
 mod select;
 mod size;
+#[cfg(test)]
+mod tests;
 mod times;
 mod workarounds;
 mod zones;
+
+use conveyor_sql::{error, parse, restricted};
 
 pub use aggregates::{AggregateCall, AggregateFunction, Aggregates, PARTIAL_PANE, PARTIAL_ROWS};
 pub use bounded::TooMuch;
@@ -60,6 +59,7 @@ pub use cast::{can_cast, cast};
 pub use codes::{MEMORY_EXHAUSTED, OVERFLOW, QUERY_FAILED};
 pub use error::{ExprError, nearest};
 pub use expr::{Evaluated, Expr};
+pub use functions::function_list;
 pub use json::uses_json;
 pub use lints::number_as_time;
 #[cfg(feature = "query")]

@@ -12,6 +12,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field};
+use conveyor_sql::walk::Walk;
 use datafusion_common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion_common::{DFSchema, Result, ScalarValue};
 use datafusion_expr::expr::{Between, InList, ScalarFunction};
@@ -20,7 +21,7 @@ use datafusion_expr::utils::{conjunction, disjunction};
 use datafusion_expr::{BinaryExpr, Case, Cast, Expr as Logical, ExprSchemable, Operator, binary_expr};
 use datafusion_optimizer::simplify_expressions::ExprSimplifier;
 use datafusion_sql::planner::PlannerContext;
-use datafusion_sql::sqlparser::ast::{Expr as Tree, Value, VisitMut, VisitorMut};
+use datafusion_sql::sqlparser::ast::{Expr as Tree, Value, VisitorMut};
 
 use crate::error::ExprError;
 use crate::exact::{Number, always, never};
@@ -79,9 +80,9 @@ impl VisitorMut for Taking {
 
 impl Numbers {
     /// Takes the numbers out of a syntax tree.
-    pub(crate) fn take(tree: &mut impl VisitMut) -> std::result::Result<Numbers, ExprError> {
+    pub(crate) fn take(tree: &mut impl Walk) -> std::result::Result<Numbers, ExprError> {
         let mut taking = Taking::default();
-        match tree.visit(&mut taking) {
+        match tree.rewrite(&mut taking) {
             ControlFlow::Break(error) => Err(error),
             ControlFlow::Continue(()) => Ok(taking.numbers),
         }

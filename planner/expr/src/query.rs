@@ -17,6 +17,7 @@ use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::PartitionStream;
 use datafusion::prelude::{SessionConfig, SessionContext};
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
 pub use self::restricted::restricted_query;
@@ -37,30 +38,34 @@ type Rows = BoxStream<'static, Result<RecordBatch, Error>>;
 /// # Errors
 /// If the text is not one query that only reads, or does not fit the tables. While streaming: what a table's stream
 /// gave, `memory-exhausted`, or `query-failed` for a value that an expression cannot take.
-pub async fn query(
+pub fn query(
     sql: &str,
     tables: Vec<(String, SchemaRef, Rows)>,
     memory_limit_bytes: usize,
-) -> Result<(SchemaRef, Rows), ExprError> {
-    let columns: Vec<_> = tables.iter().flat_map(|(_, schema, _)| schema.fields().iter().cloned()).collect();
-    let columns = Schema::new(columns);
-    let planning = |e: DataFusionError| ExprError::planning(&e, sql, &columns);
+) -> BoxFuture<'_, Result<(SchemaRef, Rows), ExprError>> {
+    // Boxed, or each crate that awaits it would compile the SQL planner again.
+    Box::pin(async move {
+        let columns: Vec<_> =
+            tables.iter().flat_map(|(_, schema, _)| schema.fields().iter().cloned()).collect();
+        let columns = Schema::new(columns);
+        let planning = |e: DataFusionError| ExprError::planning(&e, sql, &columns);
 
-    let runtime = RuntimeEnvBuilder::new().with_memory_limit(memory_limit_bytes, 1.0);
-    let context = session(tables, runtime, BATCH_ROWS).await.map_err(planning)?;
-    let read_only =
-        SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
-    let frame = context.sql_with_options(sql, read_only).await.map_err(|error| {
-        let made = planning(error);
-        if made.message.contains("not supported: ") || made.message.contains("not allowed") {
-            return ExprError::new(codes::READ_ONLY, made.message)
-                .help("only read-only queries are possible here");
-        }
-        made
-    })?;
-    let stream = frame.execute_stream().await.map_err(planning)?;
-    let schema = stream.schema();
-    Ok((schema, stream.map(move |rows| rows.map_err(|e| running(e, memory_limit_bytes))).boxed()))
+        let runtime = RuntimeEnvBuilder::new().with_memory_limit(memory_limit_bytes, 1.0);
+        let context = session(tables, runtime, BATCH_ROWS).await.map_err(planning)?;
+        let read_only =
+            SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
+        let frame = context.sql_with_options(sql, read_only).await.map_err(|error| {
+            let made = planning(error);
+            if made.message.contains("not supported: ") || made.message.contains("not allowed") {
+                return ExprError::new(codes::READ_ONLY, made.message)
+                    .help("only read-only queries are possible here");
+            }
+            made
+        })?;
+        let stream = frame.execute_stream().await.map_err(planning)?;
+        let schema = stream.schema();
+        Ok((schema, stream.map(move |rows| rows.map_err(|e| running(e, memory_limit_bytes))).boxed()))
+    })
 }
 
 /// A session with these tables, read in batches of at most `batch_rows` rows.

@@ -12,10 +12,9 @@ use conveyor_model::credit::column_cost;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::types::type_name;
 use datafusion_expr::{Expr as Logical, LogicalPlan};
-use datafusion_sql::planner::SqlToRel;
 use datafusion_sql::sqlparser::ast::{
     Expr as Tree, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, Query, SelectItem,
-    SetExpr, Statement, TableFactor,
+    SetExpr, TableFactor,
 };
 
 pub use self::grouped::{GroupedSelect, Groups};
@@ -23,7 +22,7 @@ use crate::bounded::MAX_TOGETHER;
 use crate::compile::settled;
 use crate::error::ExprError;
 use crate::expr::Expr;
-use crate::functions::{Functions, parser_options};
+use crate::functions::planner;
 use crate::numbers::Numbers;
 use crate::size::sizes;
 use crate::{codes, parse};
@@ -69,12 +68,10 @@ impl Select {
         let mut query = parse::select(text)?;
         let unnest_name = prepare(&mut query, text)?;
         let numbers = Numbers::take(&mut query)?;
-        let functions = Functions::new(input);
-        let plan = SqlToRel::new_with_options(&functions, parser_options())
-            .sql_statement_to_plan_with_context(Statement::Query(query), &mut numbers.context())
-            .map_err(|e| {
-                functions.unknown_function(text).unwrap_or_else(|| ExprError::planning(&e, text, input))
-            })?;
+        let functions = planner(input);
+        let plan = functions.query(query, &mut numbers.context()).map_err(|e| {
+            functions.unknown_function(text).unwrap_or_else(|| ExprError::planning(&e, text, input))
+        })?;
         let LogicalPlan::Projection(projection) = plan else { return Err(refused("this form of query")) };
         let condition = match projection.input.as_ref() {
             LogicalPlan::Filter(filter) => {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_expr::Expr;
+use conveyor_model::changes::{CHANGE, LSN, SEQ, TABLE};
 use conveyor_model::plan::{DEAD_LETTERS, Edge, Node, NodeInput, Plan};
 use conveyor_model::predicate::{Comparison, Condition, Literal};
 use conveyor_model::replica::{INSERTS_ONLY, applies_changes, unchanged_columns};
@@ -20,11 +21,8 @@ use crate::steps::windowed::Windowed;
 /// Ends the id of the step that [`guard`] adds. It changes no rows, so it is no edit.
 pub(crate) const GUARD: &str = ".inserts-only";
 
-const CHANGE: &str = "_change";
-const TABLE: &str = "_table";
-
 /// A step that computes with one of these treats changes as events on purpose.
-const EVENT_COLUMNS: [&str; 3] = [CHANGE, "_seq", "_lsn"];
+const EVENT_COLUMNS: [&str; 3] = [CHANGE, SEQ, LSN];
 
 /// Conditions on `_table` that must all hold, in SQL.
 type Tables = BTreeSet<String>;
@@ -35,7 +33,7 @@ pub(super) fn is_stream(vertex: &Vertex, graph: &Graph, catalog: &Catalog) -> bo
     let Some(def) = &graph.sources[source].connector else { return false };
     catalog.registry.sources.get(def.name.as_str()).is_some_and(|connector| match connector.replica() {
         Some(replica) => replica.reads_changes(&def.config),
-        None => connector.states_columns() && vertex.schema.index_of("_lsn").is_ok(),
+        None => connector.states_columns() && vertex.schema.index_of(LSN).is_ok(),
     })
 }
 

@@ -22,7 +22,7 @@ fn an_extension_is_planned_for_the_engine() {
     assert_eq!(plan.format, EXTENSIONS, "programs without extensions refuse it");
     assert_eq!(newer(&plan, &registry())[0].setting, "example");
     let stored = serde_json::to_string(&plan).unwrap() + "\n";
-    expect_file!["../../../engine/src/operators/tests/example-plan.json"].assert_eq(&stored);
+    expect_file!["../../../engine/src/tests/example-plan.json"].assert_eq(&stored);
 }
 
 #[test]
@@ -59,9 +59,4 @@ fn edits_are_shown_by_keyword_even_if_the_step_is_unknown() {
 fn keywords_are_unique() {
     let keywords: std::collections::BTreeSet<_> = super::KINDS.iter().map(|kind| kind.key.name).collect();
     assert_eq!(keywords.len(), super::KINDS.len());
-}
-
-#[test]
-fn the_guide_shows_this_step() {
-    assert!(include_str!("../../../CONTRIBUTING.md").contains(include_str!("tests/example.rs")));
 }

@@ -21,6 +21,7 @@ use super::schemas::Known;
 use super::{Backend, Control, refused, stale, unknown};
 use crate::manifests::{self, Failure, Selection};
 use crate::migration;
+pub use crate::migration::Accept;
 use crate::reconcile::is_untried;
 use crate::{codes, folders, renamed};
 
@@ -46,15 +47,6 @@ pub struct PlanProposal {
     pub summary: String,
     /// Warnings.
     pub warnings: Vec<Diagnostic>,
-}
-
-/// The losses that the user has accepted.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Accept {
-    /// State that the changed plan cannot reuse may be lost.
-    pub state_loss: bool,
-    /// Progress is discarded; published output stays.
-    pub reset: bool,
 }
 
 /// What is to be applied.
@@ -134,8 +126,9 @@ impl Control {
         }
         let stored = self.stored().await?;
         let known = Known { stored: &stored, applied: schemas };
+        let resolve = |objects: &mut conveyor_planner::Objects| known.resolve(objects);
         let loaded = manifests::compile_in(
-            (!self.is_standalone()).then_some(known),
+            (!self.is_standalone()).then_some(&resolve as _),
             documents,
             &selection,
             &self.0.registry,

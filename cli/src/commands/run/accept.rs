@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use conveyor_compile::targets::{self, Targets};
+use conveyor_compile::{instances, migration, renamed};
 use conveyor_engine::{Summary, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Outcome, PipelineState};
@@ -12,8 +14,6 @@ use conveyor_model::sink::Holdings;
 use conveyor_model::{Clock, Error, PipelineId, Result};
 use conveyor_planner::{Diagnostic, ObjectKind, StateVerdict};
 use conveyor_router::control::Accept;
-use conveyor_router::targets::{self, Targets};
-use conveyor_router::{instances, migration, renamed};
 use futures::future::join_all;
 
 use super::stale_targets;

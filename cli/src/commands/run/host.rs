@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use conveyor_api::status::SidecarStatus;
+use conveyor_compile::manifests::Selection;
 use conveyor_control::RowService;
 use conveyor_engine::{EpochSnapshot, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::{Clock as _, Incarnation, PipelineId, Result};
-use conveyor_router::manifests::Selection;
 use conveyor_router::standalone::{Host, MemberMetrics};
 use conveyor_sidecar::heartbeat::{self, CpuMeter};
 use parking_lot::Mutex;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use conveyor_compile::targets::Targets;
 use conveyor_model::log::PipelineState;
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{NodeOutput, Plan};
 use conveyor_model::{Epoch, Error, Result};
-use conveyor_router::targets::Targets;
 
 use crate::codes;
 use crate::node::Node;

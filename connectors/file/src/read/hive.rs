@@ -12,6 +12,7 @@ use arrow::compute::{cast, take};
 use arrow::datatypes::{FieldRef, Schema, SchemaRef};
 use async_trait::async_trait;
 use bytes::Bytes;
+use conveyor_data_files::partition::NULL;
 use conveyor_formats::convert::typed;
 use conveyor_formats::predicate::evaluate;
 use conveyor_formats::read::{Piece, ReadRequest};
@@ -26,9 +27,6 @@ use crate::base::file_columns::FileColumns;
 use crate::base::listing::is_pattern;
 use crate::base::store::{local, unescape};
 use crate::codes;
-
-/// The folder value for null and, as in Hive, for empty text.
-pub(crate) const NULL: &str = "__HIVE_DEFAULT_PARTITION__";
 
 /// Begins the line before a rejected record that has its file's modification time.
 const MODIFIED: &str = "\u{feff}#modified ";

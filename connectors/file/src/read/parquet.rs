@@ -1,13 +1,6 @@
 //! Reads Parquet with projection, row group and page pruning, and exact row filtering. A row's position is
 //! its index in the file.
 
-mod hints;
-pub(crate) mod intervals;
-mod legacy;
-mod pages;
-mod prune;
-mod thrift;
-
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -17,6 +10,7 @@ use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use arrow::error::ArrowError;
 use async_trait::async_trait;
 use bytes::Bytes;
+use conveyor_data_files::parquet::{PAGE_BYTES, hints, intervals, legacy, pages, prune};
 use conveyor_formats::columnar::{Columns, ROW};
 use conveyor_formats::convert::{Meaning, canonical_field};
 use conveyor_formats::guard::{corrupt, guarded, guarded_async};
@@ -48,8 +42,6 @@ use crate::codes;
 
 /// Approximate memory limit for one decoded batch, unless a single row is larger.
 const BATCH_BYTES: u64 = 16 << 20;
-/// Maximum page size. Writers end a page after about a megabyte, unless a single value is larger.
-const PAGE_BYTES: u64 = 256 << 20;
 
 /// Serves byte ranges to the Parquet library, only from the listed version and within its size.
 struct Ranges {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::datatypes::{Schema, SchemaRef};
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::tables::{self, PLACEHOLDER};
+pub(crate) use conveyor_data_files::encode::Codec;
 use conveyor_formats::{CsvOptions, TextFormat};
 use conveyor_model::plan::Mode;
 use conveyor_model::{Error, Result};
@@ -13,21 +14,6 @@ use crate::base::config::{Format, by_output_name, is_tsv, one_byte};
 use crate::base::decompress::Compression;
 use crate::base::store::StoreOptions;
 use crate::codes;
-
-/// Compression of what a sink writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
-pub(crate) enum Codec {
-    /// None.
-    None,
-    /// gzip, text only.
-    Gzip,
-    /// zstd.
-    Zstd,
-    /// Snappy, Parquet and Avro only.
-    Snappy,
-    /// LZ4, IPC only.
-    Lz4,
-}
 
 /// What a single-file sink does if its file exists before the first run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]

@@ -1,33 +1,23 @@
 //! Encoders of the file sink: optionally compressed text, Parquet, Arrow IPC and Avro.
 
-mod parquet;
 mod spreadsheet;
 
 use std::io::{self, Write};
 
 use arrow::array::RecordBatch;
-use arrow::datatypes::SchemaRef;
-use arrow_avro::compression::CompressionCodec;
-use arrow_avro::writer::AvroWriter;
-use arrow_avro::writer::format::AvroOcfFormat;
-use arrow_ipc::writer::{FileWriter, IpcWriteOptions};
+use conveyor_data_files::encode::{AvroEncoder, IpcEncoder, ParquetEncoder, Shared, ZSTD_LEVEL, failed};
 use conveyor_formats::portable::{Form, PortableCast};
 use conveyor_formats::{Encoder, TextFormat};
+use conveyor_model::Result;
 use conveyor_model::sink::Refused;
-use conveyor_model::{Error, Result};
-use parking::Shared;
 
-use self::parquet::ParquetEncoder;
 pub(crate) use self::spreadsheet::BYTE_ORDER_MARK;
 use self::spreadsheet::SpreadsheetEncoder;
-use super::config::{Codec, Encoding, SinkConfig, SinkPlan};
+use super::config::{Encoding, SinkConfig, SinkPlan};
 use crate::base::decompress::{Compression, Packing};
-use crate::codes;
 
 /// Memory that the writer allocates for an empty dictionary's hash table.
 const TABLE_BYTES: usize = 64 << 10;
-/// zstd level of text and Parquet: the fastest that still halves the size.
-const ZSTD_LEVEL: i32 = 1;
 
 /// The encoder of one file. `header` is false for the parts of one CSV file, which get neither names nor a byte order mark.
 ///
@@ -84,14 +74,6 @@ impl Encoder for Validator {
     }
 }
 
-/// An encoder for internal temporary files.
-///
-/// # Errors
-/// As [`encoder`].
-pub(crate) fn scratch(schema: &SchemaRef) -> Result<Box<dyn Encoder>> {
-    Ok(Box::new(IpcEncoder::new(schema, Codec::Lz4)?))
-}
-
 fn text(
     format: &TextFormat,
     compression: Compression,
@@ -134,59 +116,6 @@ pub(crate) fn head(plan: &SinkPlan) -> Result<Vec<u8>> {
         encoder.finish(&mut head)?;
     }
     Ok(head)
-}
-
-fn failed(format: &str, e: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
-    Error::runtime(codes::ENCODE_FAILED, format!("rows could not be written as {format}")).because(e)
-}
-
-fn unfit(format: &str, e: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
-    Error::bad_input(codes::FORMAT_TYPE, format!("{format} cannot hold a column of these rows"))
-        .because(e)
-        .help("cast the column to another type, or drop it")
-}
-
-mod parking {
-    //! A byte buffer shared between the library that writes to it and the encoder that drains it.
-
-    use std::sync::{Arc, Mutex, PoisonError};
-
-    /// Largest empty buffer that is kept.
-    const KEPT: usize = 4 << 20;
-
-    /// The buffer.
-    #[derive(Clone, Default)]
-    pub(crate) struct Shared(Arc<Mutex<Vec<u8>>>);
-
-    impl Shared {
-        /// Moves the content to the end of `out`.
-        pub(crate) fn drain_into(&self, out: &mut Vec<u8>) {
-            let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            if held.is_empty() {
-                return;
-            }
-            if out.is_empty() {
-                std::mem::swap(&mut *held, out);
-            } else {
-                out.append(&mut held);
-            }
-            // Release large capacity rather than leave it idle.
-            if held.capacity() > KEPT {
-                *held = Vec::new();
-            }
-        }
-    }
-
-    impl std::io::Write for Shared {
-        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(bytes);
-            Ok(bytes.len())
-        }
-
-        fn flush(&mut self) -> std::io::Result<()> {
-            Ok(())
-        }
-    }
 }
 
 enum Stream {
@@ -247,93 +176,5 @@ impl Encoder for Compressed {
 
     fn buffered(&self) -> usize {
         self.plain.len() + self.inner.buffered()
-    }
-}
-
-struct IpcEncoder {
-    writer: FileWriter<Shared>,
-    fit: PortableCast,
-    sink: Shared,
-}
-
-impl IpcEncoder {
-    fn new(schema: &SchemaRef, codec: Codec) -> Result<Self> {
-        let codec = match codec {
-            Codec::Lz4 => Some(arrow_ipc::CompressionType::LZ4_FRAME),
-            Codec::Zstd => Some(arrow_ipc::CompressionType::ZSTD),
-            _ => None,
-        };
-        let options =
-            IpcWriteOptions::default().try_with_compression(codec).map_err(|e| failed("Arrow IPC", e))?;
-        let sink = Shared::default();
-        let fit = PortableCast::new(schema, Form::Ipc)?;
-        let writer = FileWriter::try_new_with_options(sink.clone(), fit.schema(), options)
-            .map_err(|e| unfit("Arrow IPC", e))?;
-        Ok(Self { writer, fit, sink })
-    }
-}
-
-impl Encoder for IpcEncoder {
-    fn encode(&mut self, rows: &RecordBatch, out: &mut Vec<u8>) -> Result<Refused> {
-        let (rows, refused) = self.fit.rows(rows).map_err(|e| failed("Arrow IPC", e))?;
-        if rows.num_rows() > 0 {
-            self.writer.write(&rows).map_err(|e| failed("Arrow IPC", e))?;
-        }
-        self.sink.drain_into(out);
-        Ok(refused)
-    }
-
-    fn finish(&mut self, out: &mut Vec<u8>) -> Result<()> {
-        self.writer.finish().map_err(|e| failed("Arrow IPC", e))?;
-        self.sink.drain_into(out);
-        Ok(())
-    }
-
-    fn buffered(&self) -> usize {
-        0
-    }
-}
-
-struct AvroEncoder {
-    writer: AvroWriter<Shared>,
-    fit: PortableCast,
-    sink: Shared,
-}
-
-impl AvroEncoder {
-    fn new(schema: &SchemaRef, codec: Codec) -> Result<Self> {
-        let codec = match codec {
-            Codec::Zstd => Some(CompressionCodec::ZStandard),
-            Codec::Snappy => Some(CompressionCodec::Snappy),
-            _ => None,
-        };
-        let fit = PortableCast::new(schema, Form::Avro)?;
-        let sink = Shared::default();
-        let writer = arrow_avro::writer::WriterBuilder::new(fit.schema().as_ref().clone())
-            .with_compression(codec)
-            .build::<_, AvroOcfFormat>(sink.clone())
-            .map_err(|e| unfit("Avro", e))?;
-        Ok(Self { writer, fit, sink })
-    }
-}
-
-impl Encoder for AvroEncoder {
-    fn encode(&mut self, rows: &RecordBatch, out: &mut Vec<u8>) -> Result<Refused> {
-        let (rows, refused) = self.fit.rows(rows).map_err(|e| failed("Avro", e))?;
-        if rows.num_rows() > 0 {
-            self.writer.write(&rows).map_err(|e| failed("Avro", e))?;
-        }
-        self.sink.drain_into(out);
-        Ok(refused)
-    }
-
-    fn finish(&mut self, out: &mut Vec<u8>) -> Result<()> {
-        self.writer.finish().map_err(|e| failed("Avro", e))?;
-        self.sink.drain_into(out);
-        Ok(())
-    }
-
-    fn buffered(&self) -> usize {
-        0
     }
 }

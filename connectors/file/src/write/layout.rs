@@ -22,8 +22,8 @@ use conveyor_model::sink::SinkContext;
 use conveyor_model::{Epoch, Incarnation, PipelineId};
 
 use super::config::SinkPlan;
-use super::partition::escape;
 use crate::base::listing::RESERVED;
+use conveyor_data_files::partition::escape;
 
 /// Folder of staged objects, of all pipelines that write here.
 pub(crate) const STAGING: &str = "_conveyor/staging";

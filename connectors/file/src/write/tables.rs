@@ -17,9 +17,9 @@ use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
 
 use super::config::SinkPlan;
-use super::partition::escape;
 use super::{FileSink, OPEN_BYTES, encode};
 use crate::codes;
+use conveyor_data_files::partition::escape;
 
 /// The column with a JSON object of the values that their column's type cannot hold, as the database's text.
 const UNCONVERTED: &str = "_unconverted";

@@ -9,8 +9,8 @@ use serde_json::Value;
 use crate::columns;
 use crate::config::{Connection, Envelope, Format, check_topic, invalid};
 use crate::names::Template;
-use crate::registry::RegistryConfig;
 use crate::wire::codec::Codec;
+use conveyor_codecs::registry::RegistryConfig;
 
 /// Writes records to a Kafka topic, exactly once for consumers with `isolation.level=read_committed`.
 #[derive(Debug, Clone, Settings)]

@@ -15,10 +15,10 @@ use super::config::SinkConfig;
 use super::packer::SchemaIds;
 use super::parts::{Buffers, Parts};
 use crate::config::invalid;
-use crate::registry::Registry;
-use crate::values::debezium::EventWriter;
-use crate::values::{GivenSchema, ValueWriter, WriterSchema, internal};
 use crate::{codes, columns};
+use conveyor_codecs::debezium::EventWriter;
+use conveyor_codecs::registry::Registry;
+use conveyor_codecs::{GivenSchema, ValueWriter, WriterSchema, internal};
 
 /// The columns by their indices.
 pub(super) struct Layout {
@@ -204,10 +204,9 @@ impl Layout {
                 times.as_primitive::<arrow::datatypes::TimestampMillisecondType>().reinterpret_cast()
             });
         let change = column(self.change, DataType::Utf8View)?.map(|all| all.as_string_view().clone());
-        let missing = self
-            .events
-            .as_ref()
-            .and_then(|_| rows.column_by_name(columns::MISSING)?.as_string_view_opt().cloned());
+        let missing = self.events.as_ref().and_then(|_| {
+            rows.column_by_name(conveyor_model::changes::MISSING)?.as_string_view_opt().cloned()
+        });
         let partition =
             self.partition.map(|at| converted(rows, at, &DataType::Int64, &mut unfit)).transpose()?;
         let mut bytes = |at: usize| -> Result<BinaryViewArray> {

@@ -12,10 +12,10 @@ use conveyor_model::dead_letter::RowError;
 use conveyor_model::sink::Refused;
 
 use super::packer::Packer;
-use crate::values::Encoded;
-use crate::varint::put_signed;
 use crate::wire::PartitionBatch;
 use crate::wire::batch::{Content, put_field};
+use conveyor_codecs::Encoded;
+use conveyor_codecs::varint::put_signed;
 
 /// The columns of some rows, converted to the types that records use.
 pub(super) struct Parts {

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use conveyor_model::{Error, Kind, Result};
 
 use crate::codes;
-use crate::values::internal;
 use crate::wire::PartitionBatch;
 use crate::wire::batch::RawBatch;
+use conveyor_codecs::internal;
 
 /// The column that holds the batches. Its name carries the format version.
 const BATCH: &str = "batch/1";

@@ -26,9 +26,9 @@ use super::stored;
 use super::target::{Packers, Target};
 use crate::codes;
 use crate::names::Template;
-use crate::registry::Registry;
 use crate::retry::{Retry, retry_over_failover};
 use crate::wire::{PartitionBatch, Producer, is_topic_name, topic_unavailable};
+use conveyor_codecs::registry::Registry;
 
 /// All open batches are closed once they use this much memory.
 pub(super) const OPEN_BYTES: usize = 8 << 20;

@@ -11,9 +11,9 @@ use super::extras::Extra;
 use crate::columns;
 use crate::config::{Connection, Envelope, Format, check_topic, invalid};
 use crate::names::is_pattern;
-use crate::registry::RegistryConfig;
-use crate::values::debezium::Encoding;
 use crate::wire::OffsetSpec;
+use conveyor_codecs::debezium::Encoding;
+use conveyor_codecs::registry::RegistryConfig;
 
 /// Reads records from Kafka topics. A job stops at the offsets that were the latest when it started.
 #[derive(Debug, Clone, Settings)]

@@ -14,11 +14,11 @@ use crate::codes;
 use crate::columns::VALUE;
 use crate::config::{Format, invalid, topic_missing};
 use crate::names::LEDGER;
-use crate::registry::Registry;
 use crate::retry::retry_over_failover;
-use crate::values::debezium::{self, EventReader};
-use crate::values::{WriterSchema, json_line};
 use crate::wire::{Client, OffsetSpec, Topic};
+use conveyor_codecs::debezium::{self, EventReader};
+use conveyor_codecs::registry::Registry;
+use conveyor_codecs::{WriterSchema, json_line};
 
 /// Partitions of each topic from which JSON is sampled.
 const SAMPLED: usize = 8;

@@ -14,9 +14,9 @@ use conveyor_model::dead_letter::RowError;
 use conveyor_model::sink::Refused;
 use conveyor_model::types::type_name;
 
-use crate::values::framed;
 use crate::wire::batch::Record;
 use crate::{codes, columns};
+use conveyor_codecs::framed;
 
 #[derive(Debug, Clone)]
 pub(super) enum Extra {

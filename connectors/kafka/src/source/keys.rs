@@ -8,8 +8,8 @@ use conveyor_model::sink::Refused;
 
 use super::extras::Extra;
 use crate::codes;
-use crate::values::{Decoded, SchemaReader, batch, framed, internal};
 use crate::wire::batch::Record;
+use conveyor_codecs::{Decoded, SchemaReader, batch, framed, internal};
 
 pub(super) struct Keys {
     /// The key column alone.

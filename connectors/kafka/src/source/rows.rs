@@ -19,10 +19,10 @@ use super::letter;
 use super::place::parts;
 use crate::columns::VALUE;
 use crate::config::Format;
-use crate::registry::Registry;
-use crate::values::debezium::EventReader;
-use crate::values::{Decoded, JsonReader, Part, SchemaReader, batch, internal};
 use crate::wire::batch::Record;
+use conveyor_codecs::debezium::EventReader;
+use conveyor_codecs::registry::Registry;
+use conveyor_codecs::{Decoded, JsonReader, Part, SchemaReader, batch, internal};
 
 enum Values {
     Raw,

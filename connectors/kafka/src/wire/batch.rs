@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::codec::Codec;
 use crate::codes;
-use crate::varint::{put_signed, signed, signed_len};
+use conveyor_codecs::varint::{put_signed, signed, signed_len};
 
 /// Offsets of the fields in a batch header.
 mod at {
@@ -70,6 +70,20 @@ pub(crate) struct Record {
     pub(crate) value: Option<Bytes>,
     /// In wire format: a count, then names and values.
     pub(crate) headers: Bytes,
+}
+
+impl conveyor_codecs::Message for Record {
+    fn value(&self) -> Option<&[u8]> {
+        self.value.as_deref()
+    }
+
+    fn key(&self) -> Option<&[u8]> {
+        self.key.as_deref()
+    }
+
+    fn offset(&self) -> i64 {
+        self.offset
+    }
 }
 
 impl Record {

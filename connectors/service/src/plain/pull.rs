@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
+use conveyor_connector_sdk::retry;
 use conveyor_model::source::{Read, Source, SourceContext};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Positions, Result};
@@ -88,7 +89,7 @@ async fn pull(
                 return other;
             }
         }
-        sleep(RETRY.delay(retries)).await;
+        retry::pause(RETRY, retries).await;
         retries = retries.saturating_add(1);
     }
 }

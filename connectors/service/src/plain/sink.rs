@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use conveyor_connector_sdk::retry;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Retry;
@@ -107,7 +108,7 @@ impl Writer {
                     return other;
                 }
             }
-            tokio::time::sleep(RETRY.delay(retries)).await;
+            retry::pause(RETRY, retries).await;
             retries = retries.saturating_add(1);
         }
     }
@@ -159,13 +160,13 @@ impl Sink for Writer {
                         }
                     }
                     if !again.is_empty() {
-                        tokio::time::sleep(backoff.delay(retries)).await;
+                        retry::pause(backoff, retries).await;
                         open.push((again, retries + 1, 0));
                     }
                 }
                 Err(Failure::Failed(error)) => return Err(error),
                 Err(Failure::Lost(_)) if part.len() == 1 && losses < RETRIES_AFTER_LOSS => {
-                    tokio::time::sleep(RETRY.delay(losses)).await;
+                    retry::pause(RETRY, losses).await;
                     open.push((part, retries, losses + 1));
                 }
                 Err(Failure::Raised(error) | Failure::Lost(error)) if part.len() == 1 => {

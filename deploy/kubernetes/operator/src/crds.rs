@@ -158,8 +158,7 @@ mod tests {
 
     #[test]
     fn the_shipped_file_is_current() {
-        let shipped =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../crds.yaml"));
+        let shipped = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../crds.yaml"));
         assert!(shipped.unwrap() == crds(), "run `conveyor-operator crds > deploy/kubernetes/crds.yaml`");
     }
 

@@ -12,8 +12,9 @@ use conveyor_model::{Batch, Error, Result, RowCounters, Watermark};
 
 use super::SourceTask;
 use crate::codes;
-use crate::event_time::{latest_allowed, times};
+use crate::event_time::latest_allowed;
 use crate::operator::Failed;
+use crate::operators::time_reader::times;
 
 impl SourceTask {
     /// Records the event times of rows, and returns those that are neither too early nor dropped as late.

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use arrow_schema::{DECIMAL128_MAX_PRECISION, DataType, SchemaRef, SortOptions};
 use conveyor_model::types::type_name;
+use conveyor_sql::walk::{self, change_each};
 use datafusion_sql::sqlparser::ast::{
     self, DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments,
     NullTreatment, ObjectNamePart,
@@ -228,7 +229,7 @@ fn is_constant(tree: &ast::Expr) -> bool {
 }
 
 fn refuse_nested(tree: &ast::Expr, sql: &str) -> Result<(), ExprError> {
-    let found = ast::visit_expressions(tree, |node| match node {
+    let found = walk::find(tree, |node| match node {
         ast::Expr::Function(inner) if is_aggregate(inner) => {
             ControlFlow::Break(name_of(inner).and_then(|name| offset(sql, name)))
         }
@@ -271,16 +272,13 @@ fn normalised(tree: &ast::Expr) -> String {
         name.quote_style = (!plain).then_some('"');
     };
     let mut tree = tree.clone();
-    let _: ControlFlow<()> = ast::visit_expressions_mut(&mut tree, |node| {
-        match node {
-            ast::Expr::Identifier(name) => requote(name),
-            ast::Expr::CompoundIdentifier(names) => names.iter_mut().for_each(requote),
-            ast::Expr::Function(call) => {
-                call.name = vec![ast::Ident::new(call.name.to_string().to_lowercase())].into();
-            }
-            _ => {}
+    change_each(&mut tree, |node| match node {
+        ast::Expr::Identifier(name) => requote(name),
+        ast::Expr::CompoundIdentifier(names) => names.iter_mut().for_each(requote),
+        ast::Expr::Function(call) => {
+            call.name = vec![ast::Ident::new(call.name.to_string().to_lowercase())].into();
         }
-        ControlFlow::Continue(())
+        _ => {}
     });
     tree.to_string()
 }

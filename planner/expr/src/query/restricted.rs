@@ -17,10 +17,11 @@ use datafusion_sql::parser::Statement;
 use datafusion_sql::resolve::resolve_table_references;
 use datafusion_sql::sqlparser::ast;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 
 use super::{Rows, running, session};
 use crate::error::ExprError;
-use crate::{bounded, codes, parse, restricted};
+use crate::{bounded, codes, restricted};
 
 /// Rows of a batch: few, because constants are copied for each.
 const BATCH_ROWS: usize = 256;
@@ -30,38 +31,41 @@ const BATCH_ROWS: usize = 256;
 ///
 /// # Errors
 /// As `query`, and `sql-restricted`.
-pub async fn restricted_query(
+pub fn restricted_query(
     sql: &str,
     table: (String, SchemaRef, Rows),
     memory_limit_bytes: usize,
     max_rows: usize,
-) -> Result<(SchemaRef, Rows), ExprError> {
-    let (name, columns) = (table.0.clone(), table.1.clone());
-    let planning = |e: DataFusionError| ExprError::planning(&e, sql, &columns);
-    let tree = restricted::parsed(sql, parse::select).map_err(|error| match error.code {
-        codes::NOT_A_SELECT => error.help(format!("write SELECT … FROM {name} WHERE …")),
-        _ => error,
-    })?;
-    let runtime = RuntimeEnvBuilder::new()
-        .with_memory_limit(memory_limit_bytes, 1.0)
-        .with_disk_manager_builder(DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled));
-    let context = session(vec![table], runtime, BATCH_ROWS).await.map_err(planning)?;
-    context.add_analyzer_rule(Arc::new(BoundValues));
-    let state = context.state();
-    let statement = Statement::Statement(Box::new(ast::Statement::Query(tree)));
-    let (tables, _) = resolve_table_references(&statement, false).map_err(planning)?;
-    if let Some(other) = tables.iter().find(|table| table.to_string() != name) {
-        return Err(ExprError::new(codes::UNKNOWN_TABLE, format!("there is no table `{other}`")));
-    }
-    let started = async {
-        let plan = state.statement_to_plan(statement).await?;
-        let plan = LogicalPlanBuilder::from(plan).limit(0, Some(max_rows))?.build()?;
-        let plan = bounded::constants(|| state.optimize(&plan))?;
-        execute_stream(state.query_planner().create_physical_plan(&plan, &state).await?, state.task_ctx())
-    };
-    let stream = started.await.map_err(planning)?;
-    let schema = stream.schema();
-    Ok((schema, stream.map(move |rows| rows.map_err(|e| running(e, memory_limit_bytes))).boxed()))
+) -> BoxFuture<'_, Result<(SchemaRef, Rows), ExprError>> {
+    // Boxed, or each crate that awaits it would compile the SQL planner again.
+    Box::pin(async move {
+        let (name, columns) = (table.0.clone(), table.1.clone());
+        let planning = |e: DataFusionError| ExprError::planning(&e, sql, &columns);
+        let tree = restricted::select(sql).map_err(|error| match error.code {
+            codes::NOT_A_SELECT => error.help(format!("write SELECT … FROM {name} WHERE …")),
+            _ => error,
+        })?;
+        let runtime = RuntimeEnvBuilder::new()
+            .with_memory_limit(memory_limit_bytes, 1.0)
+            .with_disk_manager_builder(DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled));
+        let context = session(vec![table], runtime, BATCH_ROWS).await.map_err(planning)?;
+        context.add_analyzer_rule(Arc::new(BoundValues));
+        let state = context.state();
+        let statement = Statement::Statement(Box::new(ast::Statement::Query(tree)));
+        let (tables, _) = resolve_table_references(&statement, false).map_err(planning)?;
+        if let Some(other) = tables.iter().find(|table| table.to_string() != name) {
+            return Err(ExprError::new(codes::UNKNOWN_TABLE, format!("there is no table `{other}`")));
+        }
+        let started = async {
+            let plan = state.statement_to_plan(statement).await?;
+            let plan = LogicalPlanBuilder::from(plan).limit(0, Some(max_rows))?.build()?;
+            let plan = bounded::constants(|| state.optimize(&plan))?;
+            execute_stream(state.query_planner().create_physical_plan(&plan, &state).await?, state.task_ctx())
+        };
+        let stream = started.await.map_err(planning)?;
+        let schema = stream.schema();
+        Ok((schema, stream.map(move |rows| rows.map_err(|e| running(e, memory_limit_bytes))).boxed()))
+    })
 }
 
 /// Makes functions check the size of their results first. It runs after type coercion.

@@ -1,6 +1,5 @@
 //! Splits a SELECT with GROUP BY, aggregates or DISTINCT into parts that work on single rows and parts that group them.
 
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::ops::ControlFlow;
 
@@ -8,9 +7,10 @@ use arrow_schema::SchemaRef;
 use conveyor_model::advice::identifier;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::step::NamedExpr;
+use conveyor_sql::walk::{self, Walk, change_each};
 use datafusion_sql::sqlparser::ast::{
     self, Distinct, Expr as Tree, GroupByExpr, Ident, ObjectName, SelectItem, SetExpr, TableFactor, Value,
-    Visit, VisitMut, VisitorMut,
+    VisitorMut,
 };
 
 use super::{Select, column_of, prepare, refused};
@@ -233,7 +233,7 @@ impl Splitter<'_> {
     }
 
     fn rewritten(&mut self, mut tree: Tree) -> Result<Tree, ExprError> {
-        VisitMut::visit(&mut tree, self).break_value().map_or(Ok(tree), Err)
+        tree.rewrite(self).break_value().map_or(Ok(tree), Err)
     }
 
     /// The input column that a node is, or is a field of.
@@ -312,24 +312,13 @@ fn is_call(node: &Tree) -> bool {
     matches!(node, Tree::Function(call) if call.over.is_none() && is_aggregate(call))
 }
 
-fn has_call(tree: &impl Visit) -> bool {
+fn has_call(tree: &impl Walk) -> bool {
     any(tree, is_call)
 }
 
-fn any(tree: &impl Visit, test: impl Fn(&Tree) -> bool) -> bool {
-    ast::visit_expressions(
-        tree,
-        |node| if test(node) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) },
-    )
-    .is_break()
-}
-
-/// Changes each expression of a tree, the inner ones first.
-fn change_each(tree: &mut impl VisitMut, change: impl Fn(&mut Tree)) {
-    let ControlFlow::Continue(()) = ast::visit_expressions_mut(tree, |node| {
-        change(node);
-        ControlFlow::<Infallible>::Continue(())
-    });
+fn any(tree: &impl Walk, test: impl Fn(&Tree) -> bool) -> bool {
+    walk::find(tree, |node| if test(node) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        .is_break()
 }
 
 /// Removes the table's name or alias before columns.
@@ -364,7 +353,7 @@ fn normalized(tree: &Tree) -> Tree {
 }
 
 /// SQL that parses to the same tree. The parser's own output takes adjacent quotes as escaped, and makes a comment of `- -1`.
-fn text<T: VisitMut + Clone + Display>(tree: &T) -> String {
+fn text<T: Walk + Clone + Display>(tree: &T) -> String {
     let mut tree = tree.clone();
     change_each(&mut tree, |node| match node {
         Tree::Value(ast::ValueWithSpan { value: Value::SingleQuotedString(value), .. }) => {

@@ -1,0 +1,11 @@
+//! Parquet metadata: types, pruning, and the checks before a page is decoded.
+
+pub mod hints;
+pub mod intervals;
+pub mod legacy;
+pub mod pages;
+pub mod prune;
+mod thrift;
+
+/// Maximum page size. Writers end a page after about a megabyte, unless a single value is larger.
+pub const PAGE_BYTES: u64 = 256 << 20;

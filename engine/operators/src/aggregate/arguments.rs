@@ -1,0 +1,117 @@
+//! Evaluates the operands of aggregate calls, each only for the rows that pass its `FILTER`.
+
+use arrow::array::{Array, ArrayRef, AsArray as _, BooleanArray, RecordBatch, UInt32Array};
+use arrow::buffer::BooleanBuffer;
+use arrow::compute::{filter, take, take_record_batch};
+use conveyor_expr::{AggregateCall, Expr};
+use conveyor_model::{Batch, Result};
+
+use crate::failed::Failed;
+use crate::layout::kernel;
+use crate::operator::Emitter;
+
+/// What a batch adds to one call.
+pub(super) struct Operands {
+    /// The rows that pass the filter and are not skipped for a null argument; `None` for all.
+    pub(super) rows: Option<UInt32Array>,
+    /// The operands of these rows.
+    pub(super) columns: Vec<ArrayRef>,
+}
+
+pub(super) enum Evaluation {
+    /// One entry for each call.
+    Done(Vec<Operands>),
+    Failed(Failed),
+    /// The values of so many rows are too large together.
+    TooLarge,
+}
+
+pub(super) fn evaluate(calls: &[AggregateCall], rows: &RecordBatch) -> Result<Evaluation> {
+    let (mut all, mut failed) = (Vec::with_capacity(calls.len()), Failed::default());
+    for call in calls {
+        let Some(operands) = operands(call, rows, &mut failed)? else { return Ok(Evaluation::TooLarge) };
+        all.push(operands);
+    }
+    Ok(if failed.len() == 0 { Evaluation::Done(all) } else { Evaluation::Failed(failed) })
+}
+
+/// Makes dead letters of failing rows and passes the others to `add`, in parts if needed. Returns how many it passed.
+pub(super) fn feed(
+    calls: &[AggregateCall],
+    batch: Batch,
+    out: &mut Emitter,
+    mut add: impl FnMut(&RecordBatch, &[Operands]) -> Result<()>,
+) -> Result<usize> {
+    let (mut open, mut added) = (vec![batch], 0);
+    while let Some(batch) = open.pop() {
+        let rows = batch.num_rows();
+        if rows == 0 {
+            continue;
+        }
+        match evaluate(calls, batch.rows())? {
+            Evaluation::Done(operands) => {
+                add(batch.rows(), &operands)?;
+                added += rows;
+            }
+            Evaluation::Failed(failed) => open.push(failed.part(batch, Vec::new(), out)?.0),
+            Evaluation::TooLarge => {
+                open.extend([batch.slice(rows / 2, rows - rows / 2), batch.slice(0, rows / 2)])
+            }
+        }
+    }
+    Ok(added)
+}
+
+/// `None` if the values are too large.
+fn operands(call: &AggregateCall, batch: &RecordBatch, failed: &mut Failed) -> Result<Option<Operands>> {
+    let mut rows = None;
+    if let Some(condition) = &call.filter {
+        let Some(passes) = values(condition, batch, None, failed)? else { return Ok(None) };
+        let passes = passes.as_boolean();
+        let passes =
+            passes.nulls().map_or_else(|| passes.values().clone(), |valid| passes.values() & valid.inner());
+        rows = Some(indices(&passes));
+    }
+    let columns = call.operands().map(|operand| values(operand, batch, rows.as_ref(), failed));
+    let Some(mut columns) = columns.collect::<Result<Option<Vec<_>>>>()? else { return Ok(None) };
+    if !call.respects_nulls()
+        && let Some(valid) =
+            columns.last().and_then(Array::logical_nulls).filter(|valid| valid.null_count() > 0)
+    {
+        let valid = BooleanArray::new(valid.into_inner(), None);
+        columns =
+            columns.iter().map(|column| filter(column, &valid).map_err(kernel)).collect::<Result<_>>()?;
+        let kept = indices(valid.values());
+        rows = Some(match rows {
+            Some(rows) => kept.unary(|at| rows.value(at as usize)),
+            None => kept,
+        });
+    }
+    Ok(Some(Operands { rows, columns }))
+}
+
+fn indices(mask: &BooleanBuffer) -> UInt32Array {
+    let mut indices = Vec::with_capacity(mask.count_set_bits());
+    indices.extend(mask.set_indices_u32());
+    indices.into()
+}
+
+/// Evaluates on some rows, or on all. `None` if the values are too large.
+fn values(
+    expr: &Expr,
+    batch: &RecordBatch,
+    rows: Option<&UInt32Array>,
+    failed: &mut Failed,
+) -> Result<Option<ArrayRef>> {
+    let evaluated = match (rows, expr.as_column().and_then(|name| batch.column_by_name(name))) {
+        (None, Some(column)) => return Ok(Some(column.clone())),
+        (Some(rows), Some(column)) => return take(column, rows, None).map(Some).map_err(kernel),
+        (None, None) => expr.evaluate_at_once(batch),
+        (Some(rows), None) => expr.evaluate_at_once(&take_record_batch(batch, rows).map_err(kernel)?),
+    };
+    let Ok(evaluated) = evaluated else { return Ok(None) };
+    for (at, error) in evaluated.failures {
+        failed.add_row(rows.map_or(at, |rows| rows.value(at) as usize), || error);
+    }
+    Ok(Some(evaluated.values))
+}

@@ -1,0 +1,144 @@
+//! `sum` and `avg` of integers and decimals, in accumulators so wide that only a result can overflow.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray as _, Decimal128Array, Float64Array, Int64Array};
+use arrow::compute::cast;
+use arrow::datatypes::{
+    DECIMAL128_MAX_PRECISION, DECIMAL256_MAX_PRECISION, DataType, Decimal128Type, Decimal256Type,
+    DecimalType as _, Int64Type, UInt64Type, i256,
+};
+use conveyor_model::Result;
+
+use super::accumulator::{Function, Overflows, States};
+use super::codec;
+use crate::layout::kernel;
+
+/// A sum and the number of its values, without padding.
+#[derive(Default, Clone, Copy)]
+#[repr(C, packed(8))]
+pub(super) struct Total<T: Copy> {
+    sum: T,
+    count: u64,
+}
+
+impl<T: Copy + std::ops::Add<Output = T>> Total<T> {
+    #[inline]
+    fn add(&mut self, count: u64, sum: T) {
+        *self = Self { sum: self.sum + sum, count: self.count + count };
+    }
+}
+
+fn averages<T: Copy>(totals: &[Total<T>], float: impl Fn(T) -> f64, unit: f64) -> ArrayRef {
+    let average =
+        |total: &Total<T>| (total.count > 0).then(|| float(total.sum) / (total.count as f64 * unit));
+    Arc::new(totals.iter().map(average).collect::<Float64Array>())
+}
+
+/// The sums in their result type. `narrow` gives the text of one that does not fit.
+fn sums<T: Copy, N>(
+    totals: &[Total<T>],
+    overflows: &mut Overflows,
+    narrow: impl Fn(T) -> Result<N, String>,
+) -> impl Iterator<Item = Option<N>> {
+    totals.iter().enumerate().map(move |(row, total)| {
+        narrow(total.sum).map_err(|exact| overflows.push((row, exact))).ok().filter(|_| total.count > 0)
+    })
+}
+
+pub(super) struct IntegerSum {
+    pub(super) average: bool,
+}
+
+impl Function for IntegerSum {
+    type State = Total<i128>;
+
+    fn add(&self, states: &mut States<Self>, groups: &[u32], operands: &[ArrayRef]) -> Result<()> {
+        if let Some(values) = operands[0].as_primitive_opt::<UInt64Type>() {
+            states.update(groups, values.values(), |total, value| total.add(1, i128::from(*value)));
+        } else {
+            let values = cast(&operands[0], &DataType::Int64).map_err(kernel)?;
+            let values = values.as_primitive::<Int64Type>().values();
+            states.update(groups, values, |total, value| total.add(1, i128::from(*value)));
+        }
+        Ok(())
+    }
+
+    fn merge(&self, total: &mut Self::State, mut stored: &[u8]) -> Option<()> {
+        total.add(codec::unsigned(&mut stored)?, codec::signed(&mut stored)?);
+        Some(())
+    }
+
+    fn write(total: &Self::State, out: &mut Vec<u8>) {
+        codec::put_unsigned(total.count, out);
+        codec::put_signed(total.sum, out);
+    }
+
+    fn finish(&self, totals: &[Self::State], overflows: &mut Overflows) -> Result<ArrayRef> {
+        if self.average {
+            return Ok(averages(totals, |sum| sum as f64, 1.0));
+        }
+        let narrow = |sum: i128| i64::try_from(sum).map_err(|_| sum.to_string());
+        Ok(Arc::new(sums(totals, overflows, narrow).collect::<Int64Array>()))
+    }
+}
+
+pub(super) struct DecimalSum {
+    pub(super) average: bool,
+    pub(super) scale: i8,
+}
+
+impl DecimalSum {
+    fn data_type(&self) -> DataType {
+        DataType::Decimal128(DECIMAL128_MAX_PRECISION, self.scale)
+    }
+}
+
+/// `(low, high)` with `sum = low + high * 2^128`. Both are signed, so `high` is 0 for all usual sums.
+fn halves(sum: i256) -> (i128, i128) {
+    (sum.as_i128(), (sum - i256::from_i128(sum.as_i128())).to_parts().1)
+}
+
+impl Function for DecimalSum {
+    type State = Total<i256>;
+
+    fn add(&self, states: &mut States<Self>, groups: &[u32], operands: &[ArrayRef]) -> Result<()> {
+        let values = cast(&operands[0], &self.data_type()).map_err(kernel)?;
+        let values = values.as_primitive::<Decimal128Type>().values();
+        states.update(groups, values, |total, value| total.add(1, i256::from_i128(*value)));
+        Ok(())
+    }
+
+    fn merge(&self, total: &mut Self::State, mut stored: &[u8]) -> Option<()> {
+        total.add(codec::unsigned(&mut stored)?, i256::from_i128(codec::signed(&mut stored)?));
+        total.add(0, i256::from_parts(0, codec::signed(&mut stored)?));
+        Some(())
+    }
+
+    fn write(total: &Self::State, out: &mut Vec<u8>) {
+        let (low, high) = halves(total.sum);
+        codec::put_unsigned(total.count, out);
+        codec::put_signed(low, out);
+        codec::put_signed(high, out);
+    }
+
+    fn finish(&self, totals: &[Self::State], overflows: &mut Overflows) -> Result<ArrayRef> {
+        if self.average {
+            let float = |sum| {
+                let (low, high) = halves(sum);
+                low as f64 + high as f64 * u128::MAX as f64
+            };
+            // Unlike `powi`, parsing gives the same bits on every machine.
+            let unit = format!("1e{}", self.scale).parse().expect("this is the text of a float");
+            return Ok(averages(totals, float, unit));
+        }
+        let narrow = |sum: i256| {
+            sum.to_i128()
+                .filter(|sum| Decimal128Type::is_valid_decimal_precision(*sum, DECIMAL128_MAX_PRECISION))
+                .ok_or_else(|| Decimal256Type::format_decimal(sum, DECIMAL256_MAX_PRECISION, self.scale))
+        };
+        Ok(Arc::new(
+            sums(totals, overflows, narrow).collect::<Decimal128Array>().with_data_type(self.data_type()),
+        ))
+    }
+}

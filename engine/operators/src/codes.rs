@@ -1,0 +1,44 @@
+//! The error codes of this crate. They are stable: scripts rely on them.
+
+pub(crate) use conveyor_model::codes::*;
+
+pub(crate) const CSV_DELIMITER: &str = "csv-delimiter";
+pub(crate) const DEDUPE_KEYS: &str = "dedupe-keys";
+pub(crate) const EVENT_TIME_COLUMN: &str = "event-time-column";
+pub(crate) const EVENT_TIME_NULL: &str = "event-time-null";
+pub(crate) const EVENT_TIME_RANGE: &str = "event-time-range";
+pub(crate) const EVENT_TIME_TYPE: &str = "event-time-type";
+pub(crate) const INPUT_MAY_REPEAT: &str = "input-may-repeat";
+pub const KERNEL_FAILED: &str = "kernel-failed";
+pub(crate) const KEY_COLUMN_MISSING: &str = "key-column-missing";
+pub(crate) const KEY_ENCODE: &str = "key-encode";
+pub(crate) const KEY_TYPE: &str = "key-type";
+pub(crate) const KEY_VALUE_SEPARATORS: &str = "key-value-separators";
+pub const LATE: &str = "late";
+pub(crate) const LOOKUP_COLUMN_MISSING: &str = "lookup-column-missing";
+pub(crate) const LOOKUP_DUPLICATE_KEY: &str = "lookup-duplicate-key";
+pub(crate) const LOOKUP_KEY_TYPE: &str = "lookup-key-type";
+pub(crate) const LOOKUP_MISS: &str = "lookup-miss";
+pub(crate) const LOOKUP_MISSING: &str = "lookup-missing";
+pub(crate) const LOOKUP_REFRESH: &str = "lookup-refresh";
+pub(crate) const LOOKUP_SCHEMA: &str = "lookup-schema";
+pub(crate) const LOOKUP_STOPPED: &str = "lookup-stopped";
+pub(crate) const LOOKUP_TOO_LARGE: &str = "lookup-too-large";
+pub(crate) const MASK_KEY_MISSING: &str = "mask-key-missing";
+pub(crate) const MASK_TYPE: &str = "mask-type";
+pub(crate) const NOT_A_LIST: &str = "not-a-list";
+pub(crate) const PARSE_CSV: &str = "parse-csv";
+pub(crate) const PARSE_JSON: &str = "parse-json";
+pub(crate) const PARSE_KEY_VALUE: &str = "parse-key-value";
+pub(crate) const PARSE_REGEX: &str = "parse-regex";
+pub(crate) const RATE_LIMIT: &str = "rate-limit";
+pub(crate) const REGEX_GROUP_MISSING: &str = "regex-group-missing";
+pub(crate) const REGEX_SYNTAX: &str = "regex-syntax";
+pub const RESULT_OUTDATED: &str = "result-outdated";
+pub(crate) const SERVICE_SILENT: &str = "service-silent";
+pub(crate) const STATE_DAMAGED: &str = "state-damaged";
+pub(crate) const STATE_FORM: &str = "state-form";
+pub(crate) const STATE_FULL: &str = "state-full";
+pub const STATE_NOT_WRITTEN: &str = "state-not-written";
+pub(crate) const STATE_ON_DISK: &str = "state-on-disk";
+pub(crate) const VALIDATE_FAILED: &str = "validate-failed";

@@ -1,0 +1,209 @@
+//! A join that keeps its inputs for the later runs of a job.
+//!
+//! A later run pairs nothing before the end of its input, so until then the paired rows are those of earlier runs. A row
+//! that was written without a match stays open.
+
+use arrow::array::AsArray as _;
+use conveyor_model::runs::{LaterRuns, Role};
+use conveyor_model::{Error, Result, Watermark};
+
+use super::chunk::{Chunk, PAIRED};
+use super::run::{Entry, Flags, Run};
+use super::side::{Side, Store};
+use super::{Join, Mode, RIGHT};
+use crate::codes;
+
+/// The fact that is 1 if the paired rows are those of earlier runs.
+const HAS_EARLIER: &str = "hasEarlier";
+/// Most hashes that one pass looks for.
+const HASHES: usize = 1 << 19;
+
+#[derive(Default)]
+pub(super) struct Keeping {
+    role: Role,
+    setting: Option<LaterRuns>,
+    pub(super) has_earlier: bool,
+    /// The flags of all chunks from before their open rows were released.
+    flags: Vec<Flags>,
+}
+
+impl Keeping {
+    pub(super) fn is_on(&self) -> bool {
+        self.role.keeps.contains(&true)
+    }
+
+    pub(super) fn pairs_at_end(&self) -> bool {
+        self.has_earlier || self.role.full_output
+    }
+}
+
+/// What the results of earlier runs mean for the output.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Earlier {
+    /// They stay in the target, and are not written again.
+    are_appended: bool,
+    may_be_outdated: bool,
+}
+
+impl Earlier {
+    /// Whether an earlier run has written the results of this row.
+    pub(super) fn has_written(self, chunk: &Chunk, row: usize) -> bool {
+        self.are_appended && chunk.rows.column(PAIRED).as_boolean().value(row)
+    }
+
+    /// Reports that a new row changes such a result.
+    pub(super) fn outdated(self) -> Result<()> {
+        if self.may_be_outdated {
+            return Ok(());
+        }
+        let why = "a new row changes the match of a row whose result an earlier run has appended";
+        Err(Error::bad_input(codes::RESULT_OUTDATED, why).help(
+            "set `existing: replace` on the file sink, which writes the whole result again, or upsert by key; \
+             `laterRuns: lenient` continues and leaves the earlier result",
+        ))
+    }
+}
+
+impl Join {
+    pub(super) fn start_keeping(&mut self, role: Role, setting: Option<LaterRuns>) {
+        self.keeping = Keeping { role, setting, ..Keeping::default() };
+        self.by_watermark = false;
+        self.inputs.iter_mut().for_each(|input| input.is_paired = self.mode == Mode::AsOf);
+    }
+
+    /// Drops the restored rows that this run must not see.
+    pub(super) fn continue_keeping(&mut self) {
+        let (role, had_earlier) = (self.keeping.role, self.store.state.fact(HAS_EARLIER) == Some(1));
+        for (index, side) in self.sides.iter_mut().enumerate() {
+            if role.full_input[index] {
+                side.runs.append(&mut side.unpaired);
+            }
+            if role.full_input[index] || (had_earlier && !role.keeps[index]) {
+                drop_paired(side, &mut self.store);
+            }
+        }
+        if had_earlier && self.keeping.is_on() {
+            self.keeping.has_earlier = true;
+            self.inputs.iter_mut().for_each(|input| input.is_paired = false);
+            let may_be_outdated = self.keeping.setting == Some(LaterRuns::Lenient);
+            self.output.earlier = Earlier { are_appended: !role.full_output, may_be_outdated };
+            return;
+        }
+        if had_earlier {
+            self.store.state.set_fact(HAS_EARLIER, 0);
+        }
+        self.admit_as_of_rows();
+    }
+
+    /// An as-of join pairs no runs.
+    fn admit_as_of_rows(&mut self) {
+        if self.mode == Mode::AsOf {
+            self.sides.iter_mut().for_each(|side| side.runs.append(&mut side.unpaired));
+        }
+    }
+
+    /// Prepares the output that the end of the input causes.
+    pub(super) fn prepare_end(&mut self) -> Result<()> {
+        let Keeping { role, setting, has_earlier, .. } = self.keeping;
+        if has_earlier && setting.is_none() && role.keeps == [true; 2] && !role.is_self_join {
+            self.check_repeated_keys()?;
+        }
+        for side in self.sides.iter_mut().filter(|_| role.full_output) {
+            if side.has_flags {
+                self.store.state.remove_slots(side.kind + 1, i64::MIN..=i64::MAX);
+                paired(side).for_each(|entry| set_flags(entry, Flags::all_open(entry.rows)));
+            }
+            side.unpaired.append(&mut side.runs);
+        }
+        self.admit_as_of_rows();
+        Ok(())
+    }
+
+    /// Called before open rows are released.
+    pub(super) fn remember_flags(&mut self) {
+        if self.keeping.is_on() {
+            self.keeping.flags =
+                self.sides.iter_mut().flat_map(paired).map(|entry| entry.flags.clone()).collect();
+        }
+    }
+
+    /// Takes the place of the expiry at the end of the input.
+    pub(super) fn keep(&mut self) -> Result<()> {
+        let flags = std::mem::take(&mut self.keeping.flags);
+        self.sides.iter_mut().flat_map(paired).zip(flags).for_each(|(entry, flags)| set_flags(entry, flags));
+        for (side, _) in self.sides.iter_mut().zip(self.keeping.role.keeps).filter(|(_, keeps)| !keeps) {
+            drop_paired(side, &mut self.store);
+        }
+        self.store.state.set_fact(HAS_EARLIER, 1);
+        self.closed = Watermark::MAX;
+        self.store.account()
+    }
+
+    /// Refuses keys that suggest a table that was delivered again. A join of one row with many never has them.
+    fn check_repeated_keys(&mut self) -> Result<()> {
+        let [left, right] = &self.sides;
+        let (others, why) = match (self.mode, self.keeping.role.grouped[RIGHT]) {
+            (Mode::Whole, true) => {
+                (vec![&right.runs], "the right input has a group for a key that an earlier run had")
+            }
+            (Mode::Whole, false) => (
+                vec![&right.runs, &left.unpaired, &left.runs],
+                "both inputs have a key again that both had in earlier runs",
+            ),
+            _ => return Ok(()),
+        };
+        let mut entries = right.unpaired.iter().flat_map(|run| &run.entries).peekable();
+        let mut hashes = Vec::new();
+        while let Some(entry) = entries.next() {
+            hashes.extend_from_slice(&self.store.read(entry.id)?.hashes);
+            if hashes.len() < HASHES && entries.peek().is_some() {
+                continue;
+            }
+            hashes.sort_unstable();
+            hashes.dedup();
+            others.iter().try_for_each(|runs| retain_present(&mut hashes, runs, &mut self.store))?;
+            if !hashes.is_empty() {
+                return Err(may_repeat(why));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Keeps those of the sorted `hashes` that a row of `runs` has.
+fn retain_present(hashes: &mut Vec<u64>, runs: &[Run], store: &mut Store) -> Result<()> {
+    let mut is_present = vec![false; hashes.len()];
+    for entry in runs.iter().flat_map(|run| &run.entries).filter(|_| !hashes.is_empty()) {
+        let chunk = store.read(entry.id)?;
+        chunk
+            .hashes
+            .iter()
+            .filter_map(|hash| hashes.binary_search(hash).ok())
+            .for_each(|at| is_present[at] = true);
+    }
+    let mut is_present = is_present.into_iter();
+    hashes.retain(|_| is_present.next() == Some(true));
+    Ok(())
+}
+
+fn paired(side: &mut Side) -> impl Iterator<Item = &mut Entry> {
+    side.runs.iter_mut().flat_map(|run| &mut run.entries)
+}
+
+fn set_flags(entry: &mut Entry, flags: Flags) {
+    (entry.flags, entry.oldest_open) = (flags, *entry.times.start());
+}
+
+fn drop_paired(side: &mut Side, store: &mut Store) {
+    for run in std::mem::take(&mut side.runs) {
+        run.entries.iter().for_each(|entry| side.remove(entry, store));
+    }
+}
+
+/// The error for input that may replace earlier input as well as add to it.
+pub fn may_repeat(why: &str) -> Error {
+    Error::bad_input(codes::INPUT_MAY_REPEAT, format!("{why}, so rows could count twice")).help(
+        "set `laterRuns: combined` if the new rows add to the earlier ones, or `laterRuns: separate` if each run gets \
+         all the input that it needs; `--reset` starts again from what the sources have now",
+    )
+}

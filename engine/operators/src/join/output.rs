@@ -1,0 +1,153 @@
+//! Builds the output rows of a join.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, new_null_array};
+use arrow::buffer::{BooleanBuffer, NullBuffer};
+use arrow::datatypes::{SchemaRef, UInt64Type};
+use conveyor_expr::Expr;
+use conveyor_model::step::Step;
+use conveyor_model::windows::{Join, JoinType};
+use conveyor_model::{Batch, Result};
+
+use super::LEFT;
+use super::chunk::Chunk;
+use super::later_runs::Earlier;
+use super::side::Side;
+use crate::failed::Failed;
+use crate::filter::only_true;
+use crate::layout::{column_index, conform, kernel, no_such_column};
+use crate::operator::Emitter;
+use crate::selected::Selected;
+use crate::window::identity;
+use crate::{compile_error, plan_error};
+
+/// Most rows of one part of the output.
+pub(super) const PART_ROWS: usize = 8192;
+/// Approximately the most bytes of one part.
+pub(super) const PART_BYTES: usize = 4 << 20;
+/// Stands for the identity of the missing row, where there is no match.
+const ABSENT: u64 = 0;
+
+pub(super) struct Output {
+    name: Arc<str>,
+    schema: SchemaRef,
+    /// Left rows without a match are emitted.
+    pub(super) keeps_left: bool,
+    pub(super) earlier: Earlier,
+    left_keys: Vec<usize>,
+    /// For each of `select`, its index among the stored values of the right input.
+    select: Vec<usize>,
+    selected: Selected,
+    filter: Option<Expr>,
+}
+
+impl Output {
+    /// `right` has the stored values of the right input.
+    pub(super) fn new(step: &Step, join: &Join, right: &SchemaRef) -> Result<Self> {
+        let index =
+            |(_, column): &(String, String)| right.index_of(column).map_err(|_| no_such_column(step, column));
+        let select = join.select.iter().map(index).collect::<Result<Vec<_>>>()?;
+        let types = select.iter().map(|&column| right.field(column).data_type().clone());
+        let selected = Selected::new(
+            step,
+            &join.result,
+            join.select.iter().map(|(name, _)| name.clone()).zip(types).collect(),
+        )?;
+        let names = step
+            .input
+            .fields()
+            .iter()
+            .map(|field| field.name())
+            .chain(selected.made.iter().map(|(name, _)| name));
+        if !names.eq(step.output.fields().iter().map(|field| field.name())) {
+            return Err(plan_error(step, "a join gives its left columns, then the selected ones"));
+        }
+        let filter = join.filter.as_ref().map(|sql| Expr::compile_boolean(sql, &step.output));
+        Ok(Self {
+            name: step.name.as_str().into(),
+            schema: step.output.clone(),
+            keeps_left: join.join_type != JoinType::Inner,
+            earlier: Earlier::default(),
+            left_keys: join.on.iter().map(|(left, _)| column_index(step, left)).collect::<Result<_>>()?,
+            select,
+            selected,
+            filter: filter.transpose().map_err(|e| compile_error(step, e))?,
+        })
+    }
+
+    /// Output rows from the stored values of both inputs. `hits` is null where there is no right row.
+    pub(super) fn assemble(
+        &self,
+        left: &[ArrayRef],
+        right: &[ArrayRef],
+        hits: Option<NullBuffer>,
+        rows: usize,
+    ) -> Result<RecordBatch> {
+        let right = self.select.iter().map(|&column| right[column].clone()).collect();
+        conform(&self.schema, [left, &self.selected.arrange(right, hits, rows)?].concat(), rows)
+    }
+
+    /// Emits the pairs that pass `where`, and says which did. Each side has the identity, then the values.
+    pub(super) fn pairs(
+        &self,
+        left: &[ArrayRef],
+        right: &[ArrayRef],
+        out: &mut Emitter,
+    ) -> Result<BooleanBuffer> {
+        let count = left[0].len();
+        let positions =
+            hashes(&left[0]).zip(hashes(&right[0])).map(|(left, right)| identity::combine(left, right));
+        let origin = identity::results(&self.name, positions.collect(), None);
+        let mut batch = Batch::new(self.assemble(&left[1..], &right[1..], None, count)?, origin);
+        let mut kept = BooleanArray::new(BooleanBuffer::new_set(count), None);
+        if let Some(filter) = &self.filter {
+            let (evaluated, mut failed) = (filter.evaluate(batch.rows()), Failed::default());
+            failed.add(evaluated.failures);
+            out.produced(failed.len() as u64);
+            failed.report(&batch, out)?;
+            kept = only_true(evaluated.values.as_boolean());
+            batch = batch.filter(&kept).map_err(kernel)?;
+        }
+        out.produced(batch.num_rows() as u64);
+        out.emit(batch);
+        Ok(kept.into_parts().0)
+    }
+
+    /// The output for rows of one input that have no match.
+    pub(super) fn unmatched(
+        &self,
+        side: usize,
+        sides: &[Side; 2],
+        chunk: &Chunk,
+        rows: &[usize],
+    ) -> Result<Batch> {
+        let (own, other, count) = (&sides[side].shape, &sides[1 - side].shape, rows.len());
+        let take = |columns| chunk.take(columns, rows.iter().copied());
+        let (identities, values) = (take(own.identity.clone())?, take(own.values.clone())?);
+        let fields = &other.schema.fields()[other.values.clone()];
+        let mut absent: Vec<_> =
+            fields.iter().map(|field| new_null_array(field.data_type(), count)).collect();
+        let rows = if side == LEFT {
+            self.assemble(&values, &absent, Some(NullBuffer::new_null(count)), count)?
+        } else {
+            for (&column, key) in self.left_keys.iter().zip(take(own.keys.clone())?).rev() {
+                absent[column] = key;
+            }
+            self.assemble(&absent, &values, None, count)?
+        };
+        if own.is_as_of {
+            return Ok(Batch::new(rows, identity::origin(&identities[1..])));
+        }
+        let position =
+            |own| if side == LEFT { identity::combine(own, ABSENT) } else { identity::combine(ABSENT, own) };
+        Ok(Batch::new(
+            rows,
+            identity::results(&self.name, hashes(&identities[0]).map(position).collect(), None),
+        ))
+    }
+}
+
+fn hashes(column: &ArrayRef) -> impl Iterator<Item = u64> {
+    column.as_primitive::<UInt64Type>().values().iter().copied()
+}

@@ -1,0 +1,10 @@
+//! The I/O around the planner, for `run` and routers alike: asks connectors for their columns, and checks a new plan against stored
+//! state and the targets.
+
+pub mod codes;
+pub mod folders;
+pub mod instances;
+pub mod manifests;
+pub mod migration;
+pub mod renamed;
+pub mod targets;

@@ -1,0 +1,219 @@
+//! Decides which state a changed plan inherits and which it discards. Used by `apply` and `conveyorctl run`.
+
+use conveyor_api::windows::StepWindows;
+use conveyor_epoch::reset::{loses_rows, one_time_source};
+use conveyor_model::connector::Registry;
+use conveyor_model::dropped::{Omitted, Required};
+use conveyor_model::log::{Phase, PipelineState, What};
+use conveyor_model::manifest::{Manifest, Manifests as _};
+use conveyor_model::plan::{Forget, NodeInput, Plan};
+use conveyor_model::{Error, Result};
+use conveyor_planner::PlanDiff;
+use conveyor_store::Store;
+use sha2::{Digest as _, Sha256};
+
+use crate::codes;
+
+/// The losses that the user has accepted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Accept {
+    /// State that the changed plan cannot reuse may be lost.
+    pub state_loss: bool,
+    /// Progress is discarded; published output stays.
+    pub reset: bool,
+}
+
+#[doc(hidden)]
+pub use self::migrate as succeed;
+
+/// The diff from the current plan `old` to `new`, including sources that earlier versions have read.
+///
+/// # Errors
+/// The store's errors.
+pub async fn diff(
+    store: &Store,
+    registry: &Registry,
+    state: &PipelineState,
+    old: Option<&Plan>,
+    new: &Plan,
+) -> Result<PlanDiff> {
+    let mut diff = diff_from(store, registry, state, old, new).await?;
+    if let Some(lossless) = from_checkpoint(store, registry, state, new).await? {
+        diff.states = lossless.states;
+    }
+    Ok(diff)
+}
+
+/// The diff from the plan of the last checkpoint, if the versions since then have committed nothing and `new` can use all its state.
+async fn from_checkpoint(
+    store: &Store,
+    registry: &Registry,
+    state: &PipelineState,
+    new: &Plan,
+) -> Result<Option<PlanDiff>> {
+    let Some(committed) = &state.committed else { return Ok(None) };
+    // A reset is the way out of a damaged checkpoint, and asks for a diff too.
+    let Ok(manifest) = store.read(&new.pipeline, &committed.manifest).await else { return Ok(None) };
+    let started = state.history.iter().rev().find(|change| change.what == What::Start);
+    if can_commit(state) && started.is_none_or(|start| start.version != manifest.plan_version) {
+        return Ok(None);
+    }
+    let Some(plan) = manifest.plan.filter(|_| manifest.plan_version < state.version) else { return Ok(None) };
+    let Ok(plan) = store.get_plan(&plan).await else { return Ok(None) };
+    let diff = diff_from(store, registry, state, Some(&plan), new).await?;
+    Ok(diff.loses_state().is_empty().then_some(diff))
+}
+
+fn can_commit(state: &PipelineState) -> bool {
+    matches!(state.phase, Phase::Running | Phase::Draining | Phase::Degraded)
+}
+
+/// Refuses a reset while the checkpoint has the only copy of rows: in a step's state, or staged for a sink.
+pub async fn check_reset(
+    store: &Store,
+    registry: &Registry,
+    state: &PipelineState,
+    plan: &Plan,
+) -> Result<()> {
+    let Some(committed) = &state.committed else { return Ok(()) };
+    let exposed = plan.nodes.iter().filter_map(|node| Some((node, one_time_source(plan, node, registry)?)));
+    let exposed: Vec<_> = exposed.collect();
+    if exposed.is_empty() {
+        return Ok(());
+    }
+    let manifest = match store.read(&plan.pipeline, &committed.manifest).await {
+        Err(error) if error.kind() == conveyor_model::Kind::Corrupt => return Ok(()),
+        manifest => manifest?,
+    };
+    for task in &manifest.tasks {
+        let Some((node, source)) = exposed.iter().find(|(node, _)| node.name == task.node) else { continue };
+        let (what, first) = if task.ack.status.is_some_and(|held| held.rows_held > 0) {
+            ("the state of", "write open windows first with `drain --final` or `run --final`")
+        } else if !task.ack.staged.is_empty() && !state.is_settled() && !can_commit(state) {
+            ("rows that may not have reached", "start it without a reset first, so that they are published")
+        } else {
+            continue;
+        };
+        return Err(loses_rows(source, &format!("{what} {}", node.name))
+            .in_pipeline(&plan.pipeline)
+            .help(format!("nothing was reset; {first}, or add --accept-state-loss")));
+    }
+    Ok(())
+}
+
+async fn diff_from(
+    store: &Store,
+    registry: &Registry,
+    state: &PipelineState,
+    old: Option<&Plan>,
+    new: &Plan,
+) -> Result<PlanDiff> {
+    let mut diff = conveyor_planner::diff(old, new, registry);
+    if let (Some(old), Some(committed)) = (old, &state.committed) {
+        let mut unfinished = diff.clone();
+        unfinished.unfinished(old, new, registry);
+        if StepWindows::are_possible(new) || unfinished != diff || !diff.loses_state().is_empty() {
+            let manifest = store.read(&new.pipeline, &committed.manifest).await?;
+            // A finished job has already assembled its output.
+            if !manifest.finished {
+                diff = unfinished;
+            }
+            diff.weigh(old, new, &manifest.totals, registry);
+            // A step that still runs may take rows before the edit applies.
+            if !can_commit(state) {
+                diff.spare_empty_steps(old, new, |step| holds_nothing(&manifest, step));
+            }
+            diff.note_partial_results(old, new, &manifest);
+            diff.require_earlier_input(old, new, &manifest, registry);
+        }
+    }
+    if old.is_none() || state.committed.is_none() || !diff.adds_source() {
+        return Ok(diff);
+    }
+    let reset = state.history.iter().rev().find(|change| change.what == What::Reset);
+    let since = reset.map_or(0, |change| change.version);
+    for earlier in state.plans.iter().filter(|p| (since..state.version).contains(&p.version)) {
+        diff.returning(&store.get_plan(&earlier.plan).await?, new);
+    }
+    Ok(diff)
+}
+
+/// Whether all subtasks of an `aggregate`, `top` or `join` were empty at a commit. Its node has its id as name.
+fn holds_nothing(manifest: &Manifest, step: &str) -> bool {
+    let mut tasks = manifest.tasks.iter().filter(|task| task.node == step).peekable();
+    tasks.peek().is_some()
+        && tasks.all(|task| task.ack.status.is_some_and(|held| held.open_windows == 0 && held.rows_held == 0))
+}
+
+/// The plan to store, listing the state that it discards; or the current plan if nothing changes.
+///
+/// # Errors
+/// `state-would-be-lost` if that is not accepted, or the store's error.
+pub async fn migrate(
+    store: &Store,
+    registry: &Registry,
+    state: &PipelineState,
+    old: Option<&Plan>,
+    mut plan: Plan,
+    accept: Accept,
+) -> Result<Plan> {
+    let Some(old) = old else { return Ok(plan) };
+    if accept.reset && !accept.state_loss {
+        check_reset(store, registry, state, old).await?;
+    }
+    if without_forget(old)? == without_forget(&plan)? && !requires_other_values(old, &plan, registry) {
+        return Ok(old.clone());
+    }
+    let Some(committed) = state.committed.as_ref().filter(|_| !accept.reset) else { return Ok(plan) };
+    if let Some(lossless) = from_checkpoint(store, registry, state, &plan).await? {
+        return Ok(Plan { forget: lossless.forgets(), ..plan });
+    }
+    let diff = diff_from(store, registry, state, Some(old), &plan).await?;
+    let lost = diff.loses_state();
+    if !lost.is_empty() && !accept.state_loss {
+        let (id, lost) = (&plan.pipeline, lost.join("\n  - "));
+        let why = format!("{id} ran here before, and under this manifest it would lose\n  - {lost}\n");
+        return Err(Error::bad_input(codes::STATE_WOULD_BE_LOST, why).in_pipeline(id).help(
+            "if this is a new pipeline, give it another name and its own target, because it then writes all rows from the start; \
+             otherwise accept the loss, or reset the pipeline",
+        ));
+    }
+    plan.forget = diff.forgets();
+    // The committed epoch may still hold state that an earlier edit discarded.
+    if store.read(&plan.pipeline, &committed.manifest).await?.plan_version < state.version {
+        plan.forget.extend(old.forget.clone());
+    }
+    Ok(plan)
+}
+
+/// Whether a source that must keep unplanned values omits others in a plan that is otherwise the same.
+fn requires_other_values(old: &Plan, new: &Plan, registry: &Registry) -> bool {
+    old.nodes.iter().zip(&new.nodes).any(|(before, after)| match (&before.input, &after.input) {
+        (NodeInput::Source(before), NodeInput::Source(after)) => {
+            Required::of(before, old.mode, registry).is_some_and(|required| required.except != after.omitted)
+        }
+        _ => false,
+    })
+}
+
+/// The hex SHA-256 of a plan, ignoring the state that it discards. Applying a saved plan compares this.
+///
+/// # Errors
+/// If the plan cannot be written as JSON.
+pub fn fingerprint(plan: &Plan) -> Result<String> {
+    let digest = Sha256::digest(without_forget(plan)?.to_string());
+    Ok(digest.iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+/// A plan's stored form, without its list of discarded state, and without [`Omitted`]: plans of
+/// earlier releases lack that, and are still the same plans.
+fn without_forget(plan: &Plan) -> Result<serde_json::Value> {
+    let mut plan = Plan { forget: Forget::default(), ..plan.clone() };
+    for node in &mut plan.nodes {
+        if let NodeInput::Source(source) = &mut node.input {
+            source.omitted = Omitted::default();
+        }
+    }
+    serde_json::to_value(plan)
+        .map_err(|e| Error::runtime(codes::PLAN_JSON, "the plan cannot be written as JSON").because(e))
+}

@@ -1,0 +1,11 @@
+//! Parses and plans SQL for `conveyor-expr`. It does no work for each row, so its large generic code is optimized for size.
+
+pub mod codes;
+pub mod equivalents;
+pub mod error;
+pub mod functions;
+mod hints;
+mod json_operators;
+pub mod parse;
+pub mod restricted;
+pub mod walk;

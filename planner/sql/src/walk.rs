@@ -1,0 +1,70 @@
+//! Visits the expressions of a syntax tree through `dyn`. The parser's own traversal is compiled again for each type of visitor.
+
+use std::ops::ControlFlow;
+
+use datafusion_sql::sqlparser::ast::{self, Expr, VisitMut, VisitorMut};
+
+use crate::error::ExprError;
+
+type Rewriter<'a> = &'a mut dyn VisitorMut<Break = ExprError>;
+
+/// A part of a syntax tree.
+pub trait Walk {
+    /// Visits each expression, the outer ones first.
+    fn each(&self, visit: &mut dyn FnMut(&Expr) -> ControlFlow<()>) -> ControlFlow<()>;
+
+    /// Calls the visitor's methods for expressions, and no others.
+    fn rewrite(&mut self, visitor: Rewriter<'_>) -> ControlFlow<ExprError>;
+}
+
+macro_rules! walk {
+    ($($tree:ty),*) => {$(
+        impl Walk for $tree {
+            fn each(&self, visit: &mut dyn FnMut(&Expr) -> ControlFlow<()>) -> ControlFlow<()> {
+                ast::visit_expressions(self, visit)
+            }
+
+            fn rewrite(&mut self, visitor: Rewriter<'_>) -> ControlFlow<ExprError> {
+                self.visit(&mut Forward(visitor))
+            }
+        }
+    )*};
+}
+
+walk!(Expr, Box<ast::Query>, ast::Select, ast::SelectItem, Vec<ast::SelectItem>);
+
+struct Forward<'a>(Rewriter<'a>);
+
+impl VisitorMut for Forward<'_> {
+    type Break = ExprError;
+
+    fn pre_visit_expr(&mut self, node: &mut Expr) -> ControlFlow<ExprError> {
+        self.0.pre_visit_expr(node)
+    }
+
+    fn post_visit_expr(&mut self, node: &mut Expr) -> ControlFlow<ExprError> {
+        self.0.post_visit_expr(node)
+    }
+}
+
+/// Visits expressions, the outer ones first, until `visit` breaks.
+pub fn find<T>(tree: &impl Walk, mut visit: impl FnMut(&Expr) -> ControlFlow<T>) -> ControlFlow<T> {
+    let mut found = ControlFlow::Continue(());
+    _ = tree.each(&mut |node| visit(node).map_break(|value| found = ControlFlow::Break(value)));
+    found
+}
+
+/// Changes each expression, the inner ones first.
+pub fn change_each(tree: &mut impl Walk, change: impl FnMut(&mut Expr)) {
+    struct Change<F>(F);
+
+    impl<F: FnMut(&mut Expr)> VisitorMut for Change<F> {
+        type Break = ExprError;
+
+        fn post_visit_expr(&mut self, node: &mut Expr) -> ControlFlow<ExprError> {
+            self.0(node);
+            ControlFlow::Continue(())
+        }
+    }
+    _ = tree.rewrite(&mut Change(change));
+}

@@ -32,7 +32,8 @@ pub fn print() -> Result<BTreeMap<String, String>> {
         write!(text, "\n## Example\n\n{example}")?;
     }
     let list = pages.get_mut("README.md").context("a list of the pages")?;
-    list.push_str("\n## Errors\n\n[All error codes](errors.md), with their messages and what to do.\n");
+    list.push_str("\n## Functions and errors\n\n[Functions](functions.md) of expressions, and [all error codes](errors.md) with what to do.\n");
+    pages.insert("functions.md".to_owned(), functions()?);
     pages.insert("errors.md".to_owned(), errors()?);
     Ok(pages)
 }
@@ -146,44 +147,56 @@ fn inputs(text: &str) -> Vec<String> {
 }
 
 /// Each kind of failure: its name, its exit code, and the default advice.
-const KINDS: [(&str, &str, &str, &str); 8] = [
-    ("BadInput", "input", "2", "Correct what the message names. Retrying without a change cannot help"),
-    (
-        "Unavailable",
-        "unavailable",
-        "3",
-        "Another system does not answer. Conveyor retries; check that it is reachable",
-    ),
-    ("Fenced", "conflict", "1", "Another process works on the same thing. Let it finish, or stop it first"),
-    ("Exhausted", "exhausted", "1", "A limit was reached. Raise it, or give the process less to do at once"),
-    (
-        "Corrupt",
-        "corrupt",
-        "1",
-        "Stored bytes differ from what was written: [recover](../operating/recover.md)",
-    ),
-    ("Runtime", "failed", "1", "The message has the cause. The next start resumes from the last checkpoint"),
-    ("Row", "row", "", "The row is a dead letter and the pipeline continues: [repair it](../repair.md)"),
-    ("Request", "request", "2", "The REST API refuses the request, for the reason in the message"),
+const KINDS: [(&str, &str, &str); 9] = [
+    ("input", "2", "Correct what the message names. Retrying without a change cannot help"),
+    ("unavailable", "3", "Another system does not answer. Conveyor retries; check that it is reachable"),
+    ("conflict", "1", "Another process works on the same thing. Let it finish, or stop it first"),
+    ("exhausted", "1", "A limit was reached. Raise it, or give the process less to do at once"),
+    ("corrupt", "1", "Stored bytes differ from what was written: [recover](../operating/recover.md)"),
+    ("failed", "1", "The message has the cause. The next start resumes from the last checkpoint"),
+    ("row", "", "The row is a dead letter and the pipeline continues: [repair it](../repair.md)"),
+    ("request", "2", "The REST API refuses the request, for the reason in the message"),
+    ("warning", "", "The command continues. Check that the result is what you want"),
 ];
 
 /// The index of error codes.
 fn errors() -> Result<String> {
     let mut text = String::from(
-        "# Error codes\n\nCodes are stable: scripts may rely on them. `…` stands for a value.\n\n| kind | exit code | what to do by default |\n\
+        "# Error codes\n\nCodes are stable: scripts may rely on them. The printed message has the place and the specific cause.\n\n| kind | exit code | what to do by default |\n\
          |---|---|---|\n",
     );
-    for (_, word, exit, advice) in KINDS {
+    for (word, exit, advice) in KINDS {
         writeln!(text, "| {word} | {exit} | {advice} |")?;
     }
-    text.push_str("\n| code | kind | message | what to do |\n|---|---|---|---|\n");
-    for (code, all) in codes::codes()? {
-        for (number, said) in all.iter().enumerate() {
-            let code = if number == 0 { format!("`{code}`") } else { String::new() };
-            let kind = KINDS.iter().find(|(kind, ..)| *kind == said.kind).context("a known kind")?.1;
-            let [message, help] =
-                [&said.message, &said.help].map(|cell| cell.replace('|', "\\|").replace('<', "&lt;"));
-            writeln!(text, "| {code} | {kind} | {message} | {help} |")?;
+    text.push('\n');
+    for (code, (kinds, description)) in codes::codes()? {
+        ensure!(
+            kinds.split(", ").all(|kind| KINDS.iter().any(|known| known.0 == kind)),
+            "`{code}` has an unknown kind"
+        );
+        writeln!(text, "- <code id=\"{code}\">{code}</code> ({kinds}): {description}")?;
+    }
+    Ok(text)
+}
+
+/// The functions of row expressions, by family.
+fn functions() -> Result<String> {
+    let mut text = String::from(
+        "# Functions\n\nThe functions that an [expression](../manifests.md#expressions) can call, with their other names. That section has the \
+         differences from\n[DataFusion's functions](https://datafusion.apache.org/user-guide/sql/scalar_functions.html), whose signatures these are. \
+         See also the\n[aggregate functions](steps/aggregate.md).\n",
+    );
+    let mut all = conveyor_expr::function_list();
+    all.sort();
+    for family in all.chunk_by(|a, b| a.0 == b.0) {
+        writeln!(text, "\n## {}\n", family[0].0)?;
+        for (_, syntax, aliases) in family {
+            let names = syntax
+                .lines()
+                .chain(aliases.iter().map(String::as_str))
+                .map(str::trim)
+                .filter(|name| !name.is_empty());
+            writeln!(text, "- `{}`", Vec::from_iter(names).join("`, `"))?;
         }
     }
     Ok(text)

@@ -16,7 +16,7 @@ fn whatever_is_done_to_a_pipeline_every_row_is_there_once() {
     for (seed, failure) in day::all(0..days, AT_ONCE) {
         writeln!(
             said,
-            "seed {seed}: {failure:#}\n    again: cargo run -p conveyor-tests --bin day -- --seed {seed}"
+            "seed {seed}: {failure:#}\n    again: cargo run -p conveyor-tests --bin trials -- day --seed {seed}"
         )
         .expect("a string takes all that is written to it");
     }

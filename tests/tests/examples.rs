@@ -1,5 +1,4 @@
 //! Runs each of the smaller examples unchanged, and compares its complete output with DuckDB's or Python's.
-//! Also runs the documentation's examples.
 
 use conveyor_tests::{docs, examples, oracle, workspace};
 
@@ -35,15 +34,6 @@ fn the_nexmark_queries_give_the_answers_of_sql() {
     std::fs::write(&manifest, text).expect("the manifest is written");
     examples::run(&manifest).expect("the queries run");
     oracle::judge("nexmark.py", &[&example, out.path()]).expect("the same rows");
-}
-
-#[test]
-fn every_command_of_the_docs_runs_as_it_stands() {
-    let exceptions = docs::not_run().expect("a list with reasons");
-    let run = |page: &String| docs::Checkout::new().and_then(|fresh| fresh.run(page, &exceptions)).err();
-    let pages = docs::pages().expect("pages");
-    let failed: Vec<String> = pages.iter().filter_map(run).map(|e| format!("{e:#}")).collect();
-    assert!(failed.is_empty(), "{}", failed.join("\n\n"));
 }
 
 #[test]

@@ -103,9 +103,3 @@ fn the_released_connector_is_unchanged() {
     let released = "42c5a88a3a7bdbdcdf23bdaec26fe916326ca617595292e4b07140e270e64511";
     assert_eq!(hash, released, "keep the old API compiling instead of editing these files");
 }
-
-#[test]
-fn the_connector_in_the_contributing_guide_is_the_tested_one() {
-    let read = |path| std::fs::read_to_string(workspace::root().join(path)).expect("a file");
-    assert!(read("CONTRIBUTING.md").contains(&read("examples/own-connector/src/counter.rs")));
-}

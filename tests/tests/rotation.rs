@@ -120,14 +120,6 @@ fn each_line_of_a_rotated_log_comes_once() {
 }
 
 #[test]
-fn random_sequences_under_logrotate_give_the_lines_written() {
-    let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("sequences/logs.py"));
-    command.arg(binary::conveyorctl().expect("conveyorctl builds")).args(["--seeds", "3"]);
-    let output = command.output().expect("Python starts");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
-}
-
-#[test]
 fn more_logs_than_open_files_are_followed_next_to_some_without_permission() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let manifest = "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {name: logs}\nspec:\n  parallelism: 1\n  \

@@ -1,7 +1,7 @@
 //! Automated style checks. Current violations are listed in `tests/tidy-allow.txt`, which may only shrink:
 //! `TIDY_UPDATE=1 cargo test -p conveyor-tests --test it tidy::` regenerates it, for review as a diff.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -41,6 +41,42 @@ fn too_long() -> BTreeMap<String, usize> {
         }
     }
     found
+}
+
+/// The pairs of a crate's top-level modules that import each other, as `<crate> <module> <module>`.
+fn cycles() -> Vec<String> {
+    let mut imports = BTreeSet::new();
+    for (path, text) in rust_files().into_iter().filter(|(path, _)| !is_test_code(path)) {
+        let path = short(&path);
+        let Some((package, file)) = path.split_once("/src/") else { continue };
+        let first_word = |text: &str| {
+            text.trim_start().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect::<String>()
+        };
+        for rest in without_tests(&code_only(&text)).split("crate::").skip(1) {
+            let list = rest.strip_prefix('{').and_then(|list| list.split(';').next());
+            let used = list.map_or(vec![rest], |list| list.split(',').collect());
+            imports.extend(
+                used.into_iter().map(|used| (package.to_owned(), first_word(file), first_word(used))),
+            );
+        }
+    }
+    let both =
+        imports.iter().filter(|(of, a, b)| a < b && imports.contains(&(of.clone(), b.clone(), a.clone())));
+    both.map(|(of, a, b)| format!("{of} {a} {b}")).collect()
+}
+
+#[test]
+fn no_further_modules_import_each_other() {
+    let (list, actual) = (root().join("tests/module-cycles.txt"), cycles());
+    let known = read(&list);
+    let new = Vec::from_iter(actual.iter().filter(|cycle| !known.lines().any(|line| line == *cycle)));
+    assert!(new.is_empty(), "move what both modules need into a third: {new:#?}");
+    assert_eq!(
+        Vec::from_iter(known.lines()),
+        actual,
+        "remove the cycles that are gone from {}",
+        short(&list)
+    );
 }
 
 #[test]

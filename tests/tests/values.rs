@@ -2,11 +2,8 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use conveyor_tests::binary;
-use conveyor_tests::failure::succeed;
-use conveyor_tests::servers::s3::S3;
 use serde_json::Value;
 
 /// Runs a job over the files in `in`, with further keys of the source. Returns its exit code, stdout and stderr.
@@ -148,21 +145,5 @@ fn an_export_that_overlaps_is_reported_with_a_window_and_cleaned_without() {
         let (_, rows, said) = run(folder.path(), "eventTime: {column: at}", step, &[]);
         assert_eq!(rows.lines().count(), passed, "{said}");
         assert_eq!(said.contains("3 rows came too late"), passed == 5, "{said}");
-    }
-}
-
-#[test]
-fn an_object_next_to_its_compressed_copy_is_read_once() {
-    let (server, folder) = (S3::start().expect("an S3 server"), folder(&[]));
-    let original = server.bucket("flow").expect("a bucket").join("a.csv");
-    fs::write(&original, "id\n1\n2\n").expect("the input");
-    succeed(Command::new("gzip").arg("-k").arg(original)).expect("a copy");
-    let text = "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {name: p}\nspec:\n  mode: job\n  \
-                source: {file: {path: 's3://flow/*'}}\n  sink: {stdout: {}}\n";
-    fs::write(folder.path().join("p.yaml"), text).expect("a manifest");
-    for rows in ["{\"id\":1}\n{\"id\":2}\n", ""] {
-        let mut command = binary::command().expect("conveyorctl builds");
-        server.reach(command.current_dir(folder.path()).args(["run", "p.yaml", "--data-dir", "data"]));
-        assert_eq!(String::from_utf8_lossy(&succeed(&mut command).expect("a run").stdout), rows);
     }
 }

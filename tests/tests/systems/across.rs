@@ -7,12 +7,12 @@ use conveyor_tests::servers::free_address;
 use conveyor_tests::servers::service::Service;
 use serde_json::json;
 
-use crate::systems::http::assert_in_order;
-use crate::systems::http::peer::Feeder;
-use crate::systems::kafka::broker;
-use crate::systems::kafka::peer::Peer;
-use crate::systems::postgres::database::Database;
-use crate::systems::rig::{Form, Rig, Sizes, Turn, assert_each_once};
+use crate::http::assert_in_order;
+use crate::http::peer::Feeder;
+use crate::kafka::broker;
+use crate::kafka::peer::Peer;
+use crate::postgres::database::Database;
+use crate::rig::{Form, Rig, Sizes, Turn, assert_each_once};
 
 const SPREAD: &str = "checkpoint: {interval: 200ms}\nparallelism: 2\nplacement: {spread: true}";
 

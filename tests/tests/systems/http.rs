@@ -12,7 +12,7 @@ mod webhooks;
 
 use serde_json::Value;
 
-use crate::systems::rig::Rig;
+use crate::rig::Rig;
 
 /// A sink that [`written`] reads.
 const TO_FILES: &str = "sink: {name: out, file: {path: out, format: ndjson}}";

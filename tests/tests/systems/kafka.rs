@@ -23,7 +23,7 @@ use conveyor_tests::servers::service::{Kind, Service};
 use serde_json::{Value, json};
 
 use self::peer::Peer;
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::rig::{Form, MANIFEST, Rig};
 
 /// Functions with their names.
 macro_rules! cases {

@@ -4,9 +4,9 @@ use conveyor_tests::kill::now;
 use conveyor_tests::servers::service::Service;
 use serde_json::json;
 
-use crate::systems::kafka::broker;
-use crate::systems::postgres::database::Database;
-use crate::systems::rig::{Form, Rig, assert_each_once, number};
+use crate::kafka::broker;
+use crate::postgres::database::Database;
+use crate::rig::{Form, Rig, assert_each_once, number};
 
 const KEYS: usize = 97;
 

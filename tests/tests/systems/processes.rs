@@ -6,7 +6,7 @@ use std::process::Command;
 use conveyor_tests::failure::succeed;
 use conveyor_tests::python;
 
-use crate::systems::rig::{Form, Rig};
+use crate::rig::{Form, Rig};
 
 /// Records its own id and that of a child that ignores SIGTERM, once it gets rows. It filters out every row.
 const FUNCTION: &str = r#"

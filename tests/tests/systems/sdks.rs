@@ -8,7 +8,7 @@ use conveyor_tests::failure::succeed;
 use conveyor_tests::workspace::root;
 use conveyor_tests::{examples, python};
 
-use crate::systems::rig::{Form, MANIFEST, PIPELINE, Rig, number};
+use crate::rig::{Form, MANIFEST, PIPELINE, Rig, number};
 
 fn interpreter() -> PathBuf {
     python::with("pyarrow==26.0.1").expect("Python")

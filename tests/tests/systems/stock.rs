@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use conveyor_tests::python;
 use conveyor_tests::workspace::root;
 
-use crate::systems::rig::{Form, Rig};
+use crate::rig::{Form, Rig};
 
 fn interpreter() -> PathBuf {
     python::with("pyarrow==26.0.1").expect("Python")

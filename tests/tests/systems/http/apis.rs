@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::peer::{Api, Message};
 use super::{TO_FILES, id, put, written, written_to};
-use crate::systems::rig::{Form, MANIFEST, Rig, assert_each_once};
+use crate::rig::{Form, MANIFEST, Rig, assert_each_once};
 
 const SECRET: &str = "never:shown";
 const RUN: [&str; 2] = ["run", MANIFEST];

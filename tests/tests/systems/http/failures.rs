@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::peer::{Api, Message};
 use super::sink::job;
 use super::{TO_FILES, id, lines, put};
-use crate::systems::rig::{Form, MANIFEST, Rig, assert_each_once};
+use crate::rig::{Form, MANIFEST, Rig, assert_each_once};
 
 const RUN: [&str; 2] = ["run", MANIFEST];
 

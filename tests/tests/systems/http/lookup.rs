@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::peer::{Api, Message};
 use super::poll::Table;
 use super::{TO_FILES, id, put, written};
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::rig::{Form, MANIFEST, Rig};
 
 /// A job that looks the column `user` up.
 fn job(users: &[Value], table: &str, step: &str) -> Rig {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::systems::rig::{PATIENCE, Rig};
+use crate::rig::{PATIENCE, Rig};
 
 /// A request or a response.
 #[derive(Debug, Clone, Default)]

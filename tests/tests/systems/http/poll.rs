@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::peer::{Api, Message};
 use super::sink::Target;
 use super::{QUICK, TO_FILES, assert_in_order, block_on, id, written};
-use crate::systems::rig::{Form, MANIFEST, Rig, Sizes, Turn, assert_each_once};
+use crate::rig::{Form, MANIFEST, Rig, Sizes, Turn, assert_each_once};
 
 /// Records `0..rows`, of which three share each value of `at`, in all kinds of paging.
 pub(super) struct Table {

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::peer::{Api, Message};
 use super::{QUICK, TO_FILES, id, lines, put, written};
-use crate::systems::rig::{Form, MANIFEST, Rig, assert_each_once};
+use crate::rig::{Form, MANIFEST, Rig, assert_each_once};
 
 /// Panics if a file below the folder has the word that all secrets of these tests have, unless it is a secret's own file.
 fn assert_nothing_stored(folder: &Path) {

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::peer::{Api, Feeder, Message};
 use super::{QUICK, TO_FILES, block_on, id, lines, put, written};
-use crate::systems::rig::{Form, MANIFEST, Rig, Sizes, Turn, assert_each_once};
+use crate::rig::{Form, MANIFEST, Rig, Sizes, Turn, assert_each_once};
 
 const JSON: &str = "application/json";
 const ARROW: &str = "application/vnd.apache.arrow.stream";

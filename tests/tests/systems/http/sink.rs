@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::peer::{Api, Message};
 use super::{QUICK, assert_in_order, block_on, id, lines, put};
-use crate::systems::rig::{Form, MANIFEST, Rig, assert_each_once};
+use crate::rig::{Form, MANIFEST, Rig, assert_each_once};
 
 /// A server that honours idempotency keys.
 #[derive(Default)]
@@ -115,7 +115,7 @@ fn it_catches_up_in_order_after_a_server_that_is_slow_down_and_overloaded() {
     waits_for(&rig, "503 Service Unavailable");
     api.stop();
     waits_for(&rig, "Connection refused");
-    let outage = crate::systems::rig::number("SYSTEMS_OUTAGE", 0);
+    let outage = crate::rig::number("SYSTEMS_OUTAGE", 0);
     std::thread::sleep(Duration::from_secs(outage));
     rig.wait("the age of the wait", || {
         rig.metric("conveyor_waits_seconds").filter(|age| *age > outage as f64)

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::peer::Message;
 use super::server::{ask, rig, serve, spec};
 use super::{put, written, written_to};
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::rig::{Form, MANIFEST, Rig};
 
 const SECRET: &str = "never-shown";
 const FORM: &str = "application/x-www-form-urlencoded";

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::kills::a_cluster_is_killed_while_leaders_change;
 use super::{NUMBERS, Peer, SETTINGS, assert_says, cases, copy, job, rig, run_cases};
-use crate::systems::rig::{MANIFEST, Rig, assert_each_once};
+use crate::rig::{MANIFEST, Rig, assert_each_once};
 
 pub(super) type Servers = (Peer, RefCell<Brokers>);
 

@@ -4,7 +4,7 @@ use conveyor_tests::servers::service::{Kind, Service};
 use serde_json::{Value, json};
 
 use super::{Peer, assert_says, await_numbers, broker, cases, codes, copy, job, record, rig, run_cases};
-use crate::systems::rig::MANIFEST;
+use crate::rig::MANIFEST;
 
 pub(super) struct Servers {
     pub(super) peer: Peer,

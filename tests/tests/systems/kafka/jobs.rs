@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::formats::Servers;
 use super::{Case, assert_says, await_numbers, cases, codes, copy, example, job, record, rig};
-use crate::systems::postgres::database::Database;
-use crate::systems::rig::MANIFEST;
+use crate::postgres::database::Database;
+use crate::rig::MANIFEST;
 
 pub(super) const CASES: &[Case<Servers>] = cases![
     hosted_copies_are_faithful,

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::failover::Servers;
 use super::{NUMBERS, Peer, broker, copy};
-use crate::systems::rig::{Form, Rig, Sizes, Turn, assert_each_once};
+use crate::rig::{Form, Rig, Sizes, Turn, assert_each_once};
 
 fn start(form: Form, peer: &Peer, topic: &str, delivery: &str) -> Rig {
     peer.create(topic, 5);

@@ -15,7 +15,7 @@ use serde_json::json;
 use super::proxy::{ADD_PARTITIONS, Crash, END_TXN, INIT_PRODUCER_ID, PRODUCE, Proxy, Swap};
 use super::sink::Driven;
 use super::{Peer, SETTINGS, cases, run_cases, runtime, steps};
-use crate::systems::rig::assert_each_once;
+use crate::rig::assert_each_once;
 
 #[test]
 fn lost_markers_neither_duplicate_nor_lose_rows() {

@@ -6,7 +6,7 @@ use conveyor_tests::servers::service::{Kind, Service};
 use serde_json::json;
 
 use super::{NUMBERS, Peer, SETTINGS, assert_says, await_numbers, cases, copy, example, rig, run_cases};
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::rig::{Form, MANIFEST, Rig};
 
 const PASSWORD: &str = "right-horse-battery";
 

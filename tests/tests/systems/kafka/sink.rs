@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 use super::{NUMBERS, Peer, assert_says, broker, cases, codes, copy, job, record, rig, run_cases, runtime};
-use crate::systems::rig::{MANIFEST, PATIENCE, assert_each_once};
+use crate::rig::{MANIFEST, PATIENCE, assert_each_once};
 
 #[test]
 fn topics_are_written() {

@@ -7,9 +7,9 @@ use super::{
     NUMBERS, Peer, assert_says, await_numbers, broker, cases, codes, copy, job, record, rig, run_cases,
     runtime,
 };
-use crate::systems::backlog::{ROWS_READ, stalled};
-use crate::systems::dry_run::report;
-use crate::systems::rig::{MANIFEST, assert_each_once};
+use crate::backlog::{ROWS_READ, stalled};
+use crate::dry_run::report;
+use crate::rig::{MANIFEST, assert_each_once};
 
 #[test]
 fn topics_are_read() {

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::markers::{self, Faulty, hide, hide_partition_3};
 use super::proxy::{ADD_PARTITIONS, Crash, END_TXN, INIT_PRODUCER_ID, Moment, PRODUCE, Step, WRITE_MARKERS};
 use super::{NUMBERS, cases, copy, job, run_cases, runtime};
-use crate::systems::rig::assert_each_once;
+use crate::rig::assert_each_once;
 
 type Servers = (markers::Servers, RefCell<Service>);
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::database::{Database, QUICK};
-use crate::systems::rig::{Form, MANIFEST, Rig, assert_each_once};
+use crate::rig::{Form, MANIFEST, Rig, assert_each_once};
 
 const SETUP: &str =
     "CREATE USER app PASSWORD 'first-s3cret'; CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (0)";

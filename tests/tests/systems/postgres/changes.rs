@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::database::{Database, QUICK};
 use super::reading::{Reading, runtime};
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::rig::{Form, MANIFEST, Rig};
 
 const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY, v text); ALTER TABLE t ALTER v SET STORAGE EXTERNAL; INSERT INTO t VALUES (1, 'a')";
 const NONE: [&str; 0] = [];

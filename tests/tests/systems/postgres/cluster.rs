@@ -6,7 +6,7 @@ use conveyor_tests::bounded;
 use serde_json::json;
 
 use super::database::Database;
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::rig::{Form, MANIFEST, Rig};
 
 #[test]
 fn replays_go_to_the_targets_of_the_cluster_and_a_misfit_edit_is_told() {

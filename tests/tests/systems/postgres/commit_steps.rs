@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::database::Database;
 use super::relay::{Fault, Moment, Relay, Step};
-use crate::systems::rig::{Form, Rig, assert_each_once, number};
+use crate::rig::{Form, Rig, assert_each_once, number};
 
 /// Of each four rows, `picky` rejects one in the dry run, and one only at the commit, whose session has no staged rows.
 const TABLES: &str = "

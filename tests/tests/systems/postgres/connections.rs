@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::database::Database;
 use super::reading::runtime;
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::rig::{Form, MANIFEST, Rig};
 
 /// Logs in, and returns the error if that fails.
 fn failure(mut config: Value) -> Option<String> {

@@ -8,7 +8,7 @@ use std::process::Command;
 use conveyor_tests::kill::now;
 
 use super::database::{Database, QUICK, Session};
-use crate::systems::rig::{Form, MANIFEST, Rig, Sizes, number};
+use crate::rig::{Form, MANIFEST, Rig, Sizes, number};
 
 const EXAMPLE: &str = include_str!("../../../../examples/postgres-copy/pipeline.yaml");
 const SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/systems/postgres/copy/shop.sql");

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
 
-use crate::systems::rig::Rig;
+use crate::rig::Rig;
 
 /// The first lines of a pipeline that commits often and is not paused by dead letters.
 pub(crate) const QUICK: &str = "checkpoint: {interval: 200ms}\ndlq: {maxRatio: 1}";

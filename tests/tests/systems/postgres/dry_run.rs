@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::database::Database;
-use crate::systems::dry_run::report;
-use crate::systems::rig::{Form, Rig};
+use crate::dry_run::report;
+use crate::rig::{Form, Rig};
 
 #[test]
 fn it_needs_no_slot_and_creates_nothing() {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::database::Database;
 use super::reading::Reading;
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::rig::{Form, MANIFEST, Rig};
 
 const NONE: [&str; 0] = [];
 

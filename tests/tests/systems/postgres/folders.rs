@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::database::Database;
 use super::kills::published;
-use crate::systems::rig::{Form, Rig, Sizes, Turn, assert_each_once, number};
+use crate::rig::{Form, Rig, Sizes, Turn, assert_each_once, number};
 
 const EXAMPLE: &str = include_str!("../../../../examples/postgres-to-parquet/pipeline.yaml");
 

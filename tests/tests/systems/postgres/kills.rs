@@ -15,7 +15,7 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::json;
 
 use super::database::{Database, QUICK, Session};
-use crate::systems::rig::{Form, PATIENCE, Rig, Sizes, Turn, assert_each_once, number};
+use crate::rig::{Form, PATIENCE, Rig, Sizes, Turn, assert_each_once, number};
 
 /// A column of all published Parquet files below a folder.
 pub(super) fn published(folder: &Path, column: &str) -> Vec<u64> {

@@ -7,7 +7,7 @@ use conveyor_tests::servers::service::PASSWORD;
 use serde_json::json;
 
 use super::database::{Database, QUICK, Session};
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::rig::{Form, MANIFEST, Rig};
 
 const RUN: [&str; 2] = ["run", MANIFEST];
 

@@ -4,7 +4,7 @@ use conveyor_tests::servers::service::{Kind, Service};
 use serde_json::{Value, json};
 
 use super::database::{Database, QUICK};
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::rig::{Form, MANIFEST, Rig};
 
 const TABLES: &str = "
     CREATE TYPE mood AS ENUM ('calm');

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::database::{Database, QUICK};
 use super::reading::Reading;
-use crate::systems::rig::{Form, MANIFEST, PATIENCE, Rig};
+use crate::rig::{Form, MANIFEST, PATIENCE, Rig};
 
 #[test]
 fn ties_and_late_commits_are_read_once() {
@@ -37,7 +37,7 @@ fn ties_and_late_commits_are_read_once() {
     let mut rows = reading.take(11_000).unwrap();
     reading.interrupt();
     rows.extend([reading.rest(), reading.rest()].concat());
-    crate::systems::rig::assert_each_once(rows.iter().map(|id| id.parse().unwrap()), 13_000);
+    crate::rig::assert_each_once(rows.iter().map(|id| id.parse().unwrap()), 13_000);
     db.sql("INSERT INTO t SELECT 13000, max(at) FROM t");
     assert_eq!(reading.failure(), "postgres-query-changed");
     db.sql("UPDATE t SET at = now() WHERE id = 13000");

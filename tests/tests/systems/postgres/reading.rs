@@ -13,7 +13,7 @@ use conveyor_tests::kill::now;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use crate::systems::rig::PATIENCE;
+use crate::rig::PATIENCE;
 
 /// A runtime whose tasks keep running while the test does something else.
 pub(super) fn runtime() -> Runtime {

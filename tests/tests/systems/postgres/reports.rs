@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 
 use super::database::Database;
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::rig::{Form, MANIFEST, Rig};
 
 const SOURCE: &str = "mode: job\nsource: {name: in, file: {path: '*.csv'}}";
 

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::database::Database;
 use super::reading::Reading;
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::rig::{Form, MANIFEST, Rig};
 
 const LOCAL: &str = "
     ALTER DATABASE postgres SET TimeZone = 'Asia/Kathmandu'; ALTER DATABASE postgres SET DateStyle = 'SQL, DMY'";

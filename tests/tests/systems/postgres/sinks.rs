@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::database::{Database, QUICK};
 use super::reading::runtime;
-use crate::systems::rig::{Form, MANIFEST, Rig, Sizes, assert_each_once};
+use crate::rig::{Form, MANIFEST, Rig, Sizes, assert_each_once};
 
 /// Rows written as `insert 1 a, delete 2`.
 fn rows(text: &str) -> RecordBatch {

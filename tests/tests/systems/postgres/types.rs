@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::database::{Database, QUICK};
-use crate::systems::rig::{Form, Rig};
+use crate::rig::{Form, Rig};
 
 const TABLES: &str = r#"
     CREATE TYPE mood AS ENUM ('sad', 'so so'); CREATE DOMAIN cents AS numeric(9, 2) CHECK (VALUE >= 0);

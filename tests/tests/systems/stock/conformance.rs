@@ -9,8 +9,8 @@ use conveyor_tests::workspace::root;
 use serde_json::Value;
 
 use super::{Services, interpreter, sunk};
-use crate::systems::rig::{Form, PATIENCE, Rig};
-use crate::systems::sdks::build_go;
+use crate::rig::{Form, PATIENCE, Rig};
+use crate::sdks::build_go;
 
 /// A service of `services.py`, the only check that it fails, and a part of the reason.
 const WRONG: &[(&str, &str, &str)] = &[

@@ -9,7 +9,7 @@ use conveyor_tests::servers::free_address;
 use serde_json::{Value, json};
 
 use super::{Services, interpreter, script, sunk};
-use crate::systems::rig::{Form, MANIFEST, Rig, assert_each_once};
+use crate::rig::{Form, MANIFEST, Rig, assert_each_once};
 
 /// The packages of the Kafka tests, which include grpcio.
 const GRPCIO: &str = "confluent-kafka==2.16.2 fastavro==1.14.0 grpcio-tools==1.86.0";

@@ -8,7 +8,7 @@ use std::process::Command;
 use conveyor_tests::failure::succeed;
 
 use super::{GRANT, Pair};
-use crate::systems::rig::{Form, Rig};
+use crate::rig::{Form, Rig};
 
 const CRATE: &str = "sea-schema@0.16.2";
 const WRITES: &str = "CREATE PROCEDURE writes(round int) LANGUAGE sql AS $$

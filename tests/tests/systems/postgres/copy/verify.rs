@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Pair, RUN};
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::rig::{Form, MANIFEST, Rig};
 
 const CUTOVER: [&str; 2] = ["cutover", MANIFEST];
 

@@ -6,8 +6,8 @@ use std::process::Command;
 use conveyor_tests::{oracle, python};
 use serde_json::{Value, json};
 
-use crate::systems::dry_run::{from_lines, report};
-use crate::systems::rig::{MANIFEST, Rig, assert_each_once};
+use crate::dry_run::{from_lines, report};
+use crate::rig::{MANIFEST, Rig, assert_each_once};
 
 /// A job with these steps over the text column `j`.
 fn over_texts(texts: &[Option<&str>], steps: &Value) -> Rig {

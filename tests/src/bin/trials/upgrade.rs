@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail};
 use conveyor_tests::upgrade::{ORDERS, Old, upgrade};
 
-fn main() -> Result<()> {
+pub(crate) fn run() -> Result<()> {
     let (mut old, mut only) = (None, None);
-    let mut arguments = std::env::args().skip(1);
+    let mut arguments = std::env::args().skip(2);
     while let Some(argument) = arguments.next() {
         let mut value = || arguments.next().with_context(|| format!("{argument} needs a value"));
         match argument.as_str() {

@@ -36,7 +36,7 @@ fn asked() -> Result<Asked> {
         again: false,
         table: false,
     };
-    let mut arguments = std::env::args().skip(1);
+    let mut arguments = std::env::args().skip(2);
     while let Some(argument) = arguments.next() {
         let mut value = || arguments.next().with_context(|| format!("{argument} needs a value"));
         match argument.as_str() {
@@ -73,7 +73,7 @@ impl Asked {
     }
 }
 
-fn main() -> Result<()> {
+pub(crate) fn run() -> Result<()> {
     let asked = asked()?;
     let mut record = Record::open(asked.record.as_deref())?;
     if !asked.table {

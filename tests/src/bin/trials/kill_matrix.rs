@@ -1,5 +1,5 @@
 //! The whole kill matrix in one command:
-//! `cargo run -p conveyor-tests --bin kill-matrix -- --kills 200 --seed 1`. With `--windows`, the pipeline joins, aggregates and ranks.
+//! `cargo run -p conveyor-tests --bin trials -- kill-matrix --kills 200 --seed 1`. With `--windows`, the pipeline joins, aggregates and ranks.
 //!
 //! Prints the tables of `tests/results/kill-matrix.md`. Ends with an error at the first difference, naming seed and moment.
 
@@ -20,7 +20,7 @@ struct Settings {
 fn settings() -> Result<Settings> {
     let mut settings =
         Settings { steps: Steps::Dedupe, kills: 200, seed: 1, rows: 200_000, points: Some(String::new()) };
-    let mut arguments = std::env::args().skip(1);
+    let mut arguments = std::env::args().skip(2);
     while let Some(flag) = arguments.next() {
         let mut value = || arguments.next().with_context(|| format!("{flag} needs a value"));
         match flag.as_str() {
@@ -38,7 +38,7 @@ fn settings() -> Result<Settings> {
     Ok(settings)
 }
 
-fn main() -> Result<()> {
+pub(crate) fn run() -> Result<()> {
     let settings = settings()?;
     let mut rows = Vec::new();
     let mut references = Vec::new();

@@ -5,7 +5,7 @@ use std::fs;
 use conveyor_tests::python;
 use serde_json::{Value, json};
 
-use crate::systems::rig::{Form, MANIFEST, Rig, Sizes, assert_each_once};
+use crate::rig::{Form, MANIFEST, Rig, Sizes, assert_each_once};
 
 /// A Sink `rejects`, to be appended to a manifest.
 const REJECTS: &str = "\n---\napiVersion: etl.router/v1\nkind: Sink\nmetadata: {name: rejects}\n\

@@ -10,9 +10,9 @@ fn say(text: &str) -> Result<()> {
     writeln!(std::io::stdout().lock(), "{text}").context("cannot print")
 }
 
-fn main() -> Result<ExitCode> {
+pub(crate) fn run() -> Result<ExitCode> {
     let (mut seeds, mut from, mut jobs, mut one) = (100, 0, 2, None);
-    let mut words = std::env::args().skip(1);
+    let mut words = std::env::args().skip(2);
     while let Some(word) = words.next() {
         let value: u64 = words.next().with_context(|| format!("{word} needs a value"))?.parse()?;
         match word.as_str() {
@@ -38,7 +38,7 @@ fn main() -> Result<ExitCode> {
     let failed = day::all(from..from + seeds, jobs);
     for (seed, failure) in &failed {
         say(&format!("seed {seed} [{}]: {failure:#}", day::kind(failure)))?;
-        say(&format!("    again: cargo run -p conveyor-tests --bin day -- --seed {seed}"))?;
+        say(&format!("    again: cargo run -p conveyor-tests --bin trials -- day --seed {seed}"))?;
     }
     say(&format!("{seeds} days, {} failed", failed.len()))?;
     Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

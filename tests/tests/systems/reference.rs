@@ -1,5 +1,5 @@
 //! Checks that `docs/reference` matches the program's output, and that its examples behave as described.
-//! After a change, `REFERENCE_UPDATE=1 cargo test -p conveyor-tests --test it reference::` regenerates the
+//! After a change, `REFERENCE_UPDATE=1 cargo test -p conveyor-tests --test systems reference::` regenerates the
 //! pages, for review as a diff.
 
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ fn the_reference_is_what_the_code_says() {
             .expect("a line differs");
         panic!(
             "docs/reference/{name}:{line} says\n  {old}\nand the code says\n  {new}\nPrint the pages anew: REFERENCE_UPDATE=1 cargo test -p \
-             conveyor-tests --test it reference::"
+             conveyor-tests --test systems reference::"
         );
     }
 }

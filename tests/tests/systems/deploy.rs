@@ -227,7 +227,8 @@ fn the_examples_of_settings_are_known() {
 #[test]
 fn the_operator_has_the_current_schema_of_manifests() {
     let printed = binary::command().expect("the program").arg("schema").output().expect("it runs");
-    let copy = std::fs::read(root().join("deploy/kubernetes/operator/manifest.schema.json")).expect("the copy");
+    let copy =
+        std::fs::read(root().join("deploy/kubernetes/operator/manifest.schema.json")).expect("the copy");
     let parse = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).expect("JSON");
     let update = "conveyorctl schema | python3 -m json.tool --compact > deploy/kubernetes/operator/manifest.schema.json";
     assert!(parse(&printed.stdout) == parse(&copy), "run `{update}`");

@@ -142,3 +142,19 @@ async fn a_server_that_stays_away_is_unavailable_and_nothing_is_lost() {
     assert!(well.rename("staged", "published", 4).await.expect("renamed"));
     assert_eq!(well.read("published").await.expect("read"), "rows");
 }
+
+#[test]
+fn an_object_next_to_its_compressed_copy_is_read_once() {
+    let (server, folder) = (S3::start().expect("an S3 server"), tempfile::tempdir().expect("a folder"));
+    let original = server.bucket("flow").expect("a bucket").join("a.csv");
+    std::fs::write(&original, "id\n1\n2\n").expect("the input");
+    succeed(Command::new("gzip").arg("-k").arg(original)).expect("a copy");
+    let text = "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {name: p}\nspec:\n  mode: job\n  \
+                source: {file: {path: 's3://flow/*'}}\n  sink: {stdout: {}}\n";
+    std::fs::write(folder.path().join("p.yaml"), text).expect("a manifest");
+    for rows in ["{\"id\":1}\n{\"id\":2}\n", ""] {
+        let mut command = binary::command().expect("conveyorctl builds");
+        server.reach(command.current_dir(folder.path()).args(["run", "p.yaml", "--data-dir", "data"]));
+        assert_eq!(String::from_utf8_lossy(&succeed(&mut command).expect("a run").stdout), rows);
+    }
+}

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::systems::rig::{Form, MANIFEST, Rig};
+use crate::rig::{Form, MANIFEST, Rig};
 
 /// The report of a dry run with these further options.
 pub(crate) fn report(rig: &Rig, options: &[&str]) -> Value {

@@ -5,9 +5,9 @@
 use anyhow::{Context, Result, bail};
 use conveyor_tests::partitions::{CASES, Partitions};
 
-fn main() -> Result<()> {
+pub(crate) fn run() -> Result<()> {
     let (mut seeds, mut only) = (1, None);
-    let mut arguments = std::env::args().skip(1);
+    let mut arguments = std::env::args().skip(2);
     while let Some(argument) = arguments.next() {
         let mut value = || arguments.next().with_context(|| format!("{argument} needs a value"));
         match argument.as_str() {

@@ -133,7 +133,7 @@ fn what_scripts_read_keeps_its_keys_and_types() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut seen = Seen(BTreeSet::new());
     local(&mut seen, folder.path());
-    seen.note("test-service", crate::systems::stock::json_report().as_bytes());
+    seen.note("test-service", crate::stock::json_report().as_bytes());
     let options = Options { routers: 1, sidecars: 1, ..Options::default() };
     let cluster = Cluster::start(&options, folder.path()).expect("a cluster");
     of_cluster(&mut seen, &cluster, folder.path());

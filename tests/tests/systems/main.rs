@@ -1,0 +1,29 @@
+//! The tests that need other servers, toolchains or a browser. `tests/suites` runs them, and `cargo test` does not.
+//!
+//! `SYSTEMS_ROWS`, `SYSTEMS_KILLS`, `SYSTEMS_RESTARTS` and `SYSTEMS_SEED` make the kill tests larger.
+
+mod across;
+mod backlog;
+mod dashboard;
+mod deploy;
+mod docs;
+mod http;
+mod json_output;
+mod kafka;
+mod kill_s3;
+mod kubernetes;
+mod logrotate;
+mod object_stores;
+mod outages;
+mod plain_grpc;
+mod postgres;
+mod processes;
+mod reference;
+#[allow(dead_code, reason = "two test programs each use a part")]
+#[path = "../rig.rs"]
+mod rig;
+mod sdks;
+mod servers;
+mod stock;
+mod store_faults;
+mod telemetry;

@@ -1,0 +1,110 @@
+# The manual as a site. .ci/docs builds it.
+site_name: Conveyor
+site_dir: target/site
+hooks: [docs/hooks.py]
+exclude_docs: hooks.py
+not_in_nav: /repository/
+
+theme:
+  name: material
+  font: false
+  features: [navigation.tabs, navigation.footer, content.code.copy, search.highlight]
+
+plugins: [search]
+
+markdown_extensions:
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc: {permalink: true}
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+nav:
+  - Getting started:
+      - Contents: README.md
+      - Overview: repository/README.md
+      - platforms.md
+      - operating/install.md
+      - tasks/first-pipeline.md
+  - Guides:
+      - tasks/README.md
+      - Read and write:
+          - tasks/files.md
+          - tasks/logs.md
+          - tasks/watch-a-folder.md
+          - tasks/object-store-to-parquet.md
+          - tasks/kafka-to-postgres.md
+          - tasks/hosted-kafka.md
+          - tasks/copy-a-database.md
+          - tasks/webhooks.md
+          - tasks/apis.md
+      - Transform:
+          - tasks/times-and-zones.md
+          - tasks/nested-json.md
+          - tasks/enrich.md
+          - tasks/aggregate-by-window.md
+          - tasks/join-two-streams.md
+      - Test and run:
+          - tasks/test-a-pipeline.md
+          - tasks/parameters.md
+          - tasks/development-and-production.md
+          - tasks/schedule.md
+          - tasks/run-a-job-again.md
+          - tasks/change-a-running-pipeline.md
+          - repair.md
+          - dashboard.md
+      - Your own code:
+          - tasks/python-function.md
+          - services.md
+          - wasm.md
+          - connectors.md
+      - Clusters:
+          - tasks/one-process-to-cluster.md
+          - operating/configure.md
+          - operating/secure.md
+          - operating/monitor.md
+          - operating/telemetry.md
+          - operating/scale.md
+          - operating/upgrade.md
+          - operating/recover.md
+          - operating/objects.md
+          - operating/services.md
+          - operating/containers.md
+      - Kubernetes:
+          - tasks/kubernetes.md
+          - operating/kubernetes.md
+          - operating/kubernetes-pipelines.md
+      - troubleshooting.md
+  - Concepts:
+      - manifests.md
+      - concepts/guarantees.md
+      - concepts/event-time.md
+      - schemas.md
+      - glossary.md
+      - performance.md
+      - reliability.md
+      - repository/ARCHITECTURE.md
+      - Decisions: adr/*.md
+  - Reference:
+      - reference/README.md
+      - Connectors: systems/*.md
+      - Connector settings: reference/connectors/*.md
+      - Steps: reference/steps/*.md
+      - reference/objects.md
+      - reference/object-stores.md
+      - reference/functions.md
+      - reference/errors.md
+      - cli.md
+      - limits.md
+      - rest.md
+      - graphql.md
+      - flight.md
+      - storage.md
+      - compatibility.md
+      - repository/CHANGELOG.md
+      - repository/SECURITY.md
+      - repository/CONTRIBUTING.md

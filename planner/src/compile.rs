@@ -5,15 +5,12 @@ mod data_warnings;
 pub(crate) mod dlq_sink;
 pub(crate) mod emit;
 pub(crate) mod flow;
-pub(crate) mod lower;
 pub(crate) mod needs;
 mod omitted;
 pub(crate) mod optimize;
 pub(crate) mod order;
-pub(crate) mod output;
 mod results;
-pub(crate) mod rows;
-pub(crate) mod timeline;
+pub(crate) mod services;
 pub(crate) mod typing;
 pub(crate) mod union;
 
@@ -26,10 +23,10 @@ use conveyor_model::source::Discovered;
 use conveyor_model::{Error, PipelineId};
 
 use crate::codes;
+use crate::compile::services::Answers;
 use crate::diagnostic::{At, Diagnostic, Diagnostics};
 use crate::manifest::defs::ConnectorDef;
 use crate::objects::Objects;
-use crate::services::Answers;
 
 /// The results of [`Objects::discoveries`]: what is known about external systems.
 #[derive(Default)]

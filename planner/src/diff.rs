@@ -1,5 +1,7 @@
 //! Compares two plans: what changes per object, and whether each piece of state survives.
 
+pub(crate) mod window_edits;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -11,6 +13,7 @@ use conveyor_model::step::{Op, Step};
 use conveyor_model::transform::RemoteStep;
 use serde_json::{Value as Json, json};
 
+pub use crate::steps::StateVerdict;
 use crate::steps::operation;
 use crate::steps::windowed::Windowed;
 
@@ -76,19 +79,6 @@ pub struct ObjectChange {
     pub action: Action,
     /// For [`Action::Change`] and [`Action::Replace`]: which fields.
     pub fields: Vec<FieldChange>,
-}
-
-/// What happens to a piece of state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StateVerdict {
-    /// Reused as is.
-    Keep,
-    /// Reused with new settings.
-    Migrate,
-    /// Started afresh; the data that it described is left in place. Of a step, only some values start afresh.
-    Rebuild,
-    /// Lost.
-    Drop,
 }
 
 /// The effect of a change on one piece of state.
@@ -392,7 +382,7 @@ fn states(old: &Plan, new: &Plan, registry: &Registry) -> Vec<StateChange> {
         let (verdict, reason) = operation.state_after_edit(before, new_steps.get(&key).copied());
         let what = format!("{} of the step {}", operation.state_name(), key.1);
         let mut state = StateChange { of: ObjectKind::Step, name: key.1.to_owned(), what, verdict, reason };
-        crate::window_edits::compare_inputs(&mut state, old, new);
+        crate::diff::window_edits::compare_inputs(&mut state, old, new);
         all.push(state);
     }
     let new_sinks = sinks(new);

@@ -11,10 +11,8 @@ use conveyor_model::units::{show_duration, show_size};
 
 use crate::Compiled;
 use crate::steps::operation;
+use crate::text::{list, lowercase, short};
 use crate::types::{schema_names, type_name};
-
-/// Longest SQL text shown, in characters.
-const SQL_SHOWN: usize = 100;
 
 /// Width of the lines that list columns.
 const WIDTH: usize = 80;
@@ -253,24 +251,6 @@ fn partition(partition: &Partition) -> String {
     }
 }
 
-/// SQL on one line, truncated if it is long.
-pub(crate) fn short(sql: &str) -> String {
-    let one_line = sql.split_whitespace().collect::<Vec<_>>().join(" ");
-    match one_line.char_indices().nth(SQL_SHOWN) {
-        Some((end, _)) => format!("{}…", &one_line[..end]),
-        None => one_line,
-    }
-}
-
 pub(crate) fn describe(op: &Op) -> String {
     format!("{} {}", op.keyword(), operation(op).describe())
-}
-
-pub(crate) fn list(items: impl Iterator<Item = String>) -> String {
-    items.collect::<Vec<_>>().join(", ")
-}
-
-/// The manifest spelling of an enum value.
-pub(crate) fn lowercase(choice: &impl std::fmt::Debug) -> String {
-    format!("{choice:?}").to_lowercase()
 }

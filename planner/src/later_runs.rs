@@ -9,19 +9,12 @@ use conveyor_model::transform::RemoteStep;
 use conveyor_model::windows::{Aggregate, Emit};
 
 use crate::diagnostic::Diagnostic;
+use crate::diff::window_edits::{PORTS, Upstream, find, windowed};
 use crate::diff::{ObjectKind, PlanDiff, StateChange, StateVerdict};
 use crate::explain::describe;
-use crate::manifest::shape::{Key, Shape, key};
 use crate::objects::Objects;
 use crate::steps::operation;
-use crate::window_edits::{PORTS, Upstream, find, windowed};
 use crate::{codes, edits};
-
-pub(crate) const KEY: Key = key(
-    SETTING,
-    Shape::OneOf(&["combined", "lenient", "separate"]),
-    "Whether a job's joins and reports also cover the input of earlier runs. By default they do, and the job stops where that is in doubt. `lenient` also lets updates leave outdated rows in a sink.",
-);
 
 /// Stores the setting, if it is not empty, with the steps that it applies to. Only `lenient` applies to streams.
 pub(crate) fn store(plan: &mut Plan, setting: &str) {

@@ -8,7 +8,7 @@
 #[cfg(test)]
 extern crate self as conveyor_planner;
 
-mod accesses;
+mod access_check;
 mod codes;
 mod compile;
 mod diagnostic;
@@ -35,15 +35,14 @@ mod plan_format;
 mod readded_sources;
 mod reference;
 pub mod schemas;
-mod services;
 mod settings;
 mod state_loss;
 mod steps;
+mod text;
 pub mod types;
-mod window_edits;
 mod yaml;
 
-pub use accesses::Access;
+pub use compile::services::{Answers, Question, questions};
 pub use compile::{Catalog, Compiled, Options, compile, compile_with};
 pub use diagnostic::{Diagnostic, Severity, masked as mask_urls};
 pub use diff::{Action, FieldChange, ObjectChange, ObjectKind, PlanDiff, StateChange, StateVerdict, diff};
@@ -51,6 +50,7 @@ pub use documents::ManifestText;
 pub use edits::edits;
 pub use explain::{explain, summarize};
 pub use json_schema::json_schema;
+pub use manifest::accesses::Access;
 pub use manifest::check::is_name;
 pub use objects::{Discoveries, Document, ObjectId, Objects, Parsed, parse, parse_partial};
 pub use outline::Outline;
@@ -59,5 +59,4 @@ pub use pinned_types::{keep, keep_order, without_input};
 pub use place::{Allowed, Placement, Site, Unplaced, place, place_among, place_grouped, window_bytes};
 pub use plan_format::{Newer, newer, unsupported};
 pub use reference::{Page, reference};
-pub use services::{Answers, Question, questions};
 pub use settings::{Setting, settings};

@@ -1,5 +1,6 @@
 //! Parses manifests into objects: the schema tables, validation against them, and conversion to definitions.
 
+pub(crate) mod accesses;
 pub(crate) mod check;
 pub(crate) mod defs;
 mod other_tools;

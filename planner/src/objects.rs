@@ -9,12 +9,13 @@ use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::lookup::LookupRequest;
 use conveyor_model::source::DiscoverRequest;
 
-use crate::accesses::Accesses;
 use crate::codes;
 use crate::diagnostic::{At, Diagnostic, Diagnostics, Files, Located, did_you_mean};
 use crate::graph::{Graph, resolve};
 use crate::literals::check_variables;
+use crate::manifest::accesses::Accesses;
 use crate::manifest::check::Checker;
+pub use crate::manifest::defs::ObjectId;
 use crate::manifest::defs::{LookupDef, PipelineDef, SinkDef, SourceDef, TransformDef};
 use crate::manifest::tables::{self, API_VERSION, API_VERSIONS, KINDS};
 use crate::manifest::{read, resource, steps};
@@ -46,17 +47,6 @@ impl Parsed {
     pub fn has_errors(&self) -> bool {
         self.diagnostics.iter().any(|d| d.severity == crate::Severity::Error)
     }
-}
-
-/// Kind, namespace and name of an object.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ObjectId {
-    /// `Source`, `Transform`, `Lookup`, `Sink` or `Pipeline`.
-    pub kind: &'static str,
-    /// Namespace.
-    pub namespace: String,
-    /// Name.
-    pub name: String,
 }
 
 /// The discovery requests to run before a pipeline can be compiled.

@@ -13,13 +13,12 @@ use crate::codes;
 use crate::diagnostic::{At, Diagnostic, Diagnostics, Files, Located, did_you_mean};
 use crate::graph::resolve;
 use crate::manifest::defs::{ConnectorDef, Named, PipelineDef, SinkDef};
+pub use crate::manifest::tables::GIVEN_CONNECTOR;
 use crate::objects::Objects;
 use crate::yaml::{Node, shown};
 
 /// The kind of these documents.
 pub(crate) const KIND: &str = "Test";
-/// The source connector that reads given rows which are not in the document.
-pub const GIVEN_CONNECTOR: &str = "file";
 /// The connector of the sinks that are added for the rows of steps. No manifest can name it.
 const TAP: &str = "#tap";
 

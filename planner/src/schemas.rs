@@ -43,7 +43,7 @@ impl Compatibility {
 
 impl fmt::Display for Compatibility {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&crate::explain::lowercase(self))
+        f.write_str(&crate::text::lowercase(self))
     }
 }
 

@@ -4,6 +4,7 @@
 pub(crate) mod aggregate;
 mod cast;
 mod compute;
+pub(crate) mod context;
 mod dedupe;
 mod drop;
 mod filter;
@@ -225,4 +226,17 @@ impl Operation for &Extension {
     fn describe(&self) -> String {
         self.settings.to_string()
     }
+}
+
+/// What happens to a piece of state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StateVerdict {
+    /// Reused as is.
+    Keep,
+    /// Reused with new settings.
+    Migrate,
+    /// Started afresh; the data that it described is left in place. Of a step, only some values start afresh.
+    Rebuild,
+    /// Lost.
+    Drop,
 }

@@ -160,7 +160,9 @@ pub(super) fn pass_unchanged(plan: &mut Plan, catalog: &Catalog) {
         let is_direct = plan.nodes[at].steps.is_empty()
             && plan.edges.iter().filter(|edge| leaves(edge)).all(|edge| {
                 let by_table = |sql: &String| {
-                    super::needs::columns_of(sql, &edge.schema).iter().all(|name| name == TABLE)
+                    crate::steps::context::output::columns_of(sql, &edge.schema)
+                        .iter()
+                        .all(|name| name == TABLE)
                 };
                 let is_whole = edge.projection.is_none() && edge.when.iter().all(by_table);
                 is_whole && applies(plan.node(edge.to)) && plan.inputs(edge.to).count() == 1

@@ -18,12 +18,12 @@ use super::flow::{Kind, Port, Vertex, consumers};
 use super::needs::{before, everything, needed};
 use super::optimize::Optimized;
 use super::order::partitioning;
-use super::output::{TypeError, output};
 use super::typing::Known;
 use super::{Catalog, Options};
+use crate::compile::services::Answers;
 use crate::graph::Graph;
 use crate::plan_format;
-use crate::services::Answers;
+use crate::steps::context::output::{TypeError, output};
 use crate::steps::windowed::Windowed;
 use crate::steps::{aggregate, join, operation};
 

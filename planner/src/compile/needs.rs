@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use arrow_schema::{Schema, SchemaRef};
-use conveyor_expr::Expr;
 use conveyor_model::Columns;
 
 use super::flow::{Kind, Vertex};
-use super::timeline::computing;
+use crate::steps::context::output::columns_of;
+use crate::steps::context::timeline::{has_time, maps_rows};
 use crate::steps::windowed::Windowed;
 use crate::steps::{join, operation};
 
@@ -71,10 +71,19 @@ pub(crate) fn before(kind: &Kind, after: &BTreeSet<String>, input: &SchemaRef) -
     columns
 }
 
-/// The columns that an expression uses. Falls back to all if it does not compile, which typing rules out.
-pub(crate) fn columns_of(sql: &str, input: &SchemaRef) -> BTreeSet<String> {
-    match Expr::compile(sql, input) {
-        Ok(expr) => expr.columns().clone(),
-        Err(_) => input.fields().iter().map(|f| f.name().clone()).collect(),
+/// The vertex at the end of each path on which steps compute the event time of the source at `source`.
+pub(crate) fn computing(flow: &[Vertex], source: usize, column: &str) -> Vec<usize> {
+    // The number of paths on which rows without the time reach each vertex; at most 2.
+    let (mut paths, mut found) = (vec![0; flow.len()], Vec::new());
+    paths[source] = usize::from(!has_time(&flow[source].schema, column));
+    for (v, vertex) in flow.iter().enumerate().skip(source + 1) {
+        let count = vertex.inputs.iter().map(|port| paths[port.from]).sum::<usize>().min(2);
+        match &vertex.kind {
+            _ if count == 0 => {}
+            Kind::Op(op) if !maps_rows(op, &flow[vertex.inputs[0].from].schema) => {}
+            Kind::Op(_) if has_time(&vertex.schema, column) => found.extend(std::iter::repeat_n(v, count)),
+            _ => paths[v] = count,
+        }
     }
+    found
 }

@@ -14,10 +14,11 @@ use conveyor_model::transform::RemoteStep;
 
 use super::Catalog;
 use super::flow::{Kind, Vertex};
-use super::needs::{before, columns_of};
-use super::output::{column, output};
+use super::needs::before;
 use crate::diagnostic::At;
 use crate::graph::{Graph, GraphStep};
+use crate::steps::context::output::columns_of;
+use crate::steps::context::output::{column, output};
 use crate::steps::join;
 use crate::steps::windowed::Windowed;
 

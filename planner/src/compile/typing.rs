@@ -13,18 +13,18 @@ use conveyor_model::sink::Product;
 use conveyor_model::{Error, PipelineId, nested};
 
 use super::flow::{Kind, Port, Vertex, both};
-use super::output::{normal, output};
-use super::rows::Rows;
-use super::timeline::Timeline;
 use super::union::{Origin, unite};
 use super::{Catalog, Options, data_warnings, dlq_sink, results};
 use crate::codes;
+use crate::compile::services::{Answers, Question};
 use crate::diagnostic::{At, Diagnostics};
 use crate::graph::{From, Graph, GraphSink, Input};
 use crate::literals::check_placeholders;
 use crate::manifest::defs::ConnectorDef;
 use crate::schemas::binding::references;
-use crate::services::{Answers, Question};
+use crate::steps::context::output::{normal, output};
+use crate::steps::context::rows::Rows;
+use crate::steps::context::timeline::Timeline;
 
 /// A pipeline, and what is known about the systems that it uses.
 #[derive(Clone, Copy)]

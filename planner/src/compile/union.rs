@@ -10,10 +10,10 @@ use conveyor_model::advice::identifier;
 use conveyor_model::step::{CastColumn, NamedExpr, OnFail, Op, Rule};
 use conveyor_model::types::like;
 
-use super::output::column;
-use super::rows::Rows;
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics};
+use crate::steps::context::output::column;
+use crate::steps::context::rows::Rows;
 use crate::types::type_name;
 
 /// An input's rows and name.

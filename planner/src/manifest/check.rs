@@ -7,11 +7,11 @@ use serde_json::{Map, Value as Json};
 use super::other_tools::suggest_connector;
 use super::service::{CONFIG, has_service};
 use super::shape::{Forms, Role, Shape, Table};
+use super::tables::GIVEN_CONNECTOR;
 use super::tables::STEP;
-use crate::accesses::{Access, Accesses};
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics, did_you_mean};
-use crate::pipeline_tests::GIVEN_CONNECTOR;
+use crate::manifest::accesses::{Access, Accesses};
 use crate::steps::windowed::period::Period;
 use crate::yaml::{Node, Value, shown};
 

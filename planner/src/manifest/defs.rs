@@ -108,3 +108,14 @@ pub(crate) struct StepDef {
     pub(crate) kind: &'static str,
     pub(crate) body: Arc<dyn Definition>,
 }
+
+/// Kind, namespace and name of an object.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ObjectId {
+    /// `Source`, `Transform`, `Lookup`, `Sink` or `Pipeline`.
+    pub kind: &'static str,
+    /// Namespace.
+    pub namespace: String,
+    /// Name.
+    pub name: String,
+}

@@ -16,9 +16,9 @@ use super::service::is_service;
 use super::shape::{Role, Table};
 use super::steps::steps;
 use super::tables;
-use crate::accesses::Access;
 use crate::codes;
 use crate::diagnostic::Located;
+use crate::manifest::accesses::Access;
 use crate::steps::Definition;
 use crate::steps::merge::MergeDef;
 use crate::types::parse_type;
@@ -259,7 +259,7 @@ pub(crate) fn pipeline(
             _ => Delivery::ExactlyOnce,
         },
         checkpoint_ms: checkpoint(cx, node),
-        later_runs: word(node, crate::later_runs::KEY.name).to_owned(),
+        later_runs: word(node, tables::LATER_RUNS.name).to_owned(),
         parallelism: parallelism(node),
         sources,
         merge,

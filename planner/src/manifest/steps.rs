@@ -11,9 +11,9 @@ use super::service::is_service;
 use super::shape::Role;
 use super::tables::{MAX_PARALLELISM, STEP, TRANSFORM};
 use crate::codes;
-use crate::compile::lower::Context;
-use crate::compile::rows::Rows;
 use crate::diagnostic::{At, Located};
+use crate::steps::context::lower::Context;
+use crate::steps::context::rows::Rows;
 use crate::steps::{Definition, KINDS, Link, StepKind, USE};
 use crate::yaml::{Entry, Node, Value};
 

@@ -248,7 +248,7 @@ pub(crate) static PIPELINE: Table = Table {
             Shape::OneOf(&["exactly_once", "at_least_once"]),
             "Delivery guarantee; `exactly_once` by default.",
         ),
-        crate::later_runs::KEY,
+        LATER_RUNS,
         params::PARAMS,
         params::VALUES,
         key("checkpoint", Shape::Object(&CHECKPOINT), "Checkpoint settings."),
@@ -334,3 +334,12 @@ static STEP_KEYS: [Key; STEP_COMMON.len() + steps::KINDS.len()] = {
     }
     keys
 };
+
+pub(crate) const LATER_RUNS: Key = key(
+    conveyor_model::runs::SETTING,
+    Shape::OneOf(&["combined", "lenient", "separate"]),
+    "Whether a job's joins and reports also cover the input of earlier runs. By default they do, and the job stops where that is in doubt. `lenient` also lets updates leave outdated rows in a sink.",
+);
+
+/// The source connector that reads given rows which are not in the document.
+pub const GIVEN_CONNECTOR: &str = "file";

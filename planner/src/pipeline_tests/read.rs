@@ -5,10 +5,10 @@ use conveyor_model::connector::Registry;
 use serde_json::Value as Json;
 
 use super::{ExpectedLetter, Given, KIND, Row, Test, Unchecked, Written, tap};
-use crate::accesses::Accesses;
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics, Located, did_you_mean};
 use crate::graph::{Graph, resolve};
+use crate::manifest::accesses::Accesses;
 use crate::manifest::check::Checker;
 use crate::manifest::defs::PipelineDef;
 use crate::manifest::read::{connector, key_of, text, word};
@@ -55,8 +55,10 @@ pub(super) fn test(
 ) -> Option<Test> {
     let Unchecked { namespace, name, spec } = &objects.tests[index];
     let before = diags.errors();
-    let mut accesses = Accesses::default();
-    accesses.object = Some(ObjectId { kind: KIND, namespace: namespace.clone(), name: name.value.clone() });
+    let mut accesses = Accesses {
+        object: Some(ObjectId { kind: KIND, namespace: namespace.clone(), name: name.value.clone() }),
+        all: Vec::new(),
+    };
     let mut reader = Reader { cx: Checker { registry, diags, accesses: &mut accesses }, objects, spec };
     reader.cx.object(spec, &SPEC);
     let named = text(spec, "pipeline")?;

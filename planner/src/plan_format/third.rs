@@ -8,8 +8,8 @@ use conveyor_model::windows::Window;
 
 use super::Newer;
 use super::settings::{THIRD, added};
-use crate::compile::timeline::has_time;
 use crate::steps::aggregate;
+use crate::steps::context::timeline::has_time;
 use crate::steps::windowed::Windowed;
 
 /// The settings that require version 4.

@@ -15,7 +15,7 @@ use super::windowed::{
     show_micros,
 };
 use crate::codes;
-use crate::compile::timeline::NoTime;
+use crate::steps::context::timeline::NoTime;
 
 pub(super) const KIND: StepKind = StepKind::extension::<Written, Join>(key(
     Join::KEYWORD,

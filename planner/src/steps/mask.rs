@@ -199,7 +199,7 @@ fn stored(targets: Vec<MaskTarget>, key: Option<SecretRef>) -> Op {
 }
 
 fn secret_ref(cx: &mut Checker<'_>, place: &Node) -> Option<SecretRef> {
-    if crate::accesses::is_named(place) {
+    if crate::manifest::accesses::is_named(place) {
         return cx.named_secret(place);
     }
     let secret = match (text(place, "env"), text(place, "file")) {

@@ -7,7 +7,7 @@ use conveyor_model::step::NamedExpr;
 use super::prelude::*;
 use super::windowed::grouping::WrittenGrouping;
 use super::{Part, aggregate, compute, filter};
-use crate::compile::output::normal;
+use crate::steps::context::output::normal;
 
 pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
     "sql",

@@ -9,12 +9,13 @@ use conveyor_model::step::{NamedExpr, Op};
 use super::Typing;
 use crate::codes;
 use crate::compile::flow::{Kind, Port};
-use crate::compile::output::output;
-use crate::compile::rows::Rows;
-use crate::compile::timeline::{COMPUTE_FIRST, Timeline, computing, has_time, is_constant};
+use crate::compile::needs::computing;
 use crate::diagnostic::Located;
 use crate::graph::From;
 use crate::manifest::defs::SourceDef;
+use crate::steps::context::output::output;
+use crate::steps::context::rows::Rows;
+use crate::steps::context::timeline::{COMPUTE_FIRST, Timeline, has_time, is_constant};
 use crate::types::type_name;
 
 impl Typing<'_> {

@@ -10,12 +10,12 @@ use serde_json::Value as Json;
 
 use super::Typing;
 use crate::codes;
-use crate::compile::output::normal;
-use crate::compile::rows::Rows;
+use crate::compile::services::Question;
 use crate::diagnostic::{At, did_you_mean};
 use crate::manifest::defs::ConnectorDef;
 use crate::schemas::Version;
-use crate::services::Question;
+use crate::steps::context::output::normal;
+use crate::steps::context::rows::Rows;
 use crate::steps::remote::Remote;
 
 impl Typing<'_> {

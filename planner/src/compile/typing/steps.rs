@@ -4,10 +4,10 @@ use conveyor_model::nested;
 
 use super::{Typed, Typing, Union};
 use crate::compile::flow::{Kind, Port};
-use crate::compile::lower::{Context, lower};
 use crate::graph::{From, GraphStep};
 use crate::names::short_hash;
 use crate::steps::Definition;
+use crate::steps::context::lower::{Context, lower};
 use crate::steps::windowed::Windowed;
 
 impl Typing<'_> {

@@ -7,10 +7,10 @@ use conveyor_model::step::LookupResult;
 use conveyor_model::windows::{Aggregate, Grouping, Join, JoinType, Top};
 
 use super::Change;
-use crate::compile::needs::columns_of;
 use crate::lineage::Relation::{self, Aggregation, Conditional, GroupBy, Sort, Transformation};
 use crate::lineage::rows::{Rows, mismatch, names};
 use crate::steps::aggregate::typed;
+use crate::steps::context::output::columns_of;
 use crate::steps::lookup::prefixed;
 use crate::steps::windowed::grouping::{bounds, group_columns};
 

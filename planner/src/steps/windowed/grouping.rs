@@ -9,8 +9,8 @@ use conveyor_model::windows::{Emit, Grouping, Retention, TimeColumn, WINDOW_END,
 use super::period::{FIRST_MONDAY_US, Period, show};
 use super::{DAY_US, DEFAULT_RETENTION, describe_closing, is_comparable, micros, retention, show_micros};
 use crate::codes;
-use crate::compile::timeline::NoTime;
 use crate::manifest::shape::Key;
+use crate::steps::context::timeline::NoTime;
 use crate::steps::prelude::*;
 use crate::yaml::{Value, shown};
 

@@ -7,7 +7,6 @@ use conveyor_model::plan::{Late, Mode};
 use conveyor_model::step::{Flatten, LookupResult, NamedExpr, Op};
 use conveyor_model::windows::TimeColumn;
 
-use super::flow::{Kind, Vertex};
 use crate::manifest::defs::SourceDef;
 use crate::steps::lookup::prefixed;
 
@@ -141,23 +140,6 @@ pub(crate) fn maps_rows(op: &Op, input: &SchemaRef) -> bool {
         | Op::Validate { .. } => true,
         _ => false,
     }
-}
-
-/// The vertex at the end of each path on which steps compute the event time of the source at `source`.
-pub(crate) fn computing(flow: &[Vertex], source: usize, column: &str) -> Vec<usize> {
-    // The number of paths on which rows without the time reach each vertex; at most 2.
-    let (mut paths, mut found) = (vec![0; flow.len()], Vec::new());
-    paths[source] = usize::from(!has_time(&flow[source].schema, column));
-    for (v, vertex) in flow.iter().enumerate().skip(source + 1) {
-        let count = vertex.inputs.iter().map(|port| paths[port.from]).sum::<usize>().min(2);
-        match &vertex.kind {
-            _ if count == 0 => {}
-            Kind::Op(op) if !maps_rows(op, &flow[vertex.inputs[0].from].schema) => {}
-            Kind::Op(_) if has_time(&vertex.schema, column) => found.extend(std::iter::repeat_n(v, count)),
-            _ => paths[v] = count,
-        }
-    }
-    found
 }
 
 /// Whether a step gives the column one value, as a union does with null.

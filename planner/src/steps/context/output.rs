@@ -1,6 +1,6 @@
 //! Computes a step's output schema, both when names are checked and again after column pruning.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, FieldRef, Schema, SchemaRef};
@@ -108,4 +108,12 @@ impl Fields {
 /// The output schema of `op`.
 pub(crate) fn output(op: &Op, schema: &SchemaRef, tables: &Tables) -> Result<SchemaRef, TypeError> {
     operation(op).output(&Input { schema, tables, columns: Columns::of(schema) })
+}
+
+/// The columns that an expression uses. Falls back to all if it does not compile, which typing rules out.
+pub(crate) fn columns_of(sql: &str, input: &SchemaRef) -> BTreeSet<String> {
+    match conveyor_expr::Expr::compile(sql, input) {
+        Ok(expr) => expr.columns().clone(),
+        Err(_) => input.fields().iter().map(|f| f.name().clone()).collect(),
+    }
 }

@@ -1,12 +1,11 @@
 //! The secrets and paths that manifests name, so that a caller can check them before any is used.
 
-use conveyor_model::Result;
 use conveyor_model::secret::{SecretPlace, SecretRef};
 
 use crate::codes;
-use crate::diagnostic::{At, Diagnostic, Diagnostics};
+use crate::diagnostic::At;
 use crate::manifest::check::Checker;
-use crate::objects::{ObjectId, Objects};
+use crate::manifest::defs::ObjectId;
 use crate::yaml::Node;
 
 /// Something that a process opens for a pipeline.
@@ -23,20 +22,7 @@ pub enum Access {
 pub(crate) struct Accesses {
     /// The object whose spec is being read.
     pub(crate) object: Option<ObjectId>,
-    all: Vec<(ObjectId, At, Access)>,
-}
-
-impl Objects {
-    /// An error at each access that `check` refuses, including those of objects that have other errors.
-    pub fn check_accesses(&self, check: impl Fn(&ObjectId, &Access) -> Result<()>) -> Vec<Diagnostic> {
-        let mut diags = Diagnostics::new(self.files.clone());
-        for (object, at, access) in &self.accesses.all {
-            if let Err(error) = check(object, access) {
-                diags.error_help(error.code(), at, error.message(), error.help_text().map(str::to_owned));
-            }
-        }
-        diags.finish()
-    }
+    pub(crate) all: Vec<(ObjectId, At, Access)>,
 }
 
 impl Checker<'_> {

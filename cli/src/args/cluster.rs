@@ -312,14 +312,14 @@ pub enum ClusterCommand {
     /// Adds a router that was started with a new number and an empty data directory. It catches up, then
     /// becomes a voter.
     Add(AddRouterArgs),
-    /// Removes a router permanently. Its number is never reused.
+    /// Removes a router. Only its own data directory may return under its number.
     Remove(RemoveRouterArgs),
 }
 
 /// `cluster add`.
 #[derive(Debug, ClapArgs)]
 pub struct AddRouterArgs {
-    /// Its number, which must not have been used before.
+    /// Its number, which no other data directory may have had.
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     pub id: u64,
     /// `host:port` of its gRPC service.

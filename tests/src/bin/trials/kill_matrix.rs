@@ -95,9 +95,9 @@ fn crash_points(references: &[(Mode, Reference)], prefix: &str) -> Result<String
                 let died = kill::crash_at(reference, &point, count)?;
                 eprintln!(
                     "{point}:{count} {mode:?}: {}",
-                    if died { "died, same output" } else { "not passed" }
+                    if died { "died, same output" } else { "not reached" }
                 );
-                row.push(if died { "same output".into() } else { "not passed".into() });
+                row.push(if died { "same output".into() } else { "not reached".into() });
             }
         }
         rows.push(row);

@@ -138,7 +138,7 @@ fn an_effect_runs_next_to_a_remote_step_whose_dead_letters_are_replayed() {
         "steps: [{name: check, python: {file: functions.py, function: check}, parallelism: 1}]\n\
          effects: [{name: cleaner, python: {file: functions.py, function: clean}, config: {note: done}}]",
     );
-    assert_eq!(super::dry_run::report(&rig, &[])["deadLetterCount"], 1);
+    assert_eq!(crate::rig::dry_run_report(&rig, &[])["deadLetterCount"], 1);
     assert!(!rig.path("cleaned").exists() && !rig.path("rejects").exists(), "a dry run has no effects");
     rig.start();
     rig.finish();

@@ -6,8 +6,8 @@ use std::process::Command;
 use conveyor_tests::{oracle, python};
 use serde_json::{Value, json};
 
-use crate::dry_run::{from_lines, report};
-use crate::rig::{MANIFEST, Rig, assert_each_once};
+use crate::dry_run::from_lines;
+use crate::rig::{MANIFEST, Rig, assert_each_once, dry_run_report};
 
 /// A job with these steps over the text column `j`.
 fn over_texts(texts: &[Option<&str>], steps: &Value) -> Rig {
@@ -61,7 +61,7 @@ print(json.dumps(duckdb.sql(sys.argv[2]).fetchall()))";
     let answer = duckdb.args(["-c", script]).arg(rig.path("in.ndjson")).arg(&query).output().expect("DuckDB");
     assert!(answer.status.success(), "{}", String::from_utf8_lossy(&answer.stderr));
     let (expected, found): (Vec<Value>, _) =
-        (serde_json::from_slice(&answer.stdout).expect("JSON"), report(&rig, &[]));
+        (serde_json::from_slice(&answer.stdout).expect("JSON"), dry_run_report(&rig, &[]));
     assert_eq!(found["sinks"][0]["count"], expected.len());
     for (row, expected) in expected.iter().enumerate() {
         for (at, call) in calls.iter().enumerate() {
@@ -76,7 +76,7 @@ fn numbers_keep_their_digits_and_bad_json_fails_its_row() {
     let steps = json!([{"filter": "j ->> 'k' = 'x' AND 'x' = j ->> 'k'"}, {"compute": {"j": "json_extract_path_text(j, 'n', '0')"}}]);
     let rig =
         over_texts(&[Some(&format!(r#"{{"k": "x", "n": [{number}]}}"#)), Some(r#"{"k": "x","#)], &steps);
-    let found = report(&rig, &[]);
+    let found = dry_run_report(&rig, &[]);
     assert_eq!(found["sinks"][0]["rows"], json!([{"j": number}]));
     assert!(found["deadLetters"][0]["message"].to_string().contains("not valid JSON"), "{found}");
     let rig = over_texts(&[None], &json!([{"compute": {"j": "j -> '$.a[*]'"}}]));
@@ -90,7 +90,7 @@ fn members_are_masked_through_structs_and_lists() {
     let masking = |masks: &str| from_lines(&lines, "", &format!("mode: job\nsteps: [{{mask: {{{masks}}}}}]"));
     let rig = masking("u.name: redact, u.tags: redact, u.cards.pin: partial");
     assert_eq!(
-        report(&rig, &[])["sinks"][0]["rows"],
+        dry_run_report(&rig, &[])["sinks"][0]["rows"],
         json!([row("***", "***", json!("**3456")), {"u.name": null, "u": null}])
     );
     assert!(rig.ok(&["run", MANIFEST]).stderr.contains("`u.cards.pin` unmasked"));
@@ -115,7 +115,7 @@ fn each_match_is_a_row_with_its_own_identity() {
     };
     assert!(with("").refused(&["run", MANIFEST]).contains("`onMany: all`"));
     let rig = with("onMany: all");
-    let found = report(&rig, &["--limit", "2"]);
+    let found = dry_run_report(&rig, &["--limit", "2"]);
     let rows = found["sinks"][0]["rows"].as_array().expect("rows");
     assert_eq!(rows.last(), Some(&json!({"k": 2, "v": null})));
     rig.ok(&["run", MANIFEST]);

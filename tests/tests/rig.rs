@@ -353,3 +353,9 @@ pub(crate) fn assert_each_once(numbers: impl IntoIterator<Item = u64>, rows: u64
     let first = &wrong[..wrong.len().min(20)];
     assert!(wrong.is_empty(), "{} rows are not there once; (row, times): {first:?}", wrong.len());
 }
+
+/// The report of a dry run with these further options.
+pub(crate) fn dry_run_report(rig: &Rig, options: &[&str]) -> Value {
+    let words = [&["run", MANIFEST, "--dry-run", "-o", "json"], options].concat();
+    serde_json::from_str::<Value>(&rig.ok(&words).stdout).expect("JSON")[0].take()
+}

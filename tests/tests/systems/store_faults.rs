@@ -1,11 +1,14 @@
 //! The object store layer against real servers, through a fault-injecting proxy.
 
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use conveyor_model::secret::{SecretPlace, SecretRef, Secrets};
 use conveyor_model::{Error, Kind, Result};
 use conveyor_objects::{Folder, StoreOptions, locate};
+use conveyor_tests::binary;
+use conveyor_tests::failure::succeed;
 use conveyor_tests::servers::azure::{self, Azure};
 use conveyor_tests::servers::between::{Between, Fault};
 use conveyor_tests::servers::s3::{self, S3};

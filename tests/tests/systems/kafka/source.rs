@@ -8,8 +8,7 @@ use super::{
     runtime,
 };
 use crate::backlog::{ROWS_READ, stalled};
-use crate::dry_run::report;
-use crate::rig::{MANIFEST, assert_each_once};
+use crate::rig::{MANIFEST, assert_each_once, dry_run_report};
 
 #[test]
 fn topics_are_read() {
@@ -65,8 +64,8 @@ fn a_dry_run_commits_no_offset_and_writes_no_record(peer: &Peer) {
     peer.create("dry-out", 1);
     peer.feed("dry", 0..20);
     let rig = rig(&copy(peer, "streaming", "dry", ["group: dry", "", NUMBERS]));
-    assert_eq!(report(&rig, &[])["sources"], json!([{"name": "in", "records": 20, "ended": "end"}]));
-    assert_eq!(report(&rig, &["--limit", "7"])["sinks"][0]["count"], 7);
+    assert_eq!(dry_run_report(&rig, &[])["sources"], json!([{"name": "in", "records": 20, "ended": "end"}]));
+    assert_eq!(dry_run_report(&rig, &["--limit", "7"])["sinks"][0]["count"], 7);
     assert_eq!(peer.call(json!(["group_offsets", "dry", "dry"])), 0);
     assert!(peer.records("dry-out").is_empty());
 }

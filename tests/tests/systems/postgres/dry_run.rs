@@ -3,8 +3,7 @@
 use serde_json::json;
 
 use super::database::Database;
-use crate::dry_run::report;
-use crate::rig::{Form, Rig};
+use crate::rig::{Form, Rig, dry_run_report};
 
 #[test]
 fn it_needs_no_slot_and_creates_nothing() {
@@ -26,7 +25,7 @@ fn it_needs_no_slot_and_creates_nothing() {
         rig.manifest(&format!(
             "mode: streaming\nsource: {{name: in, postgres: {source}}}\nsink: {{name: out, postgres: {sink}}}"
         ));
-        let found = report(&rig, &[]);
+        let found = dry_run_report(&rig, &[]);
         let rows = found["sinks"][0]["rows"].as_array().expect("rows").iter();
         assert_eq!(
             rows.filter(|row| row["_change"].as_str().is_none_or(|change| change == "insert")).count(),
@@ -34,7 +33,7 @@ fn it_needs_no_slot_and_creates_nothing() {
             "{found}"
         );
         assert_eq!(found["sources"][0]["ended"], "end");
-        assert_eq!(report(&rig, &["--limit", "2"])["sinks"][0]["count"], 2);
+        assert_eq!(dry_run_report(&rig, &["--limit", "2"])["sinks"][0]["count"], 2);
     }
     let source = db.settings(json!({"query": "SELECT 1 AS k"}));
     let table = db.settings(json!({"table": "many", "mode": "key"}));
@@ -42,6 +41,6 @@ fn it_needs_no_slot_and_creates_nothing() {
         "mode: job\nsource: {{name: in, postgres: {source}}}\nsink: {{name: out, console: {{}}}}\n\
          steps: [{{lookup: {{postgres: {table}, on: k, onMany: all}}}}]"
     ));
-    assert_eq!(report(&rig, &[])["sinks"][0]["count"], 2, "lookups are read");
+    assert_eq!(dry_run_report(&rig, &[])["sinks"][0]["count"], 2, "lookups are read");
     assert_eq!(objects(), before);
 }

@@ -26,7 +26,9 @@ class Cluster:
     sidecars: list[subprocess.Popen[bytes]]
 
     def __init__(self, program: str, filled_from: pathlib.Path | None = None, but: Iterable[str] = ()) -> None:
-        self.turn = open(f"{PLACE}.lock", "w")
+        # Another user may own the file, and a lock needs only permission to read it.
+        lock = pathlib.Path(f"{PLACE}.lock")
+        self.turn = lock.open("r" if lock.exists() else "w")
         fcntl.flock(self.turn, fcntl.LOCK_EX)
         shutil.rmtree(PLACE, ignore_errors=True)
         if filled_from and filled_from.is_file():

@@ -30,7 +30,7 @@ impl SmallDisk {
             echo $? > "$SAID/code1"
             find "$MOUNT" -type f > "$SAID/left"
             rm "$MOUNT/fill"
-            mount -o "remount,size=64m" "$MOUNT" || exit 97
+            mount --options-mode ignore -o "remount,size=64m" "$MOUNT" || exit 97
             "$BINARY" run -f "$MANIFEST" --data-dir "$DATA" > "$SAID/stdout2" 2> "$SAID/stderr2"
             echo $? > "$SAID/code2"
             cp -r "$MOUNT" "$SAID/kept"

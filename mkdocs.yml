@@ -1,8 +1,8 @@
 # The manual as a site. .ci/docs builds it.
 site_name: Conveyor
 site_dir: target/site
-hooks: [docs/hooks.py]
-exclude_docs: hooks.py
+hooks: [docs/site_hooks.py]
+exclude_docs: site_hooks.py
 not_in_nav: /repository/
 
 theme:

@@ -649,7 +649,7 @@ spec:
                     - at_least_once
                   nullable: true
                 laterRuns:
-                  description: "Whether a job's joins and reports also cover the input of earlier runs. By default they do, and the job stops where that is in doubt."
+                  description: "Whether a job's joins and reports also cover the input of earlier runs. By default they do, and the job stops where that is in doubt. `lenient` also lets updates leave outdated rows in a sink."
                   type: string
                   enum:
                     - combined

@@ -2,4 +2,5 @@
 
 pub(crate) use conveyor_model::codes::*;
 
+/// The source cannot read standard input. (failed)
 pub(crate) const STDIN_FAILED: &str = "stdin-failed";

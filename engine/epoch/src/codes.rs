@@ -3,9 +3,15 @@
 pub(crate) use conveyor_model::codes::*;
 
 #[cfg(feature = "failpoints")]
+/// An armed crash point has injected a failure for a test. (unavailable)
 pub(crate) const CRASH_POINT: &str = "crash-point";
+/// A checkpoint manifest does not match the log. (corrupt)
 pub(crate) const MANIFEST_MISMATCH: &str = "manifest-mismatch";
+/// All processes that ran the pipeline's tasks are gone. (failed)
 pub(crate) const MEMBERS_GONE: &str = "members-gone";
+/// A reset would delete rows that the source cannot read again. (input)
 pub(crate) const RESET_LOSES_ROWS: &str = "reset-loses-rows";
+/// Row counts do not add up, so the epoch is not committed. Report this bug. (failed)
 pub(crate) const ROWS_NOT_CONSERVED: &str = "rows-not-conserved";
+/// Another data directory or cluster owns this pipeline in the store. Use that one, or another store. (conflict)
 pub(crate) const STORE_TAKEN: &str = "store-taken";

@@ -2,8 +2,13 @@
 
 pub(crate) use conveyor_model::codes::*;
 
+/// The job read its input with another parameter default. Run it once with the previous default. (input)
 pub(crate) const DEFAULT_CHANGED: &str = "default-changed";
+/// The job has not finished with other parameter values. If it has stopped, run it with them again. (warning)
 pub(crate) const INSTANCE_UNFINISHED: &str = "instance-unfinished";
+/// The pipeline is skipped because it has `enabled: false`. (input)
 pub const PIPELINE_DISABLED: &str = "pipeline-disabled";
+/// A relative path depends on where the cluster's processes run. Use a shared absolute path or an object store. (warning)
 pub(crate) const RELATIVE_PATH: &str = "relative-path";
+/// The pipeline would repeat rows that the target has. Use the earlier state, remove them, or change the target. (input)
 pub(crate) const ROWS_AGAIN: &str = "rows-again";

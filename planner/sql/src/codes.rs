@@ -2,20 +2,33 @@
 
 pub(crate) use conveyor_model::codes::*;
 
+/// An aggregate is misplaced or called wrongly, or a column is neither grouped nor aggregated. (input)
 pub const AGGREGATE: &str = "aggregate";
+/// A column name in the SQL does not identify exactly one column. (input)
 pub(crate) const AMBIGUOUS_COLUMN: &str = "ambiguous-column";
-pub(crate) const EXPR_PLANNING: &str = "expr-planning";
+/// The SQL planner failed internally on an expression. Rephrase it. (input)
 pub const INTERNAL: &str = "internal";
+/// A constant in the expression does not fit its type. (input)
 pub(crate) const INVALID_CONSTANT: &str = "invalid-constant";
+/// The SQL planner rejects the expression. (input)
 pub(crate) const INVALID_EXPRESSION: &str = "invalid-expression";
-/// The code of a query that exceeds its memory limit.
+/// The query exceeds its memory limit. Select fewer columns or rows. (exhausted)
 pub const MEMORY_EXHAUSTED: &str = "memory-exhausted";
+/// The SQL must be exactly one `SELECT`. (input)
 pub const NOT_A_SELECT: &str = "not-a-select";
+/// The function would give another result when the row is read again. (input)
 pub(crate) const NOT_DETERMINISTIC: &str = "not-deterministic";
+/// The server does not run this SQL. Simplify it, or use `conveyorctl dlq`. (input)
 pub(crate) const SQL_RESTRICTED: &str = "sql-restricted";
+/// An expression cannot contain a query. Use a lookup. (input)
 pub const SUBQUERY: &str = "subquery";
+/// The SQL text or a name is too long. (input)
 pub(crate) const TOO_LONG: &str = "too-long";
+/// The expression has too many operators. Use `IN`, or split the step. (input)
 pub(crate) const TOO_MANY_OPERATORS: &str = "too-many-operators";
+/// The SQL function is unknown. If a column is meant, put it in double quotes. (input)
 pub const UNKNOWN_FUNCTION: &str = "unknown-function";
+/// The SQL names a table that does not exist. (input)
 pub const UNKNOWN_TABLE: &str = "unknown-table";
+/// This SQL construct is not supported here. (input)
 pub const UNSUPPORTED: &str = "unsupported";

@@ -40,7 +40,7 @@ pub fn planning<T: Send>(plan: impl FnOnce() -> Result<T, ExprError> + Send) -> 
     };
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new()
-            .name(codes::EXPR_PLANNING.to_owned())
+            .name("expr-planning".to_owned())
             .stack_size(PLANNING_STACK)
             .spawn_scoped(scope, guarded);
         match thread {

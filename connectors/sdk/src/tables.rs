@@ -16,7 +16,7 @@ use arrow::array::{
 use arrow::compute::{cast, filter_record_batch, take};
 use arrow::datatypes::{DataType, Schema};
 use arrow::error::ArrowError;
-pub use conveyor_model::changes::{CHANGE, TABLE};
+use conveyor_model::changes;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
@@ -28,6 +28,10 @@ use crate::codes;
 
 /// Stands for a row's table in a sink's settings.
 pub const PLACEHOLDER: &str = "{_table}";
+/// The column with `insert`, `update`, `delete`, `truncate` or [`CREATE`].
+pub const CHANGE: &str = changes::CHANGE;
+/// The column with [`Definition::qualified`].
+pub const TABLE: &str = changes::TABLE;
 /// The column with a JSON object of the values, each a string in PostgreSQL's text form, or null. A value that
 /// is not known is absent.
 pub const ROW: &str = "_row";

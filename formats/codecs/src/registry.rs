@@ -214,7 +214,7 @@ impl Registry {
         Ok(all)
     }
 
-    /// [`Registry::versions`] for a reader, whose credentials may be limited to reading schemas by id.
+    /// A subject's versions for a reader, whose credentials may be limited to reading schemas by id.
     pub async fn history(&self, subject: &str, known: &BTreeSet<u64>) -> Result<Vec<(u64, Registered)>> {
         match self.versions(subject, known).await {
             Err(error) if error.code() == codes::REGISTRY_DENIED => {

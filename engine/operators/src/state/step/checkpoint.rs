@@ -180,7 +180,7 @@ impl StepState {
         }
     }
 
-    /// Lowers a restored watermark that is above `limit` to what [must stay closed](Self::keep_closed), or to
+    /// Lowers a restored watermark that is above `limit` to what must stay closed, or to
     /// `otherwise` if that was not recorded. Returns whether it has moved.
     pub fn rewind(&mut self, limit: Watermark, otherwise: i64) -> bool {
         let to = Watermark(self.fact(CLOSED).unwrap_or(otherwise));

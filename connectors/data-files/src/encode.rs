@@ -43,7 +43,7 @@ pub enum Codec {
 /// An encoder for internal temporary files.
 ///
 /// # Errors
-/// As [`encoder`].
+/// If Arrow IPC cannot hold a column's type.
 pub fn scratch(schema: &SchemaRef) -> Result<Box<dyn Encoder>> {
     Ok(Box::new(IpcEncoder::new(schema, Codec::Lz4)?))
 }

@@ -2,9 +2,9 @@
 
 pub(crate) use conveyor_model::codes::*;
 pub use conveyor_sql::codes::MEMORY_EXHAUSTED;
-pub(crate) use conveyor_sql::codes::{
-    AGGREGATE, INTERNAL, NOT_A_SELECT, SUBQUERY, UNKNOWN_FUNCTION, UNKNOWN_TABLE, UNSUPPORTED,
-};
+pub(crate) use conveyor_sql::codes::{AGGREGATE, INTERNAL, SUBQUERY, UNKNOWN_FUNCTION, UNSUPPORTED};
+#[cfg(feature = "query")]
+pub(crate) use conveyor_sql::codes::{NOT_A_SELECT, UNKNOWN_TABLE};
 
 /// An expression divides by zero. (row)
 pub(crate) const DIVISION_BY_ZERO: &str = "division-by-zero";

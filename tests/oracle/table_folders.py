@@ -86,7 +86,17 @@ def follow(path: str, append: Callable[[pa.Table], object]) -> None:
             run.kill()
 
 
+def append_with_absolute_path(rows: pa.Table) -> None:
+    version = rows["id"][0].as_py()
+    file, commit = Path(f"a/{version}.parquet").absolute(), Path(f"a/_delta_log/{version:020}.json")
+    commit.parent.mkdir(parents=True, exist_ok=True)
+    pq.write_table(rows, file)
+    Path("commit").write_text(json.dumps({"add": {"path": file.as_uri()}}))
+    Path("commit").rename(commit)
+
+
 def streams() -> None:
+    follow("a", append_with_absolute_path)
     follow("d", lambda rows: write_deltalake("d", rows, mode="append"))
     catalog = SqlCatalog("test", uri="sqlite:///catalog.db", warehouse=Path.cwd().as_uri())
     catalog.create_namespace("db")

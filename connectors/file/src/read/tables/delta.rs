@@ -28,13 +28,19 @@ pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<Urls>
     let mut knows_all =
         commits.first().is_some_and(|first| first.url.ends_with("/00000000000000000000.json"));
     let is_stream = reading.mode == Mode::Streaming;
-    let url = |path: &str| Some(store.url(&Path::parse(join(root, &unescape(path))).ok()?));
+    // A path that cannot be resolved may name any of the new files.
+    let mut has_unresolved = false;
+    let mut url = |path: &str| {
+        let found = resolve(root, path).map(|path| store.url(&path));
+        has_unresolved |= found.is_none();
+        found
+    };
     for commit in commits {
         let text = chunks::get(&commit, 0..commit.size, true).await?;
         for action in
             serde_json::Deserializer::from_slice(&text).into_iter::<Value>().map_while(|action| action.ok())
         {
-            let file = |kind: &str| url(action[kind]["path"].as_str()?);
+            let mut file = |kind: &str| url(action[kind]["path"].as_str()?);
             if let Some(added) = file("add") {
                 unknown.remove(&added);
             }
@@ -60,9 +66,16 @@ pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<Urls>
         }
     }
     match unknown.iter().min() {
-        Some(url) if !is_stream || !knows_all => Err(refusal(url)),
+        Some(url) if !is_stream || !knows_all || has_unresolved => Err(refusal(url)),
         _ => Ok(unknown),
     }
+}
+
+/// The file that a log's relative or absolute path names, unless it is outside the table's folder.
+fn resolve(root: &str, path: &str) -> Option<Path> {
+    let (is_absolute, path) = (path.starts_with('/') || path.contains(":/"), unescape(path));
+    let relative = if is_absolute { path.split_once(&format!("/{root}/"))?.1 } else { &path };
+    Path::parse(join(root, relative)).ok()
 }
 
 /// The paths in a checkpoint, and whether each file has no deleted rows.

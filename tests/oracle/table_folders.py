@@ -97,6 +97,10 @@ def append_with_absolute_path(rows: pa.Table) -> None:
 
 def streams() -> None:
     follow("a", append_with_absolute_path)
+    Path(f"a/_delta_log/{1:020}.json").write_text('{"add": {"pa')
+    Path("a/0-orphan.parquet").unlink()
+    damaged = subprocess.run([sys.argv[1], "run", "p.yaml", "--data-dir", "damaged"], capture_output=True, text=True, timeout=120, check=False)
+    assert damaged.returncode != 0 and "delta-table" in damaged.stderr, damaged.stderr
     follow("d", lambda rows: write_deltalake("d", rows, mode="append"))
     catalog = SqlCatalog("test", uri="sqlite:///catalog.db", warehouse=Path.cwd().as_uri())
     catalog.create_namespace("db")

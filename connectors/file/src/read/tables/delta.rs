@@ -28,8 +28,8 @@ pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<Urls>
     let mut knows_all =
         commits.first().is_some_and(|first| first.url.ends_with("/00000000000000000000.json"));
     let is_stream = reading.mode == Mode::Streaming;
-    // A path that cannot be resolved may name any of the new files.
-    let mut has_unresolved = false;
+    // A path that cannot be resolved, or a part of the log that cannot be read, may name any of the new files.
+    let (mut has_unresolved, mut is_damaged) = (false, false);
     let mut url = |path: &str| {
         let found = resolve(root, path).map(|path| store.url(&path));
         has_unresolved |= found.is_none();
@@ -37,9 +37,12 @@ pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<Urls>
     };
     for commit in commits {
         let text = chunks::get(&commit, 0..commit.size, true).await?;
-        for action in
-            serde_json::Deserializer::from_slice(&text).into_iter::<Value>().map_while(|action| action.ok())
-        {
+        is_damaged |= text.is_empty();
+        for action in serde_json::Deserializer::from_slice(&text).into_iter::<Value>() {
+            let Ok(action) = action else {
+                is_damaged = true;
+                break;
+            };
             let mut file = |kind: &str| url(action[kind]["path"].as_str()?);
             if let Some(added) = file("add") {
                 unknown.remove(&added);
@@ -54,7 +57,9 @@ pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<Urls>
         let parts = folder.list("_delta_log/*.checkpoint*.parquet").await?;
         let newest = parts.last().and_then(|part| part.url.rsplit_once(".checkpoint")).unwrap_or_default().0;
         for part in parts.iter().filter(|part| part.url.starts_with(newest)) {
-            let paths = current_files(chunks::get(part, 0..part.size, true).await?).unwrap_or_default();
+            let paths = current_files(chunks::get(part, 0..part.size, true).await?);
+            is_damaged |= paths.is_none();
+            let paths = paths.unwrap_or_default();
             knows_all |= !paths.is_empty();
             for (current, is_whole) in
                 paths.iter().filter_map(|(path, is_whole)| Some((url(path)?, is_whole)))
@@ -66,7 +71,7 @@ pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<Urls>
         }
     }
     match unknown.iter().min() {
-        Some(url) if !is_stream || !knows_all || has_unresolved => Err(refusal(url)),
+        Some(url) if !is_stream || !knows_all || has_unresolved || is_damaged => Err(refusal(url)),
         _ => Ok(unknown),
     }
 }

@@ -278,7 +278,7 @@ impl Client {
         let (here, away) = (of(true), of(false));
         if here.is_empty() {
             let why = "no router of the cluster answers";
-            let error = Error::new(Kind::Unavailable, codes::CLUSTER_UNREACHABLE, why)
+            let error = Error::unavailable(codes::CLUSTER_UNREACHABLE, why)
                 .help(format!("tried: {away}; is the cluster up, and is this the right context?"));
             return match last {
                 Some(cause) => error.because(cause).into(),
@@ -288,7 +288,7 @@ impl Client {
         if stand.contains(&Some(true)) {
             let passing = || {
                 let why = format!("the cluster did not answer, although {here} can serve requests now");
-                Error::new(Kind::Unavailable, codes::CLUSTER_UNANSWERED, why).help("try again")
+                Error::unavailable(codes::CLUSTER_UNANSWERED, why).help("try again")
             };
             return refused.or(last.map(Rejection::from)).unwrap_or_else(|| passing().into());
         }
@@ -298,7 +298,7 @@ impl Client {
         }
         let away = if away.is_empty() { "none".to_owned() } else { away };
         let why = format!("the cluster has no leader; routers that answer: {here}; that do not: {away}");
-        Error::new(Kind::Unavailable, codes::NO_LEADER, why).help(
+        Error::unavailable(codes::NO_LEADER, why).help(
             "start the routers that do not answer: a majority must be running and able to reach each other. If \
              their disks are lost, `backup restore` restores the pipelines into a new cluster",
         )
@@ -361,7 +361,7 @@ async fn exchange(
             true => (codes::ANSWER_NOT_HTTP, "the response is not HTTP"),
             false => (codes::ROUTER_BROKE_OFF, "the connection to the router broke"),
         };
-        Error::new(Kind::Unavailable, code, why).because(e)
+        Error::unavailable(code, why).because(e)
     };
     let (mut sender, driver) =
         hyper::client::conn::http1::handshake(TokioIo::new(connection)).await.map_err(broken)?;
@@ -371,8 +371,7 @@ async fn exchange(
     let etag = answer.headers().get(ETAG).and_then(|v| v.to_str().ok());
     let version = etag.and_then(|v| v.trim_start_matches("W/").trim_matches('"').parse().ok());
     let body = Limited::new(answer.into_body(), MAX_ANSWER).collect().await.map_err(|e| {
-        Error::new(Kind::Unavailable, codes::ROUTER_BROKE_OFF, "the router's response is incomplete")
-            .because(e)
+        Error::unavailable(codes::ROUTER_BROKE_OFF, "the router's response is incomplete").because(e)
     })?;
     driving.abort();
     let bytes = body.to_bytes();
@@ -442,12 +441,8 @@ fn problem(endpoint: &str, status: StatusCode, body: &Value) -> Rejection {
 }
 
 fn timed_out(endpoint: &str, within: Duration) -> Error {
-    Error::new(
-        Kind::Unavailable,
-        codes::ROUTER_SILENT,
-        format!("the router did not answer within {within:?}"),
-    )
-    .in_split(endpoint)
+    Error::unavailable(codes::ROUTER_SILENT, format!("the router did not answer within {within:?}"))
+        .in_split(endpoint)
 }
 
 fn outcome_unknown(error: Error) -> Error {

@@ -17,9 +17,6 @@ const WORDS: [&str; 10] =
 
 /// Writes NDJSON with the fields id, ts, user_id, event, amount, country, url and note until at least `bytes`
 /// are written. With `bad_every`, every nth line has a non-numeric amount. Returns the row count.
-///
-/// # Errors
-/// When writing fails.
 pub fn events(out: &mut impl Write, bytes: u64, seed: u64, bad_every: Option<u64>) -> Result<u64> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let (mut rows, mut written) = (0u64, 0u64);
@@ -62,9 +59,6 @@ fn event(line: &mut Vec<u8>, id: u64, bad: bool, random: &mut ChaCha8Rng) -> Res
 }
 
 /// Writes the lookup table: `user_id,name,plan,city`, one row for each user.
-///
-/// # Errors
-/// When writing fails.
 pub fn users(out: &mut impl Write) -> Result<()> {
     writeln!(out, "user_id,name,plan,city")?;
     for user in 0..USERS {

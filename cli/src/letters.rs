@@ -51,7 +51,7 @@ impl PassedOver {
                 let why = format!(
                     "{count} of the dead-letter files cannot be read; they are listed above, and the others are complete"
                 );
-                Err(Error::new(Kind::Corrupt, codes::DEAD_LETTERS_UNREAD, why)
+                Err(Error::corrupt(codes::DEAD_LETTERS_UNREAD, why)
                     .help("restore them from a backup, or delete them if they are not needed"))
             }
         }

@@ -36,9 +36,6 @@ pub async fn load(files: &Files, registry: &Registry, look_outside: bool) -> Res
 }
 
 /// Like [`load`], for pipelines that are being resumed.
-///
-/// # Errors
-/// As [`load`].
 pub async fn load_on(
     files: &Files,
     registry: &Registry,
@@ -368,13 +365,9 @@ fn read(reader: impl Read, name: &str) -> Result<Document> {
         Error::bad_input(codes::UNREADABLE_MANIFEST, "a manifest cannot be read").in_split(name).because(e)
     })?;
     if bytes.len() as u64 > MAX_FILE_BYTES {
-        return Err(Error::new(
-            Kind::BadInput,
-            codes::MANIFEST_TOO_LARGE,
-            "a manifest file is larger than 64 MiB",
-        )
-        .in_split(name)
-        .help("split it into several files"));
+        return Err(Error::bad_input(codes::MANIFEST_TOO_LARGE, "a manifest file is larger than 64 MiB")
+            .in_split(name)
+            .help("split it into several files"));
     }
     let text = String::from_utf8(from_utf16(&bytes).unwrap_or(bytes)).map_err(|e| {
         let at = e.utf8_error().valid_up_to();

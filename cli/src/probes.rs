@@ -5,7 +5,7 @@ use std::time::Duration;
 use conveyor_model::connector::{Probe, Registry};
 use conveyor_model::plan::{NodeOutput, Plan};
 use conveyor_model::sink::SinkRequest;
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use futures::future::{BoxFuture, join_all};
 use serde_json::{Value, json};
 
@@ -93,7 +93,7 @@ fn one<'a>(
             )),
             Err(_) => {
                 let why = format!("there was no answer within {} seconds", WITHIN.as_secs());
-                Err(Error::new(Kind::Unavailable, codes::NO_ANSWER, why)
+                Err(Error::unavailable(codes::NO_ANSWER, why)
                     .help("check the address, and whether this machine may reach it"))
             }
         };

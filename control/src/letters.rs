@@ -110,9 +110,6 @@ impl Standings {
 
 impl Place {
     /// Published files.
-    ///
-    /// # Errors
-    /// If the place cannot be listed.
     pub async fn files(&self) -> Result<Vec<DeadLetterFile>> {
         let mut files = self.reader.files(None).await?;
         files.retain(|f| self.holds(&f.pipeline, &f.life));
@@ -158,9 +155,6 @@ pub fn life_name(life: &str, own: Option<&[Era]>) -> String {
 
 /// The eras of all of a pipeline's lives with dead letters here, including those without a life. The `own`
 /// ones are as its log knows them.
-///
-/// # Errors
-/// If the place cannot be listed.
 pub async fn all_eras(reader: &DeadLetterReader, pipeline: &PipelineId, own: &[Era]) -> Result<Vec<Era>> {
     let mut all = reader.eras(pipeline).await?;
     for era in &mut all {
@@ -264,9 +258,6 @@ impl ClusterStorage {
     }
 
     /// Checks that a missing folder of dead letters means that there are none.
-    ///
-    /// # Errors
-    /// As [`Self::check_store`].
     pub fn check_dead_letters(&self) -> Result<()> {
         if is_missing(&self.dead_letters) { self.check_store() } else { Ok(()) }
     }

@@ -103,9 +103,6 @@ impl Node {
 
     /// Opens a read-only snapshot of the data directory, if it exists, even while another process uses it.
     /// The log accepts no commands.
-    ///
-    /// # Errors
-    /// If it cannot be read.
     pub async fn view(data: &impl DataDirectory) -> Result<Option<Self>> {
         let folder = data.folder().join("log");
         if !folder.is_dir() {
@@ -136,9 +133,6 @@ impl Node {
     }
 
     /// The default location of dead letters.
-    ///
-    /// # Errors
-    /// As [`Node::dlq_place`].
     pub fn usual_dlq_place(data: &impl DataDirectory) -> Result<Place> {
         let store = data.store_place()?;
         Ok(Place { location: conveyor_store::dlq::usual_location(&store.location), ..store })
@@ -146,9 +140,6 @@ impl Node {
 
     /// A data directory's pipelines with their states and current plans; `None` if it does not exist. An
     /// unreadable plan does not hide the others.
-    ///
-    /// # Errors
-    /// As for `view`.
     pub async fn plans(data: &impl DataDirectory) -> Result<Option<Vec<StoredPipeline>>> {
         let Some(node) = Self::view(data).await? else { return Ok(None) };
         let mut plans = Vec::new();
@@ -200,9 +191,6 @@ impl Node {
 
     /// Like `components`, for a replay. `tried` counts each dead letter's replays, including this one, and
     /// `life` is the life that they belong to.
-    ///
-    /// # Errors
-    /// As for `components`.
     pub fn components_of_replay(
         &self,
         plan: &Plan,
@@ -264,9 +252,6 @@ impl Node {
 
     /// The same for a pipeline that is about to get the plan `new`. A lost or corrupt plan is rebuilt from
     /// the same manifest, and is not needed for a reset.
-    ///
-    /// # Errors
-    /// As for `current`.
     pub async fn known(&self, new: &Plan, reset: bool) -> Result<(PipelineState, Option<Plan>)> {
         let state = self.log.read(&new.pipeline).await?.unwrap_or_default();
         let Some(reference) = &state.plan else { return Ok((state, None)) };

@@ -29,10 +29,7 @@ pub fn compile_predicate(
             let before = predicate.get(..offset).unwrap_or(predicate);
             error = error.at_position(before.chars().count() + 1);
         }
-        match e.help {
-            Some(help) => error.help(help),
-            None => error,
-        }
+        error.maybe_help(e.help)
     })?;
     Ok(move |rows: &RecordBatch| {
         // A row for which the predicate raises an error does not match.

@@ -15,7 +15,7 @@ use conveyor_engine::state::MemoryBudget;
 use conveyor_engine::{Config, Metrics};
 use conveyor_model::connector::Registry;
 use conveyor_model::secret::Secrets;
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use conveyor_objects::EnvSecrets;
 use conveyor_store::{Place, Store};
 use serde::Serialize;
@@ -116,7 +116,7 @@ impl RowService {
             _ => &self.0.reads,
         };
         let permit = timeout(START_WITHIN, permits.clone().acquire_owned()).await.map_err(|_| {
-            Error::new(Kind::Exhausted, codes::ROWS_BUSY, "too many requests of this kind are in progress")
+            Error::exhausted(codes::ROWS_BUSY, "too many requests of this kind are in progress")
                 .help("try again when they have ended")
         })?;
         let runtime = self.0.runtime.get_or_try_init(async || start_runtime()).await?;
@@ -133,7 +133,7 @@ impl RowService {
                 .help("the log of the process has the cause; if it was a query, rephrase it")),
             Err(_) if is_change => {
                 let why = format!("the change has not ended within {ANSWER_WITHIN:?}, and continues");
-                Err(Error::new(Kind::Unavailable, codes::ROWS_TOO_SLOW, why)
+                Err(Error::unavailable(codes::ROWS_TOO_SLOW, why)
                     .help("list the dead letters later to see its result"))
             }
             Err(_) => Err(too_slow()),

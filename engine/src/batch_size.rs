@@ -15,7 +15,7 @@ const FIRST_ROWS: usize = 256;
 /// At the shortest drain time, the fixed costs of batches and barriers can exceed it on a busy machine. Smaller batches then look slower
 /// still, down to single rows. Those are needed only where each row may wait for another system.
 pub(crate) fn least_rows(plan: &Plan) -> usize {
-    let sink_waits = crate::publish::sinks(plan).any(|(_, sink)| sink.delivery == Delivery::AtLeastOnce);
+    let sink_waits = plan.sinks().any(|(_, sink)| sink.delivery == Delivery::AtLeastOnce);
     if sink_waits || plan.drain_time() > MIN_DRAIN_TIME {
         return 1;
     }

@@ -272,7 +272,7 @@ impl Builder<'_> {
 
     /// Whether a sink writes at the commit. A control loop of an earlier release would never raise the limit.
     fn limits_epochs(&self) -> bool {
-        let mut sinks = publish::sinks(self.plan()).map(|(_, sink)| sink);
+        let mut sinks = self.plan().sinks().map(|(_, sink)| sink);
         self.part.level >= level::THIRD
             && sinks.any(|sink| {
                 publish::connector(&self.components.registry, sink)

@@ -35,9 +35,7 @@ impl Coalescer {
     }
 
     /// Adds a batch, and appends any completed batches to `out`.
-    ///
-    /// # Errors
-    /// If the batches have different schemas, which is a bug in an operator.
+    /// Fails if the batches have different schemas, which is a bug in an operator.
     pub(crate) fn push(&mut self, batch: Batch, out: &mut Vec<Batch>) -> Result<()> {
         if batch.is_empty() {
             return Ok(());
@@ -62,9 +60,6 @@ impl Coalescer {
     }
 
     /// Puts all that is held into `out`.
-    ///
-    /// # Errors
-    /// As for `push`.
     pub(crate) fn flush(&mut self, out: &mut Vec<Batch>) -> Result<()> {
         let held = std::mem::take(&mut self.held);
         self.rows = 0;

@@ -1,7 +1,7 @@
 //! The error codes of this crate. They are stable: scripts rely on them.
 
 pub(crate) use conveyor_model::codes::*;
-pub(crate) use conveyor_operators::codes::{KERNEL_FAILED, LATE, RESULT_OUTDATED, STATE_NOT_WRITTEN};
+pub(crate) use conveyor_operators::codes::{LATE, RESULT_OUTDATED, STATE_NOT_WRITTEN};
 
 /// Batches of one step have different columns. (failed)
 pub(crate) const COALESCE: &str = "coalesce";

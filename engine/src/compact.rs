@@ -3,7 +3,8 @@
 //! A string view points into the buffer it was read from. A few rows left by a filter would keep whole input
 //! buffers alive, far beyond the credit charged for them, so such rows are copied before they are queued.
 
-use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
+use arrow::array::{ArrayRef, RecordBatch};
+use conveyor_model::batch::record_batch;
 use conveyor_model::credit::{self, Held};
 
 /// Excess bytes that are not worth a copy.
@@ -19,8 +20,7 @@ pub(crate) fn compact(rows: RecordBatch) -> RecordBatch {
     }
     let small = |column: &ArrayRef| credit::compact(column, &|_, _| true).unwrap_or_else(|| column.clone());
     let columns = rows.columns().iter().map(small).collect();
-    let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-    RecordBatch::try_new_with_options(rows.schema(), columns, &options)
+    record_batch(rows.schema(), columns, rows.num_rows())
         .expect("a copied column has the type and length of the column")
 }
 

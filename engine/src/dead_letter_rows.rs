@@ -21,9 +21,7 @@ pub fn carries_dead_letters(edge: &Edge) -> bool {
 }
 
 /// One row of `schema` for each dead letter, with the origin of the row that failed.
-///
-/// # Errors
-/// `plan-mismatch` if `schema` has other columns than those of this version.
+/// Fails with `plan-mismatch` if `schema` has other columns than those of this version.
 pub(crate) fn rows(
     letters: &DeadRows,
     (pipeline, step): (&PipelineId, &StepInfo),

@@ -151,9 +151,7 @@ impl EventTimes {
     }
 
     /// Records rows of one split and returns their marks, which only late rows have; `None` if none is late.
-    ///
-    /// # Errors
-    /// If the event-time column is missing or has another type.
+    /// Fails if the event-time column is missing or has another type.
     pub(crate) fn rows(
         &mut self,
         split: &Arc<str>,

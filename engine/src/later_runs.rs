@@ -82,8 +82,7 @@ pub(crate) struct Continuation {
 }
 
 impl Continuation {
-    /// # Errors
-    /// If rows that were read can no longer get the right result.
+    /// Fails if rows that were read can no longer get the right result.
     pub(crate) fn new(manifest: Option<&Manifest>, part: &Portion, registry: &Registry) -> Result<Self> {
         let plan = part.plan.as_ref();
         if part.level < level::FOURTH {
@@ -140,9 +139,7 @@ impl Continuation {
     }
 
     /// Adapts the operators of a task before their state is restored, and returns the markers of its acks.
-    ///
-    /// # Errors
-    /// If the state of a sink cannot be created.
+    /// Fails if the state of a sink cannot be created.
     pub(crate) fn adapt(
         &self,
         operators: &mut Vec<(StepInfo, Box<dyn Operator>)>,

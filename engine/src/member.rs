@@ -22,7 +22,7 @@ use crate::config::{Config, EngineComponents};
 use crate::error_ratio::ErrorRatio;
 use crate::lookups::LookupTables;
 use crate::metrics::Metrics;
-use crate::publish::{Publisher, sinks};
+use crate::publish::Publisher;
 use crate::restore::{StartState, steps_here};
 use crate::task::Shared;
 use crate::tasks::Tasks;
@@ -77,7 +77,7 @@ impl Portion {
             forgotten: start.forgotten,
             tasks: conveyor_epoch::tasks(plan).map(|(id, _)| id).collect(),
             peers: BTreeMap::new(),
-            publishes: sinks(plan).map(|(node, _)| node.name.clone()).collect(),
+            publishes: plan.sinks().map(|(node, _)| node.name.clone()).collect(),
             publishes_dead_letters: true,
             life: start.life.clone(),
             start: start.id.clone(),
@@ -234,9 +234,9 @@ impl Member {
         {
             let registry = &self.components.registry;
             let is_same = |now: &SinkPlan| {
-                sinks(&under).any(|(_, was)| was.name == now.name && registry.same_target(was, now))
+                under.sinks().any(|(_, was)| was.name == now.name && registry.same_target(was, now))
             };
-            for (_, sink) in sinks(&part.plan).filter(|(_, sink)| is_same(sink)) {
+            for (_, sink) in part.plan.sinks().filter(|(_, sink)| is_same(sink)) {
                 publisher.check_has(&sink.name, epoch)?;
             }
         }
@@ -303,7 +303,7 @@ impl Member {
             config: self.config.clone(),
             least_rows: crate::batch_size::least_rows(plan),
             drain_time: plan.drain_time(),
-            starts_small: sinks(plan).any(|(_, sink)| sink.delivery == Delivery::AtLeastOnce),
+            starts_small: plan.sinks().any(|(_, sink)| sink.delivery == Delivery::AtLeastOnce),
             clock: self.components.clock.clone(),
             state: self.components.state.clone(),
             control: tokio::runtime::Handle::current(),

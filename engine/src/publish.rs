@@ -8,11 +8,11 @@ use conveyor_model::connector::Registry;
 use conveyor_model::dead_letter::DeadLetterQueue;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::{Manifest, StagedRef};
-use conveyor_model::plan::{Node, NodeOutput, Plan, Retry, SinkPlan};
+use conveyor_model::plan::{Node, Plan, Retry, SinkPlan};
 use conveyor_model::runs::FULL_RESULT;
 use conveyor_model::sink::{Committer, SinkConnector, SinkContext};
 use conveyor_model::waits::Waits;
-use conveyor_model::{Clock, Epoch, Error, Incarnation, Kind, Life, Result, TaskId, planted};
+use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, Result, TaskId, planted};
 use futures::future::try_join_all;
 
 use crate::codes;
@@ -77,18 +77,8 @@ impl Target {
     }
 }
 
-/// The sinks of a plan with their nodes.
-pub(crate) fn sinks(plan: &Plan) -> impl Iterator<Item = (&Node, &SinkPlan)> {
-    plan.nodes.iter().filter_map(|node| match &node.output {
-        NodeOutput::Sink(sink) => Some((node, sink.as_ref())),
-        NodeOutput::Edges => None,
-    })
-}
-
 /// The connector of a sink.
-///
-/// # Errors
-/// `BadInput` if this process has no such connector.
+/// Fails with `BadInput` if this process has no such connector.
 pub(crate) fn connector<'a>(registry: &'a Registry, sink: &SinkPlan) -> Result<&'a Arc<dyn SinkConnector>> {
     registry.sinks.get(sink.connector.as_str()).ok_or_else(|| {
         Error::bad_input(codes::CONNECTOR_MISSING, format!("there is no sink connector {}", sink.connector))
@@ -106,10 +96,7 @@ pub(crate) fn context(
     clock: Arc<dyn Clock>,
 ) -> SinkContext {
     let (mut config, copied) = (sink.config.clone(), conveyor_model::replica::copied_source(plan, node));
-    let mut sources = plan.nodes.iter().filter_map(|node| match &node.input {
-        conveyor_model::plan::NodeInput::Source(source) => Some(&**source),
-        conveyor_model::plan::NodeInput::Edges => None,
-    });
+    let mut sources = plan.sources().map(|(_, source)| source);
     let source = copied.or(sources.next().filter(|_| sources.next().is_none()));
     if let Some((replica, source)) = connector.replica().zip(source) {
         replica.add_source(&mut config, source, copied.is_some());
@@ -132,9 +119,7 @@ pub(crate) fn context(
 impl Publisher {
     /// Opens committers for the sink nodes `share` of a plan, which need not be the running one. `dlq` is set
     /// if this member also publishes the dead letters.
-    ///
-    /// # Errors
-    /// If a target is unreachable even after retries.
+    /// Fails if a target is unreachable even after retries.
     pub(crate) async fn open(
         plan: &Plan,
         share: &BTreeSet<String>,
@@ -145,7 +130,7 @@ impl Publisher {
     ) -> Result<Self> {
         let EngineComponents { registry, clock, .. } = components;
         let mut targets = Vec::new();
-        for (node, sink) in sinks(plan).filter(|(node, _)| share.contains(&node.name)) {
+        for (node, sink) in plan.sinks().filter(|(node, _)| share.contains(&node.name)) {
             let connector = connector(registry, sink)?;
             let waits = metrics.waits(&node.name);
             let mut backoff = Backoff::new(sink.retry).told(waits.place());
@@ -206,9 +191,7 @@ impl Publisher {
             if ledger > newest {
                 let ours = newest.map_or("none".to_owned(), |e| e.to_string());
                 let theirs = ledger.map_or("none".to_owned(), |e| e.to_string());
-                let error = Error::new(
-                    Kind::Fenced,
-                    codes::LEDGER_AHEAD,
+                let error = Error::fenced(codes::LEDGER_AHEAD,
                     format!("the target's ledger is at epoch {theirs}, but this pipeline is at {ours}"),
                 )
                 .at(&target.name)
@@ -236,9 +219,7 @@ impl Publisher {
     }
 
     /// Claims the targets for this start, before anything is written to them.
-    ///
-    /// # Errors
-    /// `Fenced` if one of them belongs to a pipeline of another log.
+    /// Fails with `Fenced` if one of them belongs to a pipeline of another log.
     pub(crate) async fn claim(&mut self, by: &Holder) -> Result<()> {
         if by.life.is_empty() {
             return Ok(());

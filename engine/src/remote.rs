@@ -27,6 +27,7 @@ use crate::codes;
 use crate::edge::inlet_set::{Arrival, InletSet};
 use crate::metrics::{OpenSpan, StageMeter};
 use crate::operator::StepInfo;
+use crate::operators::kernel;
 use crate::task::Shared;
 use conveyor_operators::service_call::{Callee, Caller, Outcome, parts};
 use conveyor_operators::service_wait::ServiceWait;
@@ -140,9 +141,7 @@ pub(crate) struct Remote {
 
 impl Remote {
     /// Opens `step` if it is a remote transform.
-    ///
-    /// # Errors
-    /// If this process lacks its connector, or the connector rejects its settings.
+    /// Fails if this process lacks its connector, or the connector rejects its settings.
     pub(crate) async fn open(
         step: &Step,
         subtask: u32,
@@ -197,9 +196,7 @@ impl Remote {
     }
 
     /// Takes input and makes calls until there is something to pass on. Cancel-safe: all state is in `self`.
-    ///
-    /// # Errors
-    /// If a sender is gone, or a call fails for a reason that is neither its rows nor an outage.
+    /// Fails if a sender is gone, or a call fails for a reason that is neither its rows nor an outage.
     pub(crate) async fn next(&mut self, inlets: &mut InletSet) -> Result<Next> {
         let meter = self.meter.clone();
         loop {
@@ -282,7 +279,7 @@ impl Remote {
             }
             let span = self.meter.span(&slot.input.rows);
             slot.input.rows = span.mark(slot.input.rows.clone());
-            let columns = slot.input.rows.rows().project(&self.reads).map_err(answer::kernel)?;
+            let columns = slot.input.rows.rows().project(&self.reads).map_err(kernel)?;
             let rows = slot.input.rows.clone().with_rows(columns);
             let alone = matches!(slot.state, State::Queued { alone: true });
             self.sent += 1;
@@ -317,7 +314,7 @@ impl Remote {
         self.gathered_bytes -= bytes;
         let rows = match parts.len() {
             1 => parts.remove(0),
-            _ => Batch::concat(&parts[0].schema(), &parts).map_err(answer::kernel)?,
+            _ => Batch::concat(&parts[0].schema(), &parts).map_err(kernel)?,
         };
         Ok(Input { rows, bytes, watermark })
     }

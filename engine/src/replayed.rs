@@ -7,9 +7,7 @@ use crate::chain::Chain;
 
 /// Merges the state of the replays that have finished since the last call. A step that `starts_empty` skips them: their
 /// keys belong to the state that was discarded.
-///
-/// # Errors
-/// If the store is unavailable, or an object is damaged. The next call continues.
+/// Fails if the store is unavailable, or an object is damaged. The next call continues.
 pub(crate) async fn merge(
     chain: &mut Chain,
     store: &dyn StateStore,

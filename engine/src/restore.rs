@@ -107,9 +107,7 @@ pub(crate) fn steps_here(part: &Portion) -> impl Iterator<Item = &Step> {
 
 impl StartState {
     /// Reads the state that this member needs from a manifest, except what its plan version discards.
-    ///
-    /// # Errors
-    /// `Corrupt` if a state object is damaged.
+    /// Fails with `Corrupt` if a state object is damaged.
     pub(crate) async fn load(
         manifest: Option<&Manifest>,
         part: &Portion,
@@ -218,9 +216,7 @@ impl StartState {
 
     /// Restores a subtask's steps. Returns, by step, the stored runs that stay in use: with unchanged
     /// parallelism each subtask keeps its own. Otherwise the first checkpoint rewrites the state.
-    ///
-    /// # Errors
-    /// `Corrupt` if an object is damaged, or the step's error.
+    /// Fails with `Corrupt` if an object is damaged, or the step's error.
     pub(crate) async fn give(
         &self,
         chain: &mut Chain,

@@ -42,9 +42,6 @@ pub async fn run(
 }
 
 /// Like [`run`], but the drain closes all windows if `close` is cancelled by the time that it begins.
-///
-/// # Errors
-/// As for [`run`].
 #[expect(clippy::too_many_arguments, reason = "those of `run`, and one more")]
 pub async fn run_final(
     plan: Arc<Plan>,

@@ -24,9 +24,7 @@ const KEY: &str = "key";
 const BATCH: usize = 8192;
 
 /// Turns a subtask's changes into a run for the uploader. A later change of a key wins.
-///
-/// # Errors
-/// If the changes exceed the budget and cannot be spilled.
+/// Fails if the changes exceed the budget and cannot be spilled.
 pub(crate) fn state(changes: &[RecordChange], budget: &MemoryBudget) -> Result<State> {
     if changes.is_empty() {
         return Ok(State::Unchanged);
@@ -48,9 +46,7 @@ pub(crate) fn state(changes: &[RecordChange], budget: &MemoryBudget) -> Result<S
 }
 
 /// Appends the records in one subtask's runs, which are given oldest first.
-///
-/// # Errors
-/// `Corrupt` if an object is damaged.
+/// Fails with `Corrupt` if an object is damaged.
 pub(crate) async fn read(
     store: &dyn StateStore,
     runs: &[Run],

@@ -16,7 +16,7 @@ use conveyor_model::credit::column_cost;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::Staging;
 use conveyor_model::state::{StateRef, StateStore};
-use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result, TaskId};
+use conveyor_model::{Error, Incarnation, PipelineId, Result, TaskId};
 
 use crate::codes;
 
@@ -65,7 +65,7 @@ impl Staging for Rows {
     }
 
     async fn get(&self, staged: &StagedRef) -> Result<Vec<RecordBatch>> {
-        let damaged = || Error::new(Kind::Corrupt, codes::STAGED_ROWS, "staged rows cannot be read");
+        let damaged = || Error::corrupt(codes::STAGED_ROWS, "staged rows cannot be read");
         let object = object(staged).ok_or_else(|| damaged().in_split(&staged.staged))?;
         let bytes = self.store.get(&object).await?;
         read(Buffer::from(bytes)).map_err(|e| damaged().in_split(&object.key).because(e))

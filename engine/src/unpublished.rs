@@ -12,12 +12,9 @@ use serde_json::Value;
 use crate::config::{EngineComponents, PreviousPlan};
 use crate::member::Portion;
 use crate::metrics::Metrics;
-use crate::publish::{Publisher, sinks};
+use crate::publish::Publisher;
 
 /// Publishes this member's share of an epoch that `before` has committed. Idempotent.
-///
-/// # Errors
-/// As [`Publisher::publish`].
 pub(crate) async fn publish(
     before: &PreviousPlan,
     part: &Portion,
@@ -55,9 +52,9 @@ pub(crate) async fn note(
 ) {
     let mut share = share(&before.plan, part);
     let stays = |node: &str| {
-        let mut of_before = sinks(&before.plan);
+        let mut of_before = before.plan.sinks();
         let name = of_before.find(|(n, _)| n.name == node).map(|(_, sink)| &sink.name);
-        name.is_some_and(|name| sinks(&part.plan).any(|(_, now)| now.name == *name))
+        name.is_some_and(|name| part.plan.sinks().any(|(_, now)| now.name == *name))
     };
     share.retain(|node| stays(node));
     let noted = async {
@@ -71,11 +68,11 @@ pub(crate) async fn note(
 
 /// This member's sink nodes in `before`: those it publishes now, by sink name. Member 0 takes the rest.
 fn share(before: &Plan, part: &Portion) -> BTreeSet<String> {
-    let mine = |sink: &SinkPlan| match sinks(&part.plan).find(|(_, now)| now.name == sink.name) {
+    let mine = |sink: &SinkPlan| match part.plan.sinks().find(|(_, now)| now.name == sink.name) {
         Some((node, _)) => part.publishes.contains(&node.name),
         None => part.member == 0,
     };
-    sinks(before).filter(|(_, sink)| mine(sink)).map(|(node, _)| node.name.clone()).collect()
+    before.sinks().filter(|(_, sink)| mine(sink)).map(|(node, _)| node.name.clone()).collect()
 }
 
 /// The distinct plans to publish under, in order. Current settings come first, since they are often the fix
@@ -98,7 +95,7 @@ fn renewed(before: &Plan, now: &Plan, registry: &Registry, all: bool) -> Plan {
     for node in &mut plan.nodes {
         let NodeOutput::Sink(sink) = &mut node.output else { continue };
         let same = |now: &&SinkPlan| now.name == sink.name && registry.same_target(now, sink);
-        let Some(now) = sinks(now).map(|(_, s)| s).find(same) else { continue };
+        let Some(now) = now.sinks().map(|(_, s)| s).find(same) else { continue };
         let connector = registry.sinks.get(sink.connector.as_str());
         let is_renewed = |name: &str| all || connector.is_some_and(|connector| !connector.alters_rows(name));
         if let (Value::Object(old), Value::Object(new)) = (&mut sink.config, &now.config) {

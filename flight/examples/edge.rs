@@ -16,7 +16,7 @@ use async_trait::async_trait;
 use conveyor_flight::{Dial, FlightComponents, FlightExchange, Lane, Settings, Wire};
 use conveyor_model::edge::{ChannelId, ChannelSpec, Exchange, Meter};
 use conveyor_model::origin::RowIds;
-use conveyor_model::{Batch, Clock, Error, Frame, Incarnation, Kind, Origin, PipelineId, Result, credit};
+use conveyor_model::{Batch, Clock, Error, Frame, Incarnation, Origin, PipelineId, Result, credit};
 use futures::StreamExt;
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
@@ -37,7 +37,7 @@ struct Loopback;
 #[async_trait]
 impl Dial for Loopback {
     async fn dial(&self, peer: &str, _: Lane) -> Result<Box<dyn Wire>> {
-        let failed = |e| Error::new(Kind::Unavailable, "unreachable", "no connection").because(e);
+        let failed = |e| Error::unavailable("unreachable", "no connection").because(e);
         let stream = tokio::net::TcpStream::connect(peer).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         Ok(Box::new(stream))

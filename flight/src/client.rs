@@ -135,8 +135,5 @@ fn error_of(status: Status) -> Error {
         (None, Code::PermissionDenied) => Error::reported(kind, codes::PERMISSION_DENIED, message),
         (None, _) => Error::reported(kind, codes::PROCESS_REFUSED, message),
     };
-    match help {
-        Some(help) => error.help(help),
-        None => error,
-    }
+    error.maybe_help(help)
 }

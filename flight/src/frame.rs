@@ -98,9 +98,6 @@ impl FrameReader {
     }
 
     /// Decodes the item with this `header`.
-    ///
-    /// # Errors
-    /// A description of the problem.
     pub(crate) fn read(&mut self, header: v1::EdgeFrame, data: FlightData) -> Result<Item, String> {
         Ok(match header.kind.ok_or("a frame without a kind")? {
             Kind::Rows(rows) => Item::Frame(self.rows(&rows, data)?),
@@ -128,9 +125,6 @@ impl FrameReader {
 }
 
 /// The header in a message's metadata.
-///
-/// # Errors
-/// A description of the problem.
 pub(crate) fn header_of(app_metadata: &Bytes) -> Result<v1::EdgeFrame, String> {
     v1::EdgeFrame::decode(app_metadata.clone()).map_err(|e| format!("invalid frame: {e}"))
 }

@@ -60,9 +60,6 @@ impl Names {
 }
 
 /// Decodes an origin whose listed positions are in `body`.
-///
-/// # Errors
-/// A description of the problem.
 pub(crate) fn from_wire(
     segments: &[v1::EdgeSegment],
     body: &Buffer,

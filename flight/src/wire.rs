@@ -14,9 +14,7 @@ pub(crate) fn hello(boot: &str, purpose: Purpose) -> v1::EdgeHello {
 }
 
 /// Which channel a sender opens.
-///
-/// # Errors
-/// If it names no pipeline.
+/// Fails if it names no pipeline.
 pub(crate) fn channel_id(channel: &v1::EdgeChannel) -> Result<ChannelId, String> {
     let pipeline = channel.pipeline.as_ref().ok_or("a channel without a pipeline")?;
     Ok(ChannelId {

@@ -4,12 +4,11 @@
 use std::collections::HashSet;
 use std::sync::{Arc, Once, OnceLock};
 
-use arrow::array::{
-    Array, BooleanArray, BooleanBufferBuilder, RecordBatch, RecordBatchOptions, new_null_array,
-};
+use arrow::array::{Array, BooleanArray, BooleanBufferBuilder, RecordBatch, new_null_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Field, FieldRef, Schema, SchemaRef};
+use conveyor_model::batch::record_batch;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::dropped::Unplanned;
 use conveyor_model::origin::RowIds;
@@ -172,18 +171,15 @@ impl Columns {
             bad.extend(lost.into_iter().map(|row| (row, index)));
             columns.push(column);
         }
-        let options = RecordBatchOptions::new().with_row_count(Some(rows));
         let schema = Arc::new(Schema::new(self.needed.clone()));
-        let all = RecordBatch::try_new_with_options(schema, columns, &options).map_err(|e| {
+        let unfit = |e| {
             Error::bad_input(codes::FILE_SCHEMA, "the file's columns do not fit the planned schema")
                 .because(e)
-        })?;
+        };
+        let all = record_batch(schema, columns, rows).map_err(unfit)?;
         let wanted = self.select(&all, decoded, ids, bad)?;
         let out = all.columns()[..self.projected].to_vec();
-        let out = RecordBatch::try_new_with_options(self.schema.clone(), out, &options).map_err(|e| {
-            Error::bad_input(codes::FILE_SCHEMA, "the file's columns do not fit the planned schema")
-                .because(e)
-        })?;
+        let out = record_batch(self.schema.clone(), out, rows).map_err(unfit)?;
         let mut unplanned = self.unplanned(decoded);
         let (out, kept) = match &wanted.keep {
             None => (out, ids.clone()),

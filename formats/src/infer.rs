@@ -399,9 +399,7 @@ fn notes(records: usize, skipped: usize, complete: bool) -> Vec<String> {
 }
 
 /// The schema of plain lines.
-///
-/// # Errors
-/// If other columns are declared.
+/// Fails if other columns are declared.
 pub(crate) fn lines(declared: &[FieldRef]) -> Result<Inferred> {
     let line = Fields::from(vec![Field::new(COLUMN, DataType::Utf8View, true)]);
     let schema = declare(line, declared, false)?;

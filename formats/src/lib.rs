@@ -252,13 +252,12 @@ pub trait Encoder: Send {
     fn encode(&mut self, rows: &RecordBatch, out: &mut Vec<u8>) -> Result<Refused>;
 
     /// Appends what is left (footers, last blocks) to `out`.
-    ///
-    /// # Errors
-    /// When the file cannot be completed.
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<()>;
 
     /// Bytes buffered in memory, not yet in `out`.
-    fn buffered(&self) -> usize;
+    fn buffered(&self) -> usize {
+        0
+    }
 
     /// Memory used by the buffered rows.
     fn memory(&self) -> usize {
@@ -267,9 +266,6 @@ pub trait Encoder: Send {
 
     /// Flushes buffered rows early, if the format allows smaller blocks. Returns whether there were any; it
     /// may take several calls to flush all.
-    ///
-    /// # Errors
-    /// As for [`Encoder::encode`].
     fn ease(&mut self, _out: &mut Vec<u8>) -> Result<bool> {
         Ok(false)
     }

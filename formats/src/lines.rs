@@ -46,9 +46,6 @@ pub struct Decoder {
 
 impl Decoder {
     /// Creates a decoder.
-    ///
-    /// # Errors
-    /// As for `TextFormat::decoder`.
     pub fn new(options: DecodeOptions) -> Result<Self> {
         one_text_column(&options.full_schema)?;
         Ok(Self { records: Records::new(&options)?, comment: None, record_start: None, warned: false })
@@ -191,9 +188,6 @@ pub struct Encoder {
 
 impl Encoder {
     /// Creates an encoder.
-    ///
-    /// # Errors
-    /// As for `TextFormat::encoder`.
     pub fn new(schema: &SchemaRef) -> Result<Self> {
         one_text_column(schema)?;
         Ok(Self { name: schema.field(0).name().clone() })
@@ -221,9 +215,5 @@ impl super::Encoder for Encoder {
 
     fn finish(&mut self, _out: &mut Vec<u8>) -> Result<()> {
         Ok(())
-    }
-
-    fn buffered(&self) -> usize {
-        0
     }
 }

@@ -5,9 +5,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow::array::{
-    Array, ArrayRef, AsArray, BooleanArray, FixedSizeBinaryArray, RecordBatch, RecordBatchOptions,
-};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, FixedSizeBinaryArray, RecordBatch};
 use arrow::compute::{CastOptions, cast_with_options, filter_record_batch};
 use arrow::datatypes::{
     DataType, Field, FieldRef, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit, Schema,
@@ -18,6 +16,7 @@ use arrow::util::display::array_value_to_string;
 use arrow_ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteOptions};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use conveyor_model::batch::record_batch;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::nested::levels;
 use conveyor_model::sink::Refused;
@@ -201,8 +200,7 @@ impl PortableCast {
             }
             columns.push(fitted);
         }
-        let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-        let fitted = RecordBatch::try_new_with_options(self.schema.clone(), columns, &options)?;
+        let fitted = record_batch(self.schema.clone(), columns, rows.num_rows())?;
         if refused.is_empty() {
             return Ok((fitted, refused));
         }

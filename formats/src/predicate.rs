@@ -13,6 +13,7 @@ use arrow::compute::kernels::cmp;
 use arrow::compute::{CastOptions, and, cast_with_options, is_not_null, is_null, or};
 use arrow::datatypes::{DataType, TimeUnit};
 use arrow::error::ArrowError;
+use conveyor_model::batch::only_true;
 use conveyor_model::floats::canonical;
 use conveyor_model::predicate::{Comparison, Condition, Literal, Predicate};
 use conveyor_model::{Error, Result};
@@ -59,14 +60,7 @@ fn test(condition: &Condition, column: &ArrayRef) -> Result<BooleanArray, ArrowE
         Condition::IsNull { negated: false, .. } => is_null(column)?,
         Condition::IsNull { negated: true, .. } => is_not_null(column)?,
     };
-    Ok(without_nulls(mask))
-}
-
-fn without_nulls(mask: BooleanArray) -> BooleanArray {
-    match mask.nulls() {
-        Some(nulls) => BooleanArray::new(mask.values() & nulls.inner(), None),
-        None => mask,
-    }
+    Ok(only_true(&mask))
 }
 
 /// `column op value`, null where the column is.

@@ -1,6 +1,6 @@
 //! A batch: Arrow rows together with where each of them came from.
 
-use arrow_array::{Array, BooleanArray, RecordBatch, UInt32Array};
+use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow_buffer::ScalarBuffer;
 use arrow_schema::{ArrowError, SchemaRef};
 use arrow_select::{concat::concat_batches, filter::filter_record_batch, take::take_record_batch};
@@ -143,5 +143,22 @@ impl Batch {
         let rows = concat_batches(schema, parts.iter().map(|b| &b.rows))?;
         let trace = parts.iter().flat_map(|b| b.trace.spans()).copied().collect();
         Ok(Self { rows, origin: Origin::concat(parts.iter().map(|b| &b.origin)), unplanned: None, trace })
+    }
+}
+
+/// Builds a record batch that keeps its number of rows even if it has no columns.
+pub fn record_batch(
+    schema: SchemaRef,
+    columns: Vec<ArrayRef>,
+    rows: usize,
+) -> Result<RecordBatch, ArrowError> {
+    RecordBatch::try_new_with_options(schema, columns, &RecordBatchOptions::new().with_row_count(Some(rows)))
+}
+
+/// The mask with false for null.
+pub fn only_true(mask: &BooleanArray) -> BooleanArray {
+    match mask.nulls() {
+        Some(nulls) => BooleanArray::new(mask.values() & nulls.inner(), None),
+        None => mask.clone(),
     }
 }

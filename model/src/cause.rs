@@ -23,10 +23,7 @@ pub fn shown(error: &(dyn StdError + 'static)) -> String {
         None => texts.last().cloned().unwrap_or_default(),
     };
     let line = text.split_whitespace().map(without_query).collect::<Vec<_>>().join(" ");
-    match line.char_indices().nth(MAX_CHARS) {
-        Some((end, _)) => format!("{}…", &line[..end]),
-        None => line,
-    }
+    crate::text::truncated(&line, MAX_CHARS)
 }
 
 /// The HTTP status in a client error, if the server responded.

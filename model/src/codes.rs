@@ -1,6 +1,6 @@
 //! Error codes that several crates use. A code of one crate is in that crate's `codes` module.
 //!
-//! Codes are stable: scripts rely on them. `docs/reference/errors.md` lists each with its messages.
+//! Codes are stable: scripts rely on them. `docs/reference/errors.md` describes each.
 
 #![allow(missing_docs, reason = "the reference describes each code")]
 

@@ -114,6 +114,26 @@ impl Error {
         Self::new(Kind::Runtime, code, message)
     }
 
+    /// Short for [`Kind::Unavailable`].
+    pub fn unavailable(code: &'static str, message: impl Into<String>) -> Self {
+        Self::new(Kind::Unavailable, code, message)
+    }
+
+    /// Short for [`Kind::Fenced`].
+    pub fn fenced(code: &'static str, message: impl Into<String>) -> Self {
+        Self::new(Kind::Fenced, code, message)
+    }
+
+    /// Short for [`Kind::Corrupt`].
+    pub fn corrupt(code: &'static str, message: impl Into<String>) -> Self {
+        Self::new(Kind::Corrupt, code, message)
+    }
+
+    /// Short for [`Kind::Exhausted`].
+    pub fn exhausted(code: &'static str, message: impl Into<String>) -> Self {
+        Self::new(Kind::Exhausted, code, message)
+    }
+
     /// Adds the error that caused this one.
     #[must_use]
     pub fn because(mut self, cause: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
@@ -126,6 +146,12 @@ impl Error {
     pub fn help(mut self, help: impl Into<String>) -> Self {
         self.0.help = Some(redact(help.into()).into_owned());
         self
+    }
+
+    /// Adds a suggested fix, if there is one.
+    #[must_use]
+    pub fn maybe_help(self, help: Option<impl Into<String>>) -> Self {
+        help.into_iter().fold(self, Self::help)
     }
 
     /// Sets the pipeline, unless it is already set.
@@ -163,6 +189,13 @@ impl Error {
             Some(code) => Self::new(kind, code, message),
             None => Self::new(kind, codes::REPORTED, format!("{} ({code:.64})", message.into())),
         }
+    }
+
+    /// A copy without the place, whose cause is text.
+    #[must_use]
+    pub fn duplicate(&self) -> Self {
+        let copy = Self::new(self.kind(), self.code(), self.message()).maybe_help(self.help_text());
+        self.cause_text().into_iter().fold(copy, Self::because)
     }
 
     /// The error that caused this one, with its own causes, as text.

@@ -58,6 +58,7 @@ pub mod step;
 pub mod step_status;
 pub mod stored;
 pub mod telemetry;
+pub mod text;
 pub mod transform;
 pub mod typed;
 pub mod types;

@@ -120,6 +120,16 @@ impl Forget {
 }
 
 impl Plan {
+    /// The sources with their nodes.
+    pub fn sources(&self) -> impl Iterator<Item = (&Node, &SourcePlan)> {
+        self.nodes.iter().filter_map(|node| Some((node, node.source()?)))
+    }
+
+    /// The sinks with their nodes.
+    pub fn sinks(&self) -> impl Iterator<Item = (&Node, &SinkPlan)> {
+        self.nodes.iter().filter_map(|node| Some((node, node.sink()?)))
+    }
+
     /// The node with this id.
     ///
     /// # Panics
@@ -175,6 +185,16 @@ pub struct Node {
 }
 
 impl Node {
+    /// The source that it reads, if it has one.
+    pub fn source(&self) -> Option<&SourcePlan> {
+        if let NodeInput::Source(source) = &self.input { Some(source) } else { None }
+    }
+
+    /// The sink that it writes, if it has one.
+    pub fn sink(&self) -> Option<&SinkPlan> {
+        if let NodeOutput::Sink(sink) = &self.output { Some(sink) } else { None }
+    }
+
     /// The ids of its stages, in the order that rows pass them: `source:NAME`, `step:ID` and `sink:NAME`, or
     /// `merge:NODE` if it has none of those.
     pub fn stage_ids(&self) -> Vec<String> {
@@ -364,6 +384,11 @@ pub enum Port {
 }
 
 impl Edge {
+    /// Whether it leads to the pipeline's `dlq.sink`.
+    pub fn carries_dead_letters(&self) -> bool {
+        self.name.ends_with(DEAD_LETTERS)
+    }
+
     /// The input that it leads to.
     pub fn port(&self) -> Port {
         match &self.name {

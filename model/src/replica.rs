@@ -154,6 +154,7 @@ pub struct Selection {
 
 /// Summarizes rows, in whatever order they are read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Checksum {
     /// Their number.
     pub rows: u64,

@@ -88,3 +88,14 @@ pub fn map_values(map: &DataType) -> Option<&DataType> {
         _ => None,
     }
 }
+
+/// How many of this unit make a second.
+#[inline]
+pub fn per_second(unit: TimeUnit) -> i64 {
+    match unit {
+        TimeUnit::Second => 1,
+        TimeUnit::Millisecond => 1_000,
+        TimeUnit::Microsecond => 1_000_000,
+        TimeUnit::Nanosecond => 1_000_000_000,
+    }
+}

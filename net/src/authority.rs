@@ -167,9 +167,6 @@ pub fn write_certs(certs: &Certs) -> Result<Vec<PathBuf>> {
 }
 
 /// Like [`write_certs`], and adds a pool certificate for each of these roles: `routers.crt`, `sidecars.crt`.
-///
-/// # Errors
-/// As [`write_certs`].
 pub fn write_certs_with_pools(certs: &Certs, pools: &[Role]) -> Result<Vec<PathBuf>> {
     let leaves = leaves(certs, pools)?;
     let at = |name: &str| certs.out.join(name);

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
 use tokio::time::timeout;
@@ -91,24 +91,18 @@ impl Dialer {
         endpoint.connect_with_connector(self.connector(expect)).await.map_err(|error| {
             ours(&error).unwrap_or_else(|| {
                 let what = format!("{address} cannot be reached");
-                Error::new(Kind::Unavailable, codes::PEER_UNREACHABLE, what).because(error)
+                Error::unavailable(codes::PEER_UNREACHABLE, what).because(error)
             })
         })
     }
 
     /// One connection, on which both sides are ready for `protocol`.
-    ///
-    /// # Errors
-    /// As [`Self::connect`].
     pub async fn dial(&self, address: &str, expect: &Expect, protocol: Protocol) -> Result<Connection> {
         self.dial_uri(&uri(address)?, Some(expect), protocol).await
     }
 
     /// One HTTP/1.1 connection to a router's HTTP port or to a proxy. Its certificate must name a router, or
     /// else no process and be valid for the host.
-    ///
-    /// # Errors
-    /// As [`Self::connect`].
     pub async fn dial_http(&self, address: &str) -> Result<Connection> {
         self.dial_uri(&uri(address)?, None, Protocol::Http1).await
     }
@@ -128,8 +122,7 @@ impl Dialer {
         let (host, port) = parts(uri)?;
         match timeout(CONNECT_TIMEOUT, self.open(host, port, expect, protocol)).await {
             Ok(done) => done,
-            Err(_) => Err(Error::new(
-                Kind::Unavailable,
+            Err(_) => Err(Error::unavailable(
                 codes::PEER_UNREACHABLE,
                 format!("{host}:{port} did not answer within {CONNECT_TIMEOUT:?}"),
             )),
@@ -144,8 +137,7 @@ impl Dialer {
         protocol: Protocol,
     ) -> Result<Connection> {
         let unreachable = |e: std::io::Error| {
-            Error::new(Kind::Unavailable, codes::PEER_UNREACHABLE, format!("{host}:{port} cannot be reached"))
-                .because(e)
+            Error::unavailable(codes::PEER_UNREACHABLE, format!("{host}:{port} cannot be reached")).because(e)
         };
         let (stream, address) = Wire::connect(host, port).await.map_err(unreachable)?;
         stream.prepare().map_err(unreachable)?;
@@ -203,7 +195,7 @@ fn handshake_failed(tls: &Tls, host: &str, address: SocketAddr, error: std::io::
             format!("TLS requires the cluster's CA certificate: the system does not trust that of {host}");
         return Error::bad_input(codes::NO_AUTHORITY, why).help("give it with --ca or CONVEYOR_CA");
     }
-    Error::new(Kind::Unavailable, codes::PEER_TLS, format!("TLS handshake with {host} ({address}) failed")).because(error).help(
+    Error::unavailable(codes::PEER_TLS, format!("TLS handshake with {host} ({address}) failed")).because(error).help(
         "check that both sides have certificates from the same CA, and that they are currently valid; a proxy's \
          must also name the host",
     )
@@ -261,15 +253,7 @@ fn no_address(address: &str) -> Error {
 /// Finds our own error among the causes of tonic's, which would repeat it once per layer.
 fn ours(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
     let mut causes = std::iter::successors(Some(error), |e| e.source());
-    let found = causes.find_map(|e| e.downcast_ref::<Error>())?;
-    let mut ours = Error::new(found.kind(), found.code(), found.message());
-    if let Some(cause) = found.cause_text() {
-        ours = ours.because(cause);
-    }
-    Some(match found.help_text() {
-        Some(help) => ours.help(help),
-        None => ours,
-    })
+    causes.find_map(|e| e.downcast_ref::<Error>()).map(Error::duplicate)
 }
 
 #[cfg(test)]

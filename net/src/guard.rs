@@ -118,9 +118,6 @@ impl Guard {
     }
 
     /// [`Self::peer`] for a tonic request's extensions.
-    ///
-    /// # Errors
-    /// As [`Self::peer`].
     pub fn peer_of(&self, extensions: &Extensions, roles: &[Role]) -> Result<Option<PeerName>, Denied> {
         self.peer(extensions.get::<PeerInfo>(), roles)
     }
@@ -187,9 +184,6 @@ impl Guard {
     }
 
     /// [`Self::user`] for a gRPC call's metadata.
-    ///
-    /// # Errors
-    /// As [`Self::user`].
     pub fn user_of(&self, metadata: &MetadataMap, needed: Access) -> Result<Principal, Denied> {
         let header = match metadata.get("authorization") {
             Some(value) => {

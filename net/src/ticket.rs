@@ -3,6 +3,7 @@
 //! A ticket is `SELECTOR-EXPIRY-RANDOM-MAC`. The selector is the start of the token's hash, and the whole hash is the
 //! key of the MAC. A reader of the tokens file can compute that MAC, so a server must also record the tickets it issues.
 
+use conveyor_model::text::hex;
 use conveyor_model::{Error, Result};
 use hmac::{Hmac, Mac as _};
 use sha2::Sha256;
@@ -10,7 +11,7 @@ use sha2::Sha256;
 use crate::codes;
 use crate::guard::{Denied, Guard, Principal};
 use crate::material::provider;
-use crate::tokens::{hex, same, unhex};
+use crate::tokens::{same, unhex};
 
 /// A ticket whose token is in the tokens file. The caller checks its expiry.
 #[derive(Clone)]
@@ -24,9 +25,6 @@ pub struct Ticket {
 }
 
 /// `bytes` bytes from the system's secure random number generator, in hex.
-///
-/// # Errors
-/// If the generator fails.
 pub fn random_hex(bytes: usize) -> Result<String> {
     let mut random = vec![0; bytes];
     provider()

@@ -62,9 +62,6 @@ impl Tls {
     }
 
     /// For a client that has only the CA certificate and authenticates with a token.
-    ///
-    /// # Errors
-    /// As [`Self::load`].
     pub fn anonymous(ca: impl Into<std::path::PathBuf>) -> Result<Self> {
         Self::open(Paths { ca: Some(ca.into()), identity: None }, system_time())
     }
@@ -90,9 +87,6 @@ impl Tls {
 
     /// For an HTTP port with its own certificate, from any CA. It serves only [`Callers::Rest`], and asks for no
     /// client certificate.
-    ///
-    /// # Errors
-    /// As [`Self::load`].
     pub fn for_http(cert: &Path, key: &Path) -> Result<Self> {
         Self::open(Paths { ca: None, identity: Some((cert.to_owned(), key.to_owned())) }, system_time())
     }
@@ -134,9 +128,7 @@ impl Tls {
     }
 
     /// The current server configuration.
-    ///
-    /// # Errors
-    /// `BadInput` if this process has no certificate.
+    /// Fails with `BadInput` if this process has no certificate.
     pub(crate) fn server(&self, callers: Callers) -> Result<Arc<ServerConfig>> {
         let current = self.current.load();
         let config = match callers {

@@ -9,6 +9,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use arc_swap::ArcSwap;
+use conveyor_model::text::hex;
 use conveyor_model::{Error, Result};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -80,11 +81,6 @@ pub fn hash_token(token: &str) -> String {
 /// If the system's random number generator fails.
 pub fn new_token() -> Result<String> {
     Ok(format!("cnvr_{}", random_hex(32)?))
-}
-
-/// Lower-case hex.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
 impl Tokens {

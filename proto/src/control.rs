@@ -114,71 +114,24 @@ impl From<v1::ProgressUpdate> for Progress {
     }
 }
 
-impl From<&RowCounters> for v1::RowCounters {
-    fn from(counters: &RowCounters) -> Self {
-        let RowCounters {
-            rows_in,
-            rows_out,
-            dead_letters,
-            filtered,
-            expanded,
-            bytes,
-            unmatched,
-            unchecked,
-            dropped_values,
-            folded,
-            produced,
-            late,
-        } = *counters;
-        Self {
-            rows_in,
-            rows_out,
-            dead_letters,
-            filtered,
-            expanded,
-            bytes,
-            unmatched,
-            unchecked,
-            dropped_values,
-            folded,
-            produced,
-            late,
+/// Converts in both directions. A field that either type has and the list lacks does not compile.
+macro_rules! counters {
+    ($($field:ident)*) => {
+        impl From<&RowCounters> for v1::RowCounters {
+            fn from(counters: &RowCounters) -> Self {
+                Self { $($field: counters.$field),* }
+            }
         }
-    }
+
+        impl From<v1::RowCounters> for RowCounters {
+            fn from(counters: v1::RowCounters) -> Self {
+                Self { $($field: counters.$field),* }
+            }
+        }
+    };
 }
 
-impl From<v1::RowCounters> for RowCounters {
-    fn from(counters: v1::RowCounters) -> Self {
-        let v1::RowCounters {
-            rows_in,
-            rows_out,
-            dead_letters,
-            filtered,
-            expanded,
-            bytes,
-            unmatched,
-            unchecked,
-            dropped_values,
-            folded,
-            produced,
-            late,
-        } = counters;
-        Self {
-            rows_in,
-            rows_out,
-            dead_letters,
-            filtered,
-            expanded,
-            bytes,
-            unmatched,
-            unchecked,
-            dropped_values,
-            folded,
-            produced,
-            late,
-        }
-    }
-}
+counters!(rows_in rows_out dead_letters filtered expanded bytes unmatched unchecked dropped_values folded produced late);
 
 impl From<&Error> for v1::ErrorReport {
     fn from(error: &Error) -> Self {
@@ -216,25 +169,12 @@ impl From<v1::ErrorReport> for Error {
             v1::ErrorKind::Runtime | v1::ErrorKind::Unspecified => Kind::Runtime,
         };
         let mut error = Error::reported(kind, &report.code, report.message);
-        if let Some(pipeline) = report.pipeline {
-            error = error.in_pipeline(pipeline);
-        }
-        if let Some(object) = report.object {
-            error = error.at(object);
-        }
-        if let Some(split) = report.split {
-            error = error.in_split(split);
-        }
-        if let Some(position) = report.position {
-            error = error.at_position(position);
-        }
-        if let Some(cause) = report.cause {
-            error = error.because(cause);
-        }
-        match report.help {
-            Some(help) => error.help(help),
-            None => error,
-        }
+        error = report.pipeline.into_iter().fold(error, Error::in_pipeline);
+        error = report.object.into_iter().fold(error, Error::at);
+        error = report.split.into_iter().fold(error, Error::in_split);
+        error = report.position.into_iter().fold(error, Error::at_position);
+        error = report.cause.into_iter().fold(error, Error::because);
+        error.maybe_help(report.help)
     }
 }
 

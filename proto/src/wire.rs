@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use conveyor_model::log::{Command, Outcome, PipelineState};
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use prost::Message;
 
 use crate::{codes, v1};
@@ -39,9 +39,6 @@ pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
 }
 
 /// The outcome in `bytes`.
-///
-/// # Errors
-/// As [`decode_command`].
 pub fn decode_outcome(bytes: &[u8]) -> Result<Outcome> {
     Outcome::try_from(decode::<v1::Outcome>("outcome", bytes)?)
 }
@@ -57,9 +54,6 @@ pub fn encode_snapshot(
 }
 
 /// The snapshot in `bytes`.
-///
-/// # Errors
-/// As [`decode_command`].
 pub fn decode_snapshot(bytes: &[u8]) -> Result<Snapshot> {
     Snapshot::try_from(decode::<v1::Snapshot>("snapshot", bytes)?)
 }
@@ -95,13 +89,13 @@ pub fn decode_known<M: Message + Default>(what: &str, bytes: &[u8]) -> Result<(M
 
 /// The error for a message that lacks a required field.
 pub fn malformed(what: &str, why: &str) -> Error {
-    Error::new(Kind::Corrupt, codes::PROTO_MALFORMED, format!("a {what} of the log {why}"))
+    Error::corrupt(codes::PROTO_MALFORMED, format!("a {what} of the log {why}"))
         .help("the bytes are damaged: restore the data directory from a backup")
 }
 
 /// The error for a format that this version does not know.
 pub fn unknown(what: &str, why: &str) -> Error {
-    Error::new(Kind::Corrupt, codes::PROTO_UNKNOWN, format!("a {what} of the log {why}"))
+    Error::corrupt(codes::PROTO_UNKNOWN, format!("a {what} of the log {why}"))
         .help("it was written by a newer version: run that version or a later one")
 }
 

@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 
 use crate::codes;
 
@@ -141,7 +141,7 @@ fn locked(dir: &Path, file: &mut File) -> Error {
     let mut pid = String::new();
     let known = file.read_to_string(&mut pid).is_ok() && !pid.is_empty();
     let by = if known { format!("process {pid}") } else { "another process".to_owned() };
-    Error::new(Kind::Runtime, codes::DATA_DIR_LOCKED, format!("the data directory is in use by {by}"))
+    Error::runtime(codes::DATA_DIR_LOCKED, format!("the data directory is in use by {by}"))
         .in_split(dir.display())
         .help(
             "stop that process (Ctrl-C drains a run), or give this one its own data directory; `get`, `plan` and \

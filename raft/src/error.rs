@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use conveyor_model::{Error, Kind};
+use conveyor_model::Error;
 
 use crate::codes;
 
@@ -12,7 +12,7 @@ pub(crate) fn io(what: &str, path: &Path, cause: io::Error) -> Error {
     use io::ErrorKind as K;
     let why = format!("the log could not {what}");
     let error = match cause.kind() {
-        K::StorageFull | K::QuotaExceeded => Error::new(Kind::Exhausted, codes::DISK_FULL, why)
+        K::StorageFull | K::QuotaExceeded => Error::exhausted(codes::DISK_FULL, why)
             .help("free some space and start again: nothing that was acknowledged is lost"),
         K::PermissionDenied | K::ReadOnlyFilesystem | K::NotADirectory | K::AlreadyExists => {
             Error::bad_input(codes::DATA_DIR_UNUSABLE, why)
@@ -25,7 +25,7 @@ pub(crate) fn io(what: &str, path: &Path, cause: io::Error) -> Error {
 
 /// The error for corrupt log data.
 pub(crate) fn corrupt(path: &Path, offset: u64, why: impl Into<String>) -> Error {
-    Error::new(Kind::Corrupt, codes::LOG_CORRUPT, format!("the log is damaged: {}", why.into()))
+    Error::corrupt(codes::LOG_CORRUPT, format!("the log is damaged: {}", why.into()))
         .in_split(path.display())
         .at_position(format!("byte {offset}"))
         .help("acknowledged entries are lost or unreadable: restore the data directory from a backup")
@@ -43,7 +43,7 @@ pub(crate) fn of_node(error: Error) -> Error {
 
 /// The error for an unknown format version.
 pub(crate) fn version(path: &Path, version: u8) -> Error {
-    Error::new(Kind::Corrupt, codes::LOG_VERSION, format!("the log has the unknown format version {version}"))
+    Error::corrupt(codes::LOG_VERSION, format!("the log has the unknown format version {version}"))
         .in_split(path.display())
         .at_position("byte 7")
         .help("it was written by a newer version of conveyor: run that version or a later one")

@@ -37,9 +37,7 @@ pub(crate) struct Found {
 }
 
 /// Reads the log in `dir` without modifying it.
-///
-/// # Errors
-/// `Corrupt` if an acknowledged entry is damaged or missing, or if the log is of an unknown version.
+/// Fails with `Corrupt` if an acknowledged entry is damaged or missing, or if the log is of an unknown version.
 pub(crate) fn read_log(disk: &dyn Disk, dir: &Path) -> Result<Found> {
     let names = disk.list(dir).map_err(|e| error::io("list its files", dir, e))?;
     let mut state = ClusterState::default();
@@ -81,9 +79,6 @@ pub(crate) fn read_log(disk: &dyn Disk, dir: &Path) -> Result<Found> {
 }
 
 /// Reads the log in `dir`, cuts off a torn tail and removes what a crash left behind.
-///
-/// # Errors
-/// As [`read_log`].
 pub(crate) fn recover(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Recovered> {
     let Found { state, covered, names, segments, end } = read_log(disk.as_ref(), dir)?;
     let Some(&first) = segments.last() else {

@@ -35,9 +35,7 @@ pub(crate) fn seal(form: Form, payload: &[u8]) -> Vec<u8> {
 }
 
 /// The payload of a file's bytes; `path` is for messages.
-///
-/// # Errors
-/// `log-corrupt` if any byte differs from what was written, `log-version` if a newer version wrote it.
+/// Fails with `log-corrupt` if any byte differs from what was written, `log-version` if a newer version wrote it.
 pub(crate) fn open<'a>(form: Form, path: &Path, bytes: &'a [u8]) -> Result<&'a [u8]> {
     let Some(header) = bytes.get(..HEADER).filter(|h| &h[..7] == form.magic) else {
         return Err(error::corrupt(path, 0, format!("{} has an invalid header", form.what)));

@@ -54,9 +54,6 @@ impl SingleVoterLog {
     }
 
     /// [`SingleVoterLog::open`] with settings.
-    ///
-    /// # Errors
-    /// As [`SingleVoterLog::open`].
     pub fn open_with(dir: &Path, options: Options) -> Result<Self> {
         create_dir(dir)?;
         let lock = DirLock::take(dir)?;

@@ -28,9 +28,7 @@ pub(crate) fn write(disk: &dyn Disk, dir: &Path, index: u64, term: u64, state: &
 }
 
 /// Reads the snapshot after entry `index`.
-///
-/// # Errors
-/// `Corrupt` if any byte differs from what was written: there is no older one to fall back to.
+/// Fails with `Corrupt` if any byte differs from what was written: there is no older one to fall back to.
 pub(crate) fn read(disk: &dyn Disk, dir: &Path, index: u64) -> Result<Snapshot> {
     let path = dir.join(name(index));
     let bytes = disk.read(&path).map_err(|e| error::io("read its snapshot", &path, e))?;

@@ -15,9 +15,7 @@ use crate::hub::{Hub, Leading};
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Follows the leadership until the node or the process ends.
-///
-/// # Errors
-/// `log-stopped` when the node has stopped.
+/// Fails with `log-stopped` when the node has stopped.
 pub(crate) async fn follow(world: LeaderContext, hub: Arc<Hub>, stop: CancellationToken) -> Result<()> {
     let mut seen = world.log.leadership();
     loop {

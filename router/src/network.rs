@@ -21,9 +21,7 @@ pub(crate) struct Net {
 
 impl Net {
     /// Reads certificates and tokens.
-    ///
-    /// # Errors
-    /// If a file is missing or malformed, or the certificate is another process's.
+    /// Fails if a file is missing or malformed, or the certificate is another process's.
     pub(crate) fn load(config: &Config, http: &HttpSettings) -> Result<Self> {
         let tls = config.tls.as_ref().map(|t| Tls::load(t).map(Arc::new)).transpose()?;
         if let Some(tls) = &tls {

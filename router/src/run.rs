@@ -55,9 +55,6 @@ pub async fn run(config: Config, components: RouterComponents, shutdown: Cancell
 }
 
 /// [`run`] with options.
-///
-/// # Errors
-/// As [`run`].
 pub async fn run_with(
     config: Config,
     options: &Options,
@@ -81,17 +78,11 @@ pub async fn run_with(
 
 impl Router {
     /// Starts one.
-    ///
-    /// # Errors
-    /// As [`run`].
     pub async fn start(config: Config, components: RouterComponents) -> Result<Self> {
         Self::start_with(config, &Options::default(), components).await
     }
 
     /// Starts one with options.
-    ///
-    /// # Errors
-    /// As [`run`].
     pub async fn start_with(config: Config, options: &Options, components: RouterComponents) -> Result<Self> {
         let net = Net::load(&config, &options.http)?;
         let exposure = Exposure {

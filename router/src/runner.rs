@@ -8,7 +8,7 @@ use conveyor_epoch::{Driver, End, EpochMetrics, FINISHED, Start};
 use conveyor_model::log::Phase;
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::{NodeInput, Plan};
-use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result, RowCounters};
+use conveyor_model::{Error, Incarnation, PipelineId, Result, RowCounters};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -206,10 +206,6 @@ fn too_many_failed(plan: &Plan, counters: &BTreeMap<String, RowCounters>) -> Opt
 
 /// The error for a start that times out because a member reports neither recovery nor failure.
 fn start_timeout(within: Duration) -> Error {
-    Error::new(
-        Kind::Unavailable,
-        codes::START_LATE,
-        format!("not all of its tasks have recovered within {within:?}"),
-    )
-    .help("see the sidecars' logs; it is restarted with twice the timeout")
+    Error::unavailable(codes::START_LATE, format!("not all of its tasks have recovered within {within:?}"))
+        .help("see the sidecars' logs; it is restarted with twice the timeout")
 }

@@ -107,9 +107,6 @@ impl Need {
     }
 
     /// The ids of the sidecars that can reach the service, at least one.
-    ///
-    /// # Errors
-    /// As [`allowed`].
     pub(crate) fn hosts(&self, sidecars: &[&Sidecar]) -> Result<BTreeSet<String>, String> {
         let able: Vec<&Sidecar> =
             sidecars.iter().copied().filter(|s| has_connector(s, &self.connector)).collect();

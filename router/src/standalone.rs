@@ -14,7 +14,7 @@ use conveyor_api::status::SidecarStatus;
 use conveyor_epoch::EpochSnapshot;
 use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Log, Outcome, PipelineState};
-use conveyor_model::{Clock, Error, Kind, PipelineId, Result};
+use conveyor_model::{Clock, Error, PipelineId, Result};
 use conveyor_net::Journal;
 use conveyor_store::Store;
 use tokio_util::sync::CancellationToken;
@@ -138,6 +138,6 @@ impl Log for Standalone {
 
 /// The error for an operation that needs a cluster. `lack` continues "`conveyorctl run`, which".
 pub(crate) fn not_a_cluster(lack: &str) -> Error {
-    Error::new(Kind::Fenced, codes::NOT_A_CLUSTER, format!("this server is `conveyorctl run`, which {lack}"))
+    Error::fenced(codes::NOT_A_CLUSTER, format!("this server is `conveyorctl run`, which {lack}"))
         .help("change its manifest files and start it again, or use a cluster")
 }

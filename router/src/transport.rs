@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use conveyor_net::limits::MAX_CONTROL_MESSAGE;
 use conveyor_net::{Expect, Guard, PeerName, Role, Traffic};
 use conveyor_proto::v1;
@@ -90,7 +90,7 @@ fn kind(rpc: Rpc) -> v1::RpcKind {
 
 fn unreachable(to: &NodeAddress, status: &Status) -> Error {
     let why = format!("router {} at {} does not answer", to.id, to.address);
-    Error::new(Kind::Unavailable, codes::ROUTER_UNREACHABLE, why)
+    Error::unavailable(codes::ROUTER_UNREACHABLE, why)
         .because(status.message().to_owned())
         .help("is it running, is that its gRPC port (GRPC_PORT), and do both sides use TLS?")
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use conveyor_engine::Compute;
 use conveyor_model::retry::jitter_seed;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use conveyor_net::{Dialer, Expect, Role, Traffic};
 use conveyor_proto::v1;
 use conveyor_proto::v1::control_client::ControlClient;
@@ -91,9 +91,7 @@ impl Agent {
     }
 
     /// Serves the routers until the process is drained, or until `stop`.
-    ///
-    /// # Errors
-    /// `drain-timeout` if the routers did not release the process in time.
+    /// Fails with `drain-timeout` if the routers did not release the process in time.
     pub(crate) async fn run(&mut self, drain: CancellationToken, stop: CancellationToken) -> Result<()> {
         let within = self.host.config.drain_within;
         let late = async {
@@ -104,7 +102,7 @@ impl Agent {
         let ended = tokio::select! {
             () = self.serve(&drain) => Ok(()),
             () = stop.cancelled() => Ok(()),
-            () = late => Err(Error::new(Kind::Unavailable, codes::DRAIN_TIMEOUT, "the routers did not release this sidecar in time")
+            () = late => Err(Error::unavailable(codes::DRAIN_TIMEOUT, "the routers did not release this sidecar in time")
                 .help("its tasks restart elsewhere; check `conveyorctl cluster status`")),
         };
         self.members.stop_all().await;
@@ -247,7 +245,7 @@ async fn store_id(host: &Host) -> Option<String> {
 
 fn alone(reasons: &str) -> Error {
     let what = format!("no router accepts this sidecar ({reasons})");
-    Error::new(Kind::Unavailable, codes::NO_ROUTER, what)
+    Error::unavailable(codes::NO_ROUTER, what)
         .help("it keeps retrying; are the routers up, is CLUSTER_ENDPOINT right, and do both sides use TLS?")
 }
 
@@ -272,9 +270,8 @@ impl From<Error> for Refused {
 impl From<tonic::Status> for Refused {
     fn from(status: tonic::Status) -> Self {
         let leader = status.metadata().get(LEADER).and_then(|v| v.to_str().ok()).map(str::to_owned);
-        let error =
-            Error::new(Kind::Unavailable, codes::ROUTER_REFUSED, "the router does not accept this sidecar")
-                .because(status.message().to_owned());
+        let error = Error::unavailable(codes::ROUTER_REFUSED, "the router does not accept this sidecar")
+            .because(status.message().to_owned());
         Self { error, leader, has_other_store: status.metadata().contains_key(OTHER_STORE) }
     }
 }

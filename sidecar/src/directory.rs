@@ -63,12 +63,11 @@ impl RouterDirectory {
                 Ok(Err(error)) => last = Some(error),
                 Err(_) => {
                     let what = format!("{address} did not answer within {ANSWER_WITHIN:?}");
-                    last = Some(Error::new(Kind::Unavailable, codes::ROUTER_SILENT, what));
+                    last = Some(Error::unavailable(codes::ROUTER_SILENT, what));
                 }
             }
         }
-        let error = Error::new(
-            Kind::Unavailable,
+        let error = Error::unavailable(
             codes::CLUSTER_UNREACHABLE,
             "no router reports what is running in the cluster",
         );

@@ -41,9 +41,6 @@ pub fn render_metrics(
 }
 
 /// As [`render_metrics`], without the metrics of stages, which snapshots lack.
-///
-/// # Errors
-/// As for `render_metrics`.
 pub fn render(
     pipelines: Vec<(String, Snapshot)>,
     labels: &[(&'static str, &str)],

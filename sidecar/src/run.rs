@@ -50,9 +50,6 @@ pub async fn run(
 }
 
 /// Like [`run`], with a policy for users' services.
-///
-/// # Errors
-/// As [`run`].
 pub async fn run_with(
     config: Config,
     policy: ServicePolicy,

@@ -10,7 +10,7 @@ use conveyor_connectors::service::plain::wire::registry::service_registry_server
 use conveyor_connectors::service::plain::wire::source::source_router_server::SourceRouterServer;
 use conveyor_connectors::service::plain::{Pushes, Registrations};
 use conveyor_flight::{Dial, Directory, FlightExchange, Lane, Public, Settings, Wire};
-use conveyor_model::{Clock, Error, Kind, Result};
+use conveyor_model::{Clock, Error, Result};
 use conveyor_net::{
     Callers, Dialer, Expect, Exposure, Guard, Listener, Protocol, RELOAD_PERIOD, Reload, Role, Tls, Tokens,
     Traffic, limits, watch as keep_fresh,
@@ -52,9 +52,7 @@ impl Dial for Edges {
         // settings or an alert, which the HTTP/2 client would report only as a closed connection.
         let mut connection = BufReader::with_capacity(1, connection);
         connection.fill_buf().await.map_err(|e| {
-            Error::new(
-                Kind::Unavailable,
-                codes::PEER_TLS,
+            Error::unavailable(codes::PEER_TLS,
                 format!("{peer} did not complete the TLS handshake"),
             )
             .because(e)
@@ -78,9 +76,7 @@ pub(crate) struct Service {
 
 impl Service {
     /// Binds the port without serving yet. `boot` distinguishes this process from others with its name.
-    ///
-    /// # Errors
-    /// `BadInput` if the address is in use or exposed without protection.
+    /// Fails with `BadInput` if the address is in use or exposed without protection.
     pub(crate) async fn bind(
         listen: Listen,
         settings: Settings,
@@ -106,9 +102,7 @@ impl Service {
     }
 
     /// The address that was bound.
-    ///
-    /// # Errors
-    /// If the system does not say.
+    /// Fails if the system does not say.
     pub(crate) fn address(&self) -> Result<SocketAddr> {
         self.listener.local_address()
     }

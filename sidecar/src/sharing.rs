@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use conveyor_engine::Portion;
 use conveyor_model::plan::NodeOutput;
-use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result};
+use conveyor_model::{Error, Incarnation, PipelineId, Result};
 use conveyor_net::is_unspecified;
 use conveyor_proto::{task_from_wire, v1};
 use conveyor_store::Site;
@@ -24,7 +24,7 @@ impl Host {
         }
         let why =
             format!("the store of sidecar {} lacks what the leading router has just written", self.config.id);
-        Err(Error::new(Kind::Unavailable, codes::STORE_NOT_SHARED, why)
+        Err(Error::unavailable(codes::STORE_NOT_SHARED, why)
             .in_split(&self.config.store.location)
             .help("give all routers and sidecars one CONVEYOR_STORE: a bucket, or a folder on a volume that they share"))
     }
@@ -97,7 +97,7 @@ fn check_pair(own: &Site, other: &Site) -> Result<()> {
                 "sidecar {} advertises 0.0.0.0 or [::], at which sidecar {} on another machine cannot reach it",
                 to.sidecar, from.sidecar
             );
-            return Err(Error::new(Kind::Unavailable, codes::SIDECAR_ADDRESS_UNSPECIFIED, why)
+            return Err(Error::unavailable(codes::SIDECAR_ADDRESS_UNSPECIFIED, why)
                 .help("set its ADVERTISE_ADDRESS to its own host name or IP address, with the port"));
         }
     }
@@ -116,7 +116,7 @@ fn check_earlier(own: &Site, earlier: &[Site]) -> Result<()> {
                 "sidecar {} has another folder at this path than sidecar {} has written to",
                 own.sidecar, other.sidecar
             );
-            return Err(Error::new(Kind::Unavailable, codes::FOLDER_NOT_SHARED, why).in_split(path).help(format!(
+            return Err(Error::unavailable(codes::FOLDER_NOT_SHARED, why).in_split(path).help(format!(
                 "mount one volume there on all sidecars, or use an object store. If the folder was replaced on \
                  purpose, write {id} into its file {}",
                 Site::FOLDER_ID

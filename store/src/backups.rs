@@ -42,13 +42,11 @@ impl Backups {
         let key = paths::backup(name);
         objects::create_same(self.objects.as_ref(), &key, bytes.clone()).await.map_err(|e| {
             match e.kind() {
-                Kind::Fenced => Error::new(
-                    Kind::Fenced,
-                    codes::BACKUP_EXISTS,
-                    format!("a backup named {name} already exists"),
-                )
-                .in_split(self.place(name))
-                .help("give this one another name, or none to name it by its time"),
+                Kind::Fenced => {
+                    Error::fenced(codes::BACKUP_EXISTS, format!("a backup named {name} already exists"))
+                        .in_split(self.place(name))
+                        .help("give this one another name, or none to name it by its time")
+                }
                 _ => e,
             }
         })?;
@@ -94,27 +92,18 @@ impl Backups {
 
 impl Store {
     /// Stores a restore request until it completes, and returns its name.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub async fn begin_restore(&self, order: Vec<u8>) -> Result<String> {
-        let name = paths::hex(&Sha256::digest(&order));
+        let name = conveyor_model::text::hex(&Sha256::digest(&order));
         objects::create_same(self.objects.as_ref(), &paths::restore(&name), order.into()).await?;
         Ok(name)
     }
 
     /// Deletes the record of a completed restore.
-    ///
-    /// # Errors
-    /// If the store is unavailable.
     pub async fn end_restore(&self, name: &str) -> Result<()> {
         self.objects.delete(&paths::restore(name)).await
     }
 
     /// Incomplete restores, with their names.
-    ///
-    /// # Errors
-    /// If the store is unavailable.
     pub async fn open_restores(&self) -> Result<Vec<(String, Bytes)>> {
         let mut open = Vec::new();
         for (key, _) in self.objects.list(paths::RESTORES).await? {

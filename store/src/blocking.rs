@@ -4,9 +4,7 @@ use conveyor_model::simulation;
 use tokio::task::{JoinError, spawn_blocking};
 
 /// Runs `work` on a blocking thread, or inline in a simulation, which is single-threaded.
-///
-/// # Errors
-/// If the process is shutting down or the work panics.
+/// Fails if the process is shutting down or the work panics.
 pub(crate) async fn run<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {

@@ -35,9 +35,6 @@ struct Replayed {
 
 impl Store {
     /// The plans under which rows of a pipeline or its replays have failed, ordered by `since`.
-    ///
-    /// # Errors
-    /// If the store is unavailable.
     pub async fn failed_under(&self, id: &PipelineId) -> Result<Vec<FailedUnder>> {
         let mut keys = self.markers(id).await?;
         keys.extend(self.missing_marker(id, &keys).await?);

@@ -29,9 +29,6 @@ impl Store {
     }
 
     /// Records the values of an instance, replacing an earlier record.
-    ///
-    /// # Errors
-    /// If the store is unavailable.
     pub async fn put_instance_values(&self, id: &PipelineId, values: BTreeMap<String, String>) -> Result<()> {
         let key = paths::instance(id);
         let bytes = serde_json::to_vec(&Stored { format: FORMAT, values }).expect("it consists of text");

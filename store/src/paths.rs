@@ -31,6 +31,7 @@
 //! Numbers have 20 digits, so that names sort as numbers do. Names made by people are percent-encoded. Where a pipeline has no life
 //! that part is left out, as it was in the first release.
 
+use conveyor_model::text::hex;
 use conveyor_model::{Epoch, Incarnation, PipelineId, TaskId};
 use sha2::{Digest, Sha256};
 
@@ -116,15 +117,6 @@ pub(crate) fn decode(part: &str) -> String {
         }
     }
     String::from_utf8_lossy(&out).into_owned()
-}
-
-/// Lower-case hexadecimal.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut out, byte| {
-        write!(out, "{byte:02x}").expect("writing to a String cannot fail");
-        out
-    })
 }
 
 fn pipeline(id: &PipelineId) -> String {

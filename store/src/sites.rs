@@ -56,17 +56,11 @@ impl Site {
 
 impl Store {
     /// Whether the store has the record that the leader writes before it deploys an incarnation.
-    ///
-    /// # Errors
-    /// If the store is unavailable.
     pub async fn has_start(&self, pipeline: &PipelineId, incarnation: Incarnation) -> Result<bool> {
         Ok(self.objects.size(&paths::start(pipeline, incarnation)).await?.is_some())
     }
 
     /// Records a member's site, and deletes those of earlier incarnations except `keep`.
-    ///
-    /// # Errors
-    /// If the store is unavailable.
     pub async fn put_site(
         &self,
         pipeline: &PipelineId,

@@ -41,9 +41,6 @@ impl Store {
     }
 
     /// Opens a location to read from: a directory that does not exist has no objects, and is not created.
-    ///
-    /// # Errors
-    /// As [`Store::open`].
     pub fn open_existing(place: impl Into<Place>) -> Result<Self> {
         Ok(Self { objects: objects::open_existing(&place.into())?, id: Arc::default() })
     }
@@ -54,9 +51,6 @@ impl Store {
     }
 
     /// The store's id, if it has one.
-    ///
-    /// # Errors
-    /// If the store is unavailable.
     pub async fn id(&self) -> Result<Option<String>> {
         if let Some(known) = self.known_id().clone() {
             return Ok(Some(known));
@@ -76,9 +70,6 @@ impl Store {
     }
 
     /// The store's id, set to `new` if it has none.
-    ///
-    /// # Errors
-    /// If the store is unavailable.
     pub async fn make_id(&self, new: &str) -> Result<String> {
         if let Some(found) = self.id().await? {
             return Ok(found);
@@ -89,9 +80,6 @@ impl Store {
     }
 
     /// Writes a plan under its content hash, so the same plan always gets the same reference.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub async fn put_plan(&self, plan: &Plan) -> Result<ManifestRef> {
         let bytes = to_json("plan", plan)?;
         let reference = Self::reference_of(plan)?;
@@ -201,7 +189,7 @@ impl Store {
         let Format { format } = nested::from_json(bytes).map_err(bad)?;
         if !(1..=known).contains(&format) {
             let why = format!("a {what} has the unknown format version {format}");
-            return Err(Error::new(Kind::Corrupt, codes::FORMAT_UNKNOWN, why)
+            return Err(Error::corrupt(codes::FORMAT_UNKNOWN, why)
                 .in_split(format!("{}/{key}", self.objects.location()))
                 .help("it was written by another version of conveyor: run that version or a later one"));
         }
@@ -209,7 +197,7 @@ impl Store {
     }
 
     fn corrupt(&self, code: &'static str, key: &str, why: String) -> Error {
-        Error::new(Kind::Corrupt, code, why).in_split(format!("{}/{key}", self.objects.location())).help(
+        Error::corrupt(code, why).in_split(format!("{}/{key}", self.objects.location())).help(
             "restore the object from a backup, or reset the pipeline explicitly: there is no silent fallback",
         )
     }
@@ -301,5 +289,5 @@ fn crc32(bytes: &[u8]) -> String {
 }
 
 pub(crate) fn sha256(bytes: &[u8]) -> String {
-    paths::hex(&Sha256::digest(bytes))
+    conveyor_model::text::hex(&Sha256::digest(bytes))
 }

@@ -40,9 +40,6 @@ impl Store {
     }
 
     /// Records the provenance of a version, replacing an earlier record.
-    ///
-    /// # Errors
-    /// If the store is unavailable.
     pub async fn put_provenance(
         &self,
         id: &PipelineId,

@@ -82,9 +82,6 @@ impl Contexts {
     }
 
     /// Replaces the file atomically, accessible only to its owner.
-    ///
-    /// # Errors
-    /// If it cannot be written.
     pub fn save(&self) -> Result<()> {
         use std::os::unix::fs::OpenOptionsExt as _;
         let path = path()?;
@@ -121,9 +118,6 @@ pub fn is_named(args: &ClusterArgs) -> bool {
 }
 
 /// The selected cluster; `None` if flags name a data directory but no cluster, even with a default cluster.
-///
-/// # Errors
-/// As [`target`].
 pub fn target_unless(data: &DataDir, args: &ClusterArgs) -> Result<Option<Target>> {
     if data.flags.has("data_dir") && !is_named(args) { Ok(None) } else { target(args) }
 }

@@ -72,9 +72,7 @@ impl ApplySet {
     }
 
     /// Reads a file.
-    ///
-    /// # Errors
-    /// If it cannot be read, or is not a plan.
+    /// Fails if it cannot be read, or is not a plan.
     pub(super) fn read(path: &Path, registry: &Registry) -> Result<Self, Failure> {
         let bytes = std::fs::read(path).map_err(|e| {
             Error::bad_input(codes::PLAN_FILE, "the plan cannot be read").in_split(path.display()).because(e)
@@ -108,9 +106,7 @@ impl ApplySet {
     }
 
     /// Writes the plans that a router made of the manifest's `own` pipelines.
-    ///
-    /// # Errors
-    /// If one of them has no plan yet, or the file cannot be written.
+    /// Fails if one of them has no plan yet, or the file cannot be written.
     pub(super) fn write(
         path: &Path,
         manifest: &str,

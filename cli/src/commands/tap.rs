@@ -217,9 +217,8 @@ impl Tap {
                 found => return found,
             }
         }
-        Err(last.unwrap_or_else(|| {
-            Error::new(Kind::Unavailable, codes::NO_SIDECARS, "the cluster has no sidecar to ask")
-        }))
+        Err(last
+            .unwrap_or_else(|| Error::unavailable(codes::NO_SIDECARS, "the cluster has no sidecar to ask")))
     }
 
     async fn find(&self, sidecar: &str) -> Result<Vec<String>> {
@@ -231,11 +230,7 @@ impl Tap {
         let document = self.client.plan(&self.id).await?;
         let names = document.edge_names();
         if names.contains(&self.view.edge.as_str()) {
-            return Ok(Error::new(
-                Kind::Unavailable,
-                codes::EDGE_MOVES,
-                "the edge is not running on any sidecar",
-            ));
+            return Ok(Error::unavailable(codes::EDGE_MOVES, "the edge is not running on any sidecar"));
         }
         let error =
             Error::bad_input(codes::UNKNOWN_EDGE, format!("{} has no edge `{}`", self.id, self.view.edge));

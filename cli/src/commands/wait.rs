@@ -26,9 +26,6 @@ pub(super) enum Until {
 }
 
 /// Waits until the manifest that was applied has a plan, and then as for [`Until::Done`]. A disabled pipeline is not waited for.
-///
-/// # Errors
-/// As [`wait`].
 pub(super) async fn applied(client: &Client, id: &PipelineId, within: Duration) -> Result<(), Failure> {
     let began = Instant::now();
     let mut waited = Duration::ZERO;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use parking_lot::Mutex;
 
 use super::{Bound, Machine};
@@ -98,7 +98,7 @@ fn out_of_memory(used: u64, bound: &Bound) -> Error {
         bound.by,
         bound.bytes >> 20
     );
-    Error::new(Kind::Exhausted, codes::MEMORY_SHORT, why).help(
+    Error::exhausted(codes::MEMORY_SHORT, why).help(
         "raise that limit, or lower `--parallelism`; a pipeline resumes from its last committed epoch when it is run again",
     )
 }
@@ -147,5 +147,5 @@ pub fn no_thread(machine: &Machine, cause: &str, there: usize, needed: usize) ->
         true => "stop other programs, or lower `--parallelism`".to_owned(),
         false => format!("raise the limit that was reached, or lower `--parallelism`; {}", limits.join(", ")),
     };
-    Error::new(Kind::Exhausted, codes::THREADS_SHORT, why).help(help)
+    Error::exhausted(codes::THREADS_SHORT, why).help(help)
 }

@@ -56,9 +56,6 @@ impl Rows {
     }
 
     /// Writes what is left; `empty` supplies the columns for a result without rows.
-    ///
-    /// # Errors
-    /// As for `write`.
     pub fn finish(mut self, empty: RecordBatch) -> Result<()> {
         match (self.format, self.begun) {
             (Format::Text, begun) => {

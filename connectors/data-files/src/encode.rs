@@ -99,10 +99,6 @@ impl Encoder for IpcEncoder {
         self.sink.drain_into(out);
         Ok(())
     }
-
-    fn buffered(&self) -> usize {
-        0
-    }
 }
 
 /// Writes an Avro container file.
@@ -144,9 +140,5 @@ impl Encoder for AvroEncoder {
         self.writer.finish().map_err(|e| failed("Avro", e))?;
         self.sink.drain_into(out);
         Ok(())
-    }
-
-    fn buffered(&self) -> usize {
-        0
     }
 }

@@ -20,7 +20,7 @@ use conveyor_model::plan::Delivery;
 use conveyor_model::secret::Secrets;
 use conveyor_model::sink::{Committer, Holdings, SinkContext};
 use conveyor_model::types::type_name;
-use conveyor_model::{Epoch, Error, Incarnation, Kind, Result};
+use conveyor_model::{Epoch, Error, Incarnation, Result};
 use conveyor_objects::Pieces;
 
 use self::ledger::Ledger;
@@ -85,9 +85,7 @@ impl FileCommitter {
 
     fn check_fence(&self, newest: Option<(Epoch, Incarnation)>) -> Result<()> {
         match newest {
-            Some((epoch, incarnation)) if incarnation > self.context.incarnation => Err(Error::new(
-                Kind::Fenced,
-                codes::LEDGER_FENCED,
+            Some((epoch, incarnation)) if incarnation > self.context.incarnation => Err(Error::fenced(codes::LEDGER_FENCED,
                 format!(
                     "the target's ledger was written by incarnation {incarnation} (epoch {epoch}); this is {}",
                     self.context.incarnation

@@ -47,9 +47,6 @@ pub(crate) enum Next {
 #[async_trait]
 pub(crate) trait SplitReader: Send {
     /// The next rows, at most `rows` of them.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     async fn next(&mut self, rows: usize) -> Result<Next>;
 
     /// The position to resume from after the rows delivered.
@@ -66,9 +63,6 @@ pub(crate) trait SplitReader: Send {
     }
 
     /// Checks that the bytes before the resume position match these fingerprints.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     async fn matches_signature(&mut self, _marks: &Signature) -> Result<bool> {
         Ok(true)
     }
@@ -86,9 +80,7 @@ pub(crate) trait SplitReader: Send {
 }
 
 /// Opens the reader of a split at a position (0 at first).
-///
-/// # Errors
-/// `BadInput` if the file is not in the expected format.
+/// Fails with `BadInput` if the file is not in the expected format.
 pub(crate) async fn open(
     split: &Split,
     config: &SourceConfig,
@@ -158,9 +150,7 @@ async fn open_format(
 }
 
 /// The splits of a file.
-///
-/// # Errors
-/// When a columnar file's footer cannot be read.
+/// Fails if a columnar file's footer cannot be read.
 pub(crate) async fn splits(
     file: &Arc<super::base::listing::SourceFile>,
     config: &SourceConfig,

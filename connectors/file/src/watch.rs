@@ -29,7 +29,7 @@ use conveyor_model::{Error, Result};
 use object_store::path::Path;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::task::AbortHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 use self::records::Records;
 pub(crate) use self::restore::may_be_absent;
@@ -114,16 +114,13 @@ struct Watch {
     /// The scanner, between its first scan and the first read.
     scanner: tokio::sync::Mutex<Option<Scanner>>,
     shared: Arc<Shared>,
-    scanning: Mutex<Option<AbortHandle>>,
+    scanning: Mutex<Option<AbortOnDropHandle<()>>>,
 }
 
 static ALL: LazyLock<Mutex<Vec<Weak<Watch>>>> = LazyLock::new(Mutex::default);
 
 impl Watch {
     /// Joins the watch of this start's subtasks in this process. The first subtask lists the files.
-    ///
-    /// # Errors
-    /// As [`Scanner::start`].
     async fn open(
         context: &SourceContext,
         config: &SourceConfig,
@@ -179,7 +176,7 @@ impl Watch {
         self.shared.records.lock().keep_subtasks(&key.joined);
         let scanner = self.scanner.lock().await.take();
         if let Some(scanner) = scanner.filter(|_| key.context.mode == Mode::Streaming) {
-            *self.scanning.lock() = Some(tokio::spawn(scanner.run()).abort_handle());
+            *self.scanning.lock() = Some(AbortOnDropHandle::new(tokio::spawn(scanner.run())));
         }
     }
 
@@ -191,13 +188,5 @@ impl Watch {
         drop(tokio::time::timeout(IDLE, self.shared.scanned.notified()).await);
         let error = self.shared.error.lock().take();
         error.map_or(Ok(()), Err)
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        if let Some(scanning) = &*self.scanning.lock() {
-            scanning.abort();
-        }
     }
 }

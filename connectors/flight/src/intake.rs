@@ -7,7 +7,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use conveyor_formats::digest::{in_order, row_hashes};
 use conveyor_model::credit::cost;
-use conveyor_model::{Epoch, Error, Kind, PipelineId, Positions, Result};
+use conveyor_model::{Epoch, Error, PipelineId, Positions, Result};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -352,6 +352,6 @@ impl Mailbox {
 }
 
 fn ended() -> Error {
-    Error::new(Kind::Unavailable, codes::SOURCE_ENDED, "the source no longer accepts rows here")
+    Error::unavailable(codes::SOURCE_ENDED, "the source no longer accepts rows here")
         .help("resend what was not acknowledged once the pipeline runs; GetFlightInfo says where")
 }

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use conveyor_model::hash::fnv1a;
-use conveyor_model::{Error, Kind, Position, Positions, Result, SplitState};
+use conveyor_model::{Error, Position, Positions, Result, SplitState};
 use serde::{Deserialize, Serialize};
 
 use crate::codes;
@@ -145,14 +145,12 @@ fn split_of(name: &str) -> Result<Arc<str>> {
 
 impl Ledger {
     /// Resumes from this subtask's committed positions, ignoring those of other subtasks.
-    ///
-    /// # Errors
-    /// `Corrupt` if they are not this source's positions.
+    /// Fails with `Corrupt` if they are not this source's positions.
     pub(super) fn restore(positions: &Positions, share: Share) -> Result<Self> {
         let mut lines = BTreeMap::new();
         for (split, state) in positions.iter().filter(|(split, _)| share.has(split)) {
             let mark: Mark = serde_json::from_value(state.position.0.clone()).map_err(|e| {
-                Error::new(Kind::Corrupt, codes::POSITION_UNREADABLE, "a restored position cannot be read")
+                Error::corrupt(codes::POSITION_UNREADABLE, "a restored position cannot be read")
                     .in_split(split)
                     .because(e)
             })?;
@@ -175,22 +173,18 @@ impl Ledger {
     }
 
     /// The split of a producer's rows, or of rows without one.
-    ///
-    /// # Errors
-    /// `BadInput` for an invalid name.
+    /// Fails with `BadInput` for an invalid name.
     pub(super) fn split(&self, producer: Option<&str>) -> Result<Arc<str>> {
         producer.map_or_else(|| Ok(self.share.nameless()), split_of)
     }
 
     /// Classifies a batch by its sequence number; an unnumbered batch is always the next.
-    ///
-    /// # Errors
-    /// `BadInput` if batches before it are missing, `Exhausted` if there are too many producers.
+    /// Fails with `BadInput` if batches before it are missing, `Exhausted` if there are too many producers.
     pub(super) fn judge(&self, split: &Arc<str>, sequence: Option<u64>) -> Result<Verdict> {
         let known = self.lines.get(split);
         if known.is_none() && self.lines.len() > MOST_PRODUCERS {
             let what = format!("{MOST_PRODUCERS} producers have already put rows");
-            return Err(Error::new(Kind::Exhausted, codes::TOO_MANY_PRODUCERS, what)
+            return Err(Error::exhausted(codes::TOO_MANY_PRODUCERS, what)
                 .help("reuse an earlier name instead of one per session; names are kept until the pipeline is reset"));
         }
         let new = Line::default();
@@ -214,9 +208,7 @@ impl Ledger {
 
     /// Checks that a batch under a used number is the one that was taken. A producer without any checksums is trusted: an
     /// earlier release took its batches.
-    ///
-    /// # Errors
-    /// `BadInput` if its rows differ, or if it is too old to compare.
+    /// Fails with `BadInput` if its rows differ, or if it is too old to compare.
     pub(super) fn compare(&self, split: &str, sequence: u64, checksum: u32) -> Result<()> {
         let Some(line) = self.lines.get(split).filter(|line| !line.checksums.is_empty()) else {
             return Ok(());
@@ -296,6 +288,8 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
+    use conveyor_model::Kind;
+
     use super::*;
 
     fn next(sequence: u64, start: u64) -> Verdict {

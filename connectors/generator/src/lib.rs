@@ -14,11 +14,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
+use arrow::array::ArrayRef;
 use arrow::datatypes::{Schema, SchemaRef};
 use async_trait::async_trait;
 use conveyor_connector_sdk::settings::{Settings, newer};
 use conveyor_connector_sdk::typed::TypedSource;
+use conveyor_model::batch::record_batch;
 use conveyor_model::connector::Registry;
 use conveyor_model::credit::cost;
 use conveyor_model::origin::RowIds;
@@ -26,7 +27,7 @@ use conveyor_model::plan::Mode;
 use conveyor_model::source::{
     Backlog, BacklogGauge, DiscoverRequest, Examined, Read, Source, SourceContext, SourceRows, Survival,
 };
-use conveyor_model::{Batch, Error, Kind, Origin, Position, Positions, Result, SplitState};
+use conveyor_model::{Batch, Error, Origin, Position, Positions, Result, SplitState};
 
 /// Adds this connector to a registry.
 pub fn register(registry: &mut Registry) {
@@ -190,7 +191,7 @@ impl TypedSource for Generator {
 }
 
 fn unreadable(id: &str) -> Error {
-    Error::new(Kind::Corrupt, codes::POSITION_UNREADABLE, "a restored position cannot be read").in_split(id)
+    Error::corrupt(codes::POSITION_UNREADABLE, "a restored position cannot be read").in_split(id)
 }
 
 /// Rows of a lane from `next` on.
@@ -251,12 +252,9 @@ impl GeneratorSource {
         let start = self.lanes[lane].next;
         let columns =
             self.schema.fields().iter().map(|f| self.config.column(f.name(), start, rows)).collect();
-        let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        let batch =
-            RecordBatch::try_new_with_options(self.schema.clone(), columns, &options).map_err(|e| {
-                Error::runtime(codes::GENERATOR_FAILED, "the generated columns do not form a batch")
-                    .because(e)
-            })?;
+        let batch = record_batch(self.schema.clone(), columns, rows).map_err(|e| {
+            Error::runtime(codes::GENERATOR_FAILED, "the generated columns do not form a batch").because(e)
+        })?;
         let behind = start + rows as u64;
         let lane = &mut self.lanes[lane];
         // The lane's next block comes after those of all other lanes.

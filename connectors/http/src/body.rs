@@ -89,9 +89,7 @@ impl Bodies {
     }
 
     /// Decodes a body's `Content-Encoding`.
-    ///
-    /// # Errors
-    /// `BadInput` if the encoding is unknown, or the body is damaged or too large.
+    /// Fails with `BadInput` if the encoding is unknown, or the body is damaged or too large.
     pub(super) fn decompress(&self, headers: &HeaderMap, body: Bytes) -> Result<Bytes> {
         let damaged = |e: std::io::Error| {
             Error::bad_input(codes::HTTP_BODY, "the body cannot be decompressed")
@@ -119,9 +117,7 @@ impl Bodies {
     }
 
     /// The records of a decompressed body.
-    ///
-    /// # Errors
-    /// `BadInput` if a JSON document is malformed.
+    /// Fails with `BadInput` if a JSON document is malformed.
     pub(super) fn records(&self, format: Format, body: Bytes) -> Result<Records> {
         let is_document = format == Format::Json;
         let (format, bytes) = match format {
@@ -159,8 +155,7 @@ pub(super) struct Columns {
 }
 
 impl Columns {
-    /// # Errors
-    /// `BadInput` if the projection names a column that is not there.
+    /// Fails with `BadInput` if the projection names a column that is not there.
     pub(super) fn new(full: &SchemaRef, projection: &[String]) -> Result<Self> {
         let fields = projection.iter().map(|name| {
             let unknown =
@@ -191,9 +186,7 @@ impl Records {
     }
 
     /// The records' schema: the declared columns, plus those inferred from text.
-    ///
-    /// # Errors
-    /// `BadInput` if no columns can be determined.
+    /// Fails with `BadInput` if no columns can be determined.
     pub(super) fn schema(&self, declared: &[FieldRef]) -> Result<SchemaRef> {
         self.refuse_envelope(declared)?;
         match self.format {
@@ -203,9 +196,7 @@ impl Records {
     }
 
     /// Decodes all records into rows.
-    ///
-    /// # Errors
-    /// `BadInput` for a problem with the whole body: its header, an Arrow column, or its size.
+    /// Fails with `BadInput` for a problem with the whole body: its header, an Arrow column, or its size.
     pub(super) fn decode(&self, columns: &Columns) -> Result<Rows> {
         self.refuse_envelope(columns.full.fields())?;
         let mut rows = Rows {
@@ -239,8 +230,6 @@ impl Records {
         Ok(rows)
     }
 
-    /// # Errors
-    /// As for [`json::refuse_envelope`].
     pub(super) fn refuse_envelope(&self, columns: &[FieldRef]) -> Result<()> {
         if self.may_be_envelope { json::refuse_envelope(&self.bytes, columns) } else { Ok(()) }
     }
@@ -270,9 +259,7 @@ impl Records {
 }
 
 /// A schema of just the declared columns.
-///
-/// # Errors
-/// `BadInput` if there are none.
+/// Fails with `BadInput` if there are none.
 pub(super) fn declared_schema(declared: &[FieldRef]) -> Result<SchemaRef> {
     if declared.is_empty() {
         return Err(Error::bad_input(
@@ -351,9 +338,7 @@ pub(super) async fn decode_blocking<T: Send + 'static>(
 }
 
 /// Creates a decoder for replaying a split's rejected records.
-///
-/// # Errors
-/// `BadInput` if the columns cannot be read from text.
+/// Fails with `BadInput` if the columns cannot be read from text.
 pub(super) fn rereader(context: &SourceContext, split: &str) -> Result<Box<dyn Rereader>> {
     let options = reread::options(context);
     if split.ends_with(CSV_SPLIT) {

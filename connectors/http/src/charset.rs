@@ -8,8 +8,7 @@ use hyper::header::CONTENT_TYPE;
 
 use crate::codes;
 
-/// # Errors
-/// `BadInput` if the charset is unknown, or the body is not valid in it.
+/// Fails with `BadInput` if the charset is unknown, or the body is not valid in it.
 pub(super) fn to_utf8(headers: &HeaderMap, body: Bytes) -> Result<Bytes> {
     let Some(label) = label(headers) else { return Ok(body) };
     let named = Encoding::for_label_no_replacement(label.as_bytes());

@@ -85,8 +85,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// # Errors
-    /// `BadInput` if a setting, a secret or a certificate cannot be used.
+    /// Fails with `BadInput` if a setting, a secret or a certificate cannot be used.
     pub(super) fn new(endpoint: Endpoint, bodies: Bodies) -> Result<Self> {
         endpoint.check()?;
         let access = endpoint.access(false)?;
@@ -106,9 +105,6 @@ impl Client {
     }
 
     /// A client that retries only briefly.
-    ///
-    /// # Errors
-    /// As for [`Self::new`].
     pub(super) fn for_planning(endpoint: Endpoint, bodies: Bodies) -> Result<Self> {
         Ok(Self { is_planning: true, ..Self::new(endpoint, bodies)? })
     }
@@ -122,8 +118,6 @@ impl Client {
         self.conceals_headers.store(newest >= level::THIRD, Relaxed);
     }
 
-    /// # Errors
-    /// As for [`Endpoint::access`].
     pub(super) fn access(&self) -> Result<Access> {
         self.endpoint.access(self.conceals_headers.load(Relaxed))
     }
@@ -163,9 +157,7 @@ impl Client {
     }
 
     /// Retries a request until its status is 2xx or in `expected`, or it is a write that gets a receipt.
-    ///
-    /// # Errors
-    /// `Unavailable` after `retryTimeout`; `BadInput` for errors that a retry cannot fix.
+    /// Fails with `Unavailable` after `retryTimeout`; `BadInput` for errors that a retry cannot fix.
     pub(super) async fn send(&self, request: &Request, expected: &[u16]) -> Result<Response> {
         self.send_until(request, expected, |_| false).await
     }
@@ -215,8 +207,7 @@ impl Client {
                 self.known.store(true, Relaxed);
                 return Ok(answer);
             } else if answer.is_denial() && self.known.load(Relaxed) {
-                Error::new(
-                    Kind::Unavailable,
+                Error::unavailable(
                     codes::HTTP_DENIED,
                     format!("{} no longer accepts the credentials: {}", self.shown, answer.reason()),
                 )
@@ -234,9 +225,7 @@ impl Client {
     }
 
     /// Checks the connection and credentials with a request that has no side effects.
-    ///
-    /// # Errors
-    /// If the server is unreachable, untrusted, or returns 401. Other statuses may be due to the method.
+    /// Fails if the server is unreachable, untrusted, or returns 401. Other statuses may be due to the method.
     pub(super) async fn probe(&self, placeholders: Vec<String>) -> Result<Probe> {
         let values = placeholders.into_iter().map(|name| (name, "0".to_owned())).collect();
         let answer =
@@ -276,7 +265,7 @@ impl Client {
             if error.kind() == Kind::Unavailable || !self.known.load(Relaxed) {
                 return error;
             }
-            Error::new(Kind::Unavailable, error.code(), error.message())
+            Error::unavailable(error.code(), error.message())
                 .help("renew `oauth.clientSecret`; a secret file is read again for each attempt")
         })?;
         access.authorize(token)?;
@@ -350,7 +339,7 @@ impl Client {
                 *self.http.lock() = http;
             }
         }
-        Error::new(Kind::Unavailable, codes::HTTP_UNREACHABLE, format!("{url} does not answer"))
+        Error::unavailable(codes::HTTP_UNREACHABLE, format!("{url} does not answer"))
             .because(why)
             .help("check `url` and that the server is running; a slow one needs a longer `timeout`")
     }
@@ -358,7 +347,7 @@ impl Client {
 
 /// The error for a server that asks to retry later.
 pub(super) fn busy(url: &str, reason: &str) -> Error {
-    Error::new(Kind::Unavailable, codes::HTTP_BUSY, format!("{url} answers {reason}"))
+    Error::unavailable(codes::HTTP_BUSY, format!("{url} answers {reason}"))
         .help("check the server; requests are retried for `retryTimeout`")
 }
 

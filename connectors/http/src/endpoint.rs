@@ -139,16 +139,13 @@ impl Endpoint {
         Ok(url)
     }
 
-    /// # Errors
-    /// `BadInput` if `oauth` is not valid.
+    /// Fails with `BadInput` if `oauth` is not valid.
     pub(super) fn tokens(&self) -> Result<Option<TokenSource>> {
         self.oauth.as_ref().map(|oauth| TokenSource::new(oauth, self.insecure)).transpose()
     }
 
     /// The least time between the starts of two requests.
-    ///
-    /// # Errors
-    /// `BadInput` if `requestRate` is not a rate.
+    /// Fails with `BadInput` if `requestRate` is not a rate.
     pub(super) fn request_gap(&self) -> Result<Duration> {
         let Some(rate) = &self.request_rate else { return Ok(Duration::ZERO) };
         let gap = [("/s", 1), ("/m", 60), ("/h", 3600)].into_iter().find_map(|(unit, seconds)| {
@@ -212,9 +209,7 @@ impl Endpoint {
     }
 
     /// The setting `url`, with its placeholders. It may be a secret.
-    ///
-    /// # Errors
-    /// `BadInput` if the secret is missing.
+    /// Fails with `BadInput` if the secret is missing.
     pub(super) fn template(&self) -> Result<String> {
         match &self.secret_url {
             Some(reference) => Ok(resolve(reference)?.trim().to_owned()),
@@ -223,9 +218,7 @@ impl Endpoint {
     }
 
     /// Reads the secrets. With `conceals_headers`, stored URLs hide the secrets of headers, too.
-    ///
-    /// # Errors
-    /// `BadInput` if a secret is missing or cannot be used in its place.
+    /// Fails with `BadInput` if a secret is missing or cannot be used in its place.
     pub(super) fn access(&self, conceals_headers: bool) -> Result<Access> {
         let (template, mut hidden) = (self.template()?, Hidden::default());
         let url = self.parse_url(&template)?;
@@ -293,9 +286,7 @@ pub(super) struct Access {
 
 impl Access {
     /// Sends and hides an access token.
-    ///
-    /// # Errors
-    /// `BadInput` if it cannot be a header.
+    /// Fails with `BadInput` if it cannot be a header.
     pub(super) fn authorize(&mut self, token: Token) -> Result<()> {
         let value = header_value("authorization", format!("Bearer {}", token.value).as_bytes())?;
         self.headers.insert(AUTHORIZATION, value);
@@ -408,8 +399,7 @@ fn without_user(mut url: Url) -> Url {
     url
 }
 
-/// # Errors
-/// `BadInput` if the name is not a valid header name.
+/// Fails with `BadInput` if the name is not a valid header name.
 pub(super) fn header_name(name: &str) -> Result<HeaderName> {
     name.parse().map_err(|_| {
         invalid(format!("`{name}` is not a valid header name")).help("use letters, digits and `-`")

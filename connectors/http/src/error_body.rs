@@ -84,9 +84,7 @@ pub(super) struct Expected<'a> {
 }
 
 /// The records of a successful response.
-///
-/// # Errors
-/// `Unavailable` if the body reports a failure that passes; `BadInput` for another failure, or if the records cannot be found.
+/// Fails with `Unavailable` if the body reports a failure that passes; `BadInput` for another failure, or if the records cannot be found.
 pub(super) fn records(answer: &Response, bodies: &Bodies, expected: Expected<'_>) -> Result<Records> {
     let records = answer.records(bodies).or_else(|error| left_out(answer, bodies, expected, error))?;
     if records.format != Format::Ndjson {
@@ -118,9 +116,7 @@ pub(super) fn is_doubtful_miss(answer: &Response) -> bool {
 }
 
 /// Refuses records that come with GraphQL's `errors`, or with a search engine's sign of an incomplete result.
-///
-/// # Errors
-/// `Unavailable` if the cause passes, and otherwise `BadInput`.
+/// Fails with `Unavailable` if the cause passes, and otherwise `BadInput`.
 pub(super) fn refuse_partial(answer: &Response, bodies: &Bodies, records: &Records) -> Result<()> {
     let place = bodies.records_place().filter(|_| json::records(&records.bytes).next().is_some());
     let Some(place) = place.map(|place| place.trim_start_matches('/')) else { return Ok(()) };

@@ -10,9 +10,7 @@ use super::body::too_large;
 use crate::codes;
 
 /// Passes each batch of a stream or file to `take`. Buffers may decompress to `limit` bytes in total.
-///
-/// # Errors
-/// `BadInput` if the body is damaged or too large, and what `take` returns.
+/// Fails with `BadInput` if the body is damaged or too large, and what `take` returns.
 pub(super) fn read(body: &[u8], limit: usize, mut take: impl FnMut(RecordBatch) -> Result<()>) -> Result<()> {
     // A file is a stream between its padded magic and a footer.
     let stream = match body.strip_prefix(b"ARROW1") {

@@ -32,9 +32,7 @@ pub(super) fn find<'a>(document: &'a [u8], place: &str) -> Option<&'a [u8]> {
 }
 
 /// A request's body with the JSON `value` at an RFC 6901 path. Missing objects are added.
-///
-/// # Errors
-/// `BadInput` if the path leads into a scalar, or beyond the end of a list.
+/// Fails with `BadInput` if the path leads into a scalar, or beyond the end of a list.
 pub(super) fn set(body: &str, path: &str, value: &str) -> Result<String> {
     let names: Vec<_> =
         path.split('/').skip(1).map(|name| name.replace("~1", "/").replace("~0", "~")).collect();
@@ -102,9 +100,7 @@ pub(super) fn plain_name(name: &str) -> String {
 }
 
 /// A document's records, one per line.
-///
-/// # Errors
-/// `BadInput` if it is not JSON, or has nothing at `records`.
+/// Fails with `BadInput` if it is not JSON, or has nothing at `records`.
 pub(super) fn lines(document: &[u8], records: Option<&str>) -> Result<Vec<u8>> {
     let document = document.strip_prefix(MARK).unwrap_or(document).trim_ascii();
     if document.is_empty() {

@@ -126,9 +126,6 @@ impl Doubt {
 
 impl Page {
     /// The first page of a URL.
-    ///
-    /// # Errors
-    /// As for [`Address::with`].
     pub(super) fn first(access: &Access, mut address: Address, paging: Option<&Paging>) -> Result<Self> {
         let mut number = 0;
         if let Some(paging) = paging.filter(|paging| paging.counts()) {
@@ -174,9 +171,7 @@ impl Page {
     }
 
     /// What follows from this page, which has `count` records.
-    ///
-    /// # Errors
-    /// `BadInput` if paging makes no progress although there are more records, or leads to another server.
+    /// Fails with `BadInput` if paging makes no progress although there are more records, or leads to another server.
     pub(super) fn outcome(
         &self,
         paging: Option<&Paging>,
@@ -219,8 +214,7 @@ impl Page {
 }
 
 impl Paging {
-    /// # Errors
-    /// `BadInput` if a setting is missing.
+    /// Fails with `BadInput` if a setting is missing.
     pub(super) fn check(&self) -> Result<()> {
         if self.by == By::Token && self.from.name().is_none() {
             return Err(invalid("paging by token needs `paging.next`")

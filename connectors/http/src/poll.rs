@@ -118,8 +118,7 @@ impl State {
 }
 
 impl Config {
-    /// # Errors
-    /// `BadInput` if the settings do not fit each other.
+    /// Fails with `BadInput` if the settings do not fit each other.
     pub(super) fn check(&self) -> Result<()> {
         self.paging.iter().try_for_each(Paging::check)?;
         self.incremental.iter().try_for_each(|by| by.validate(self.paging.is_some()))?;
@@ -137,9 +136,7 @@ impl Config {
     }
 
     /// Infers columns from the first page, with a note for the plan. Paging concerns go to `warnings`.
-    ///
-    /// # Errors
-    /// If the settings are invalid or do not fit that page, or it cannot be fetched.
+    /// Fails if the settings are invalid or do not fit that page, or it cannot be fetched.
     pub(super) async fn discover(
         &self,
         declared: &[FieldRef],
@@ -186,8 +183,7 @@ impl Config {
         ))
     }
 
-    /// # Errors
-    /// If a secret, a certificate or the restored position cannot be used.
+    /// Fails if a secret, a certificate or the restored position cannot be used.
     pub(super) fn open(self, context: SourceContext, columns: Columns) -> Result<Box<dyn Source>> {
         let fresh = || State { cursor: self.first_cursor(), ..State::default() };
         let mut state = restored(&context.restore, SPLIT)?.unwrap_or_else(fresh);

@@ -143,9 +143,7 @@ impl Config {
     }
 
     /// The columns, and a note for the plan.
-    ///
-    /// # Errors
-    /// `BadInput` if the settings are wrong.
+    /// Fails with `BadInput` if the settings are wrong.
     pub(super) fn discover(&self, request: &DiscoverRequest) -> Result<(SchemaRef, String)> {
         let address = self.check()?;
         if request.mode == Mode::Job {
@@ -165,9 +163,7 @@ impl Config {
     }
 
     /// Checks the token, certificates and address.
-    ///
-    /// # Errors
-    /// If one is unusable. A port in use is not an error, since the pipeline may be running.
+    /// Fails if one is unusable. A port in use is not an error, since the pipeline may be running.
     pub(super) async fn probe(&self) -> Result<String> {
         let address = self.check()?;
         self.credentials()?;
@@ -181,9 +177,7 @@ impl Config {
     }
 
     /// Starts the server.
-    ///
-    /// # Errors
-    /// If token, certificates, address or the restored position cannot be used.
+    /// Fails if token, certificates, address or the restored position cannot be used.
     pub(super) async fn open(self, context: SourceContext, columns: Columns) -> Result<Box<dyn Source>> {
         let state: State = restored(&context.restore, SPLIT)?.unwrap_or_default();
         let inbox = Inbox::restore(state.requests, &state.keys, self.buffer_bytes, self.idempotency_keys)

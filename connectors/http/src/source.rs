@@ -10,7 +10,7 @@ use conveyor_model::connector::Probe;
 use conveyor_model::listen::PortShare;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{DiscoverRequest, Examined, Read, Rereader, Source, SourceContext, Survival};
-use conveyor_model::{Error, Kind, Position, Positions, Result, SplitState};
+use conveyor_model::{Error, Position, Positions, Result, SplitState};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -156,9 +156,7 @@ pub(super) fn stored(split: &str, state: &impl Serialize, done: bool) -> Positio
 }
 
 /// Restores the state passed to [`stored`], if the split exists.
-///
-/// # Errors
-/// `Corrupt` if it has another form or version.
+/// Fails with `Corrupt` if it has another form or version.
 pub(super) fn restored<T: DeserializeOwned>(positions: &Positions, split: &str) -> Result<Option<T>> {
     let Some(SplitState { position: Position(position), .. }) = positions.get(split) else { return Ok(None) };
     if position["version"] != VERSION {
@@ -169,8 +167,7 @@ pub(super) fn restored<T: DeserializeOwned>(positions: &Positions, split: &str) 
 
 /// The error for a corrupt position.
 pub(super) fn unreadable(split: &str) -> Error {
-    Error::new(Kind::Corrupt, codes::POSITION_UNREADABLE, "a restored position cannot be read")
-        .in_split(split)
+    Error::corrupt(codes::POSITION_UNREADABLE, "a restored position cannot be read").in_split(split)
 }
 
 /// An idle subtask: a port or a chain of pages has only one reader, the first subtask.

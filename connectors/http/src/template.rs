@@ -24,8 +24,7 @@ pub(super) fn names(template: &str) -> BTreeSet<&str> {
     template.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0)).collect()
 }
 
-/// # Errors
-/// `BadInput` if a placeholder is in the host, where a row could send credentials to any server.
+/// Fails with `BadInput` if a placeholder is in the host, where a row could send credentials to any server.
 pub(super) fn check_host(template: &str) -> Result<()> {
     if Url::parse(template).is_ok_and(|url| url.host_str().is_some_and(|host| host.contains('{'))) {
         return Err(invalid("a key would determine which server is contacted")
@@ -35,9 +34,7 @@ pub(super) fn check_host(template: &str) -> Result<()> {
 }
 
 /// One row of these columns as text. A null is empty.
-///
-/// # Errors
-/// If a type cannot be displayed.
+/// Fails if a type cannot be displayed.
 pub(super) fn values(columns: &RecordBatch, row: usize) -> Result<Values, ArrowError> {
     let names = columns.schema_ref().fields().iter().map(|field| field.name().clone());
     names

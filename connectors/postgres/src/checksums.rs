@@ -124,10 +124,9 @@ impl Reader {
         let mut all = Vec::new();
         for row in self.connection.rows(&query).await? {
             let [group, rows, sum] = [0_usize, 1, 2].map(|at| row.get(at).unwrap_or_default());
-            let checksum = Checksum {
-                rows: rows.parse::<u64>().map_err(malformed)?,
-                sum: sum.parse::<i128>().map_err(malformed)?,
-            };
+            let mut checksum = Checksum::default();
+            checksum.rows = rows.parse::<u64>().map_err(malformed)?;
+            checksum.sum = sum.parse::<i128>().map_err(malformed)?;
             all.push((group.to_owned(), checksum));
         }
         Ok(all)

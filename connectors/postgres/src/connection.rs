@@ -12,25 +12,16 @@ use conveyor_model::Result;
 use futures::{FutureExt, SinkExt, StreamExt};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use tokio::task::JoinHandle;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{
     Client, Config, CopyInSink, NoTls, SimpleQueryMessage, SimpleQueryRow, SimpleQueryStream,
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use super::fault::{Fault, malformed};
 use super::server::{LoggedIn, Login, Server};
 use super::session::{FIXED_STYLE, Setting, known, with_common};
 use super::sql::{joined, literal};
-
-/// A task that is aborted on drop.
-pub(super) struct AbortOnDrop(pub(super) JoinHandle<()>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
 
 /// A session. Dropping it rolls its transaction back.
 pub(super) struct Connection {
@@ -44,7 +35,7 @@ pub(super) struct Connection {
     /// Behind a pooler: the settings of each transaction.
     local: Mutex<BTreeMap<String, String>>,
     client: Client,
-    _driver: AbortOnDrop,
+    _driver: AbortOnDropHandle<()>,
 }
 
 impl Connection {
@@ -60,7 +51,7 @@ impl Connection {
         config.user("conveyor").ssl_mode(SslMode::Disable);
         let started = config.connect_raw(LoggedIn::new(stream), NoTls).boxed().await;
         let (client, driver) = started.map_err(|error| Fault::of(error, &server.place))?;
-        let driver = AbortOnDrop(tokio::spawn(async move {
+        let driver = AbortOnDropHandle::new(tokio::spawn(async move {
             if let Err(error) = driver.await {
                 tracing::debug!(%error, "a connection to PostgreSQL has ended");
             }

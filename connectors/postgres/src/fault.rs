@@ -1,7 +1,7 @@
 //! Classifies server errors by how to handle them: retry, reject a row, or stop.
 
+use conveyor_model::Error;
 use conveyor_model::dead_letter::RowError;
-use conveyor_model::{Error, Kind};
 
 use crate::codes;
 use crate::sql::joined;
@@ -124,11 +124,11 @@ impl From<Fault> for Error {
                 Error::bad_input(codes::POSTGRES_RIGHTS, "the user lacks a privilege in PostgreSQL")
                     .help("grant it: docs/systems/postgres.md lists what is required")
             }
-            (_, "53300") => Error::new(Kind::Unavailable, codes::POSTGRES_BUSY, "PostgreSQL has no free session")
+            (_, "53300") => Error::unavailable(codes::POSTGRES_BUSY, "PostgreSQL has no free session")
                 .help("each sink needs two: raise `max_connections`, or connect through a pooler in transaction mode"),
             // Connections, deadlocks, resources such as the disk, shutdowns, locks, and a standby after a failover.
             ("08" | "40" | "53" | "57" | "58", _) | (_, "55006" | "55P03" | "25006" | "25P03") => {
-                Error::new(Kind::Unavailable, codes::POSTGRES_BUSY, "PostgreSQL is temporarily unavailable")
+                Error::unavailable(codes::POSTGRES_BUSY, "PostgreSQL is temporarily unavailable")
                     .help("it is retried for `retryTimeout`; the server's log has the details")
             }
             _ => Error::bad_input(codes::POSTGRES_STATEMENT, "PostgreSQL refuses a statement")
@@ -140,7 +140,7 @@ impl From<Fault> for Error {
 
 /// The error for a connection that failed or was lost.
 pub(super) fn unreachable(place: &str, cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
-    Error::new(Kind::Unavailable, codes::POSTGRES_UNREACHABLE, "PostgreSQL cannot be reached")
+    Error::unavailable(codes::POSTGRES_UNREACHABLE, "PostgreSQL cannot be reached")
         .in_split(place)
         .because(cause)
         .help("check `url`, and that the server is running")
@@ -154,6 +154,8 @@ pub(super) fn malformed(what: impl std::fmt::Display) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use conveyor_model::Kind;
+
     use super::*;
 
     #[test]

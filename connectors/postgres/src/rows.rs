@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow::array::{
-    Array, ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions, StringViewArray,
-    StringViewBuilder,
-};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, StringViewArray, StringViewBuilder};
 use arrow::compute::{cast, filter_record_batch};
 use arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use bytes::Bytes;
 use conveyor_connector_sdk::tables::parse;
+use conveyor_model::batch::record_batch;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::source::{Reread, Rereader};
 use conveyor_model::types::type_name;
@@ -91,8 +89,7 @@ impl Untyped {
                 Some((_, array)) => parse_column(array.as_string_view(), field, &mut errors)?,
             });
         }
-        let options = RecordBatchOptions::new().with_row_count(Some(count));
-        let rows = RecordBatch::try_new_with_options(schema.clone(), arrays, &options).map_err(broken)?;
+        let rows = record_batch(schema.clone(), arrays, count).map_err(broken)?;
         if errors.is_empty() {
             return Ok(Typed { rows, kept: None, rejected: Vec::new() });
         }

@@ -18,7 +18,7 @@ use conveyor_model::hash::fnv1a;
 use conveyor_model::retry::RetryPolicy;
 use conveyor_model::secret::{SecretPlace, SecretRef, Secrets as _};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use conveyor_objects::EnvSecrets;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -190,7 +190,7 @@ impl Server {
         if error.code() != codes::POSTGRES_LOGIN || !self.has_logged_in.load(Relaxed) {
             return error;
         }
-        Error::new(Kind::Unavailable, codes::POSTGRES_LOGIN_EXPIRED, "PostgreSQL no longer accepts the login")
+        Error::unavailable(codes::POSTGRES_LOGIN_EXPIRED, "PostgreSQL no longer accepts the login")
             .in_split(&self.place)
             .because(error.cause_text().unwrap_or_default())
             .help("renew the password; a secret file is read again at each attempt")
@@ -221,8 +221,7 @@ impl Server {
 
     /// The timeout error.
     pub(super) fn silent(&self, limit: Duration) -> Error {
-        Error::new(
-            Kind::Unavailable,
+        Error::unavailable(
             codes::POSTGRES_TIMEOUT,
             format!("PostgreSQL has not answered for {} s", limit.as_secs()),
         )

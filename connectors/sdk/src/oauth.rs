@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_model::secret::{SecretRef, Secrets as _};
-use conveyor_model::{Error, Kind, Result, cause};
+use conveyor_model::{Error, Result, cause};
 use conveyor_objects::EnvSecrets;
 use reqwest::{RequestBuilder, StatusCode, Url};
 use serde_json::Value;
@@ -168,7 +168,7 @@ impl TokenSource {
                 Err(error) => (error, Instant::now() + pause),
             },
         };
-        let error = copy(&cache.failure.insert(failure).0);
+        let error = cache.failure.insert(failure).0.duplicate();
         let token = cache.token.as_mut().filter(|token| Instant::now() < token.expires).ok_or(error)?;
         token.renew_at = Instant::now() + (token.expires - Instant::now()) / 2;
         Ok(token.clone())
@@ -232,7 +232,7 @@ impl TokenSource {
     }
 
     fn unreachable(&self, error: reqwest::Error) -> Error {
-        Error::new(Kind::Unavailable, codes::OAUTH_UNAVAILABLE, format!("{} does not answer", self.shown()))
+        Error::unavailable(codes::OAUTH_UNAVAILABLE, format!("{} does not answer", self.shown()))
             .because(cause::shown(&error.without_url()))
             .help("check `oauth.tokenUrl`; a private CA needs `oauth.caCert`")
     }
@@ -242,8 +242,7 @@ impl TokenSource {
         let named = named.map(|name| format!(" (`{name}`)")).unwrap_or_default();
         let what = format!("{} answers {status}{named} without an access token", self.shown());
         if status.is_server_error() || matches!(status.as_u16(), 408 | 429) {
-            return Error::new(Kind::Unavailable, codes::OAUTH_UNAVAILABLE, what)
-                .help("check the identity provider");
+            return Error::unavailable(codes::OAUTH_UNAVAILABLE, what).help("check the identity provider");
         }
         Error::bad_input(codes::OAUTH_REFUSED, what).help(
             "check `tokenUrl`, `clientId`, `clientSecret`, `scopes` and `audience`; some servers need `clientAuth: body`",
@@ -258,10 +257,4 @@ fn form_encoded(text: &str) -> String {
         _ => format!("%{byte:02X}"),
     };
     text.bytes().map(encode).collect()
-}
-
-fn copy(error: &Error) -> Error {
-    let copy = Error::new(error.kind(), error.code(), error.message());
-    let copy = error.cause_text().into_iter().fold(copy, Error::because);
-    error.help_text().into_iter().fold(copy, Error::help)
 }

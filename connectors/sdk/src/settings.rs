@@ -1,6 +1,8 @@
 //! A connector's settings, declared once with `#[derive(Settings)]`. [`conveyor_model::settings`] lists the attributes.
 
+mod config;
 mod newer;
 
+pub use config::ConfigValue;
 pub use conveyor_model::settings::{ConnectorSettings, Setting, Settings, names};
 pub use newer::newer;

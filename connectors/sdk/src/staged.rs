@@ -6,7 +6,7 @@ use arrow::array::{Array, RecordBatch};
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::Staging;
-use conveyor_model::{Epoch, Error, Incarnation, Kind, Result};
+use conveyor_model::{Epoch, Error, Incarnation, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::codes;
@@ -130,7 +130,7 @@ impl Entry {
             let Holder { life, incarnation, start } = by.clone();
             return Ok(Self { format: FORMAT, life, incarnation, start, epoch: self.epoch });
         };
-        Err(Error::new(Kind::Fenced, codes::TARGET_TAKEN, why).help(format!(
+        Err(Error::fenced(codes::TARGET_TAKEN, why).help(format!(
             "run the pipeline with the data directory that wrote there; to write all rows again, {release}"
         )))
     }
@@ -156,7 +156,7 @@ impl Entry {
                 "another incarnation of the pipeline, number {}, is now writing the target",
                 self.incarnation
             );
-            return Err(Error::new(Kind::Fenced, codes::LEDGER_FENCED, why).help(
+            return Err(Error::fenced(codes::LEDGER_FENCED, why).help(
                 "this process must not write any more; if the other one should not be running, stop it",
             ));
         }
@@ -176,12 +176,14 @@ impl Entry {
         }
         let why =
             format!("the target's ledger has version {}, but this release supports {FORMAT}", self.format);
-        Err(Error::new(Kind::Corrupt, codes::LEDGER_VERSION, why).help("use the release that wrote it"))
+        Err(Error::corrupt(codes::LEDGER_VERSION, why).help("use the release that wrote it"))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use conveyor_model::Kind;
+
     use super::*;
 
     fn holder(life: &str, incarnation: u64, start: &str) -> Holder {

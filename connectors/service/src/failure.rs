@@ -44,8 +44,7 @@ impl Failure {
     /// An answer over `maxAnswerBytes`.
     pub(crate) fn too_large(limit: usize) -> Self {
         Self::Raised(
-            Error::new(
-                Kind::Exhausted,
+            Error::exhausted(
                 codes::SERVICE_ANSWER_TOO_LARGE,
                 format!("the service's answer is larger than {limit} bytes"),
             )
@@ -89,7 +88,7 @@ pub(crate) fn row_error(error: &Error) -> RowError {
 
 /// An error after which the same call may succeed.
 pub(crate) fn unavailable(message: impl Into<String>) -> Error {
-    Error::new(Kind::Unavailable, codes::SERVICE_UNAVAILABLE, message)
+    Error::unavailable(codes::SERVICE_UNAVAILABLE, message)
 }
 
 /// Decides whether a source or an effect is called again. It has no row to blame for an exception.

@@ -55,9 +55,7 @@ impl Pool {
     }
 
     /// A healthy instance for one call. If the service is a process that is not running, this starts it.
-    ///
-    /// # Errors
-    /// `Unavailable` if there is none; `BadInput` if a secret or the program cannot be used.
+    /// Fails with `Unavailable` if there is none; `BadInput` if a secret or the program cannot be used.
     pub(crate) async fn pick(&self) -> Result<Lease> {
         self.shared
             .checking

@@ -5,17 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_connector_sdk::retry;
+use conveyor_connector_sdk::settings::ConfigValue;
 use conveyor_model::retry::RetryPolicy;
-use conveyor_model::secret::Secrets as _;
 use conveyor_model::transform::Limits;
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Error, Kind, Result};
-use conveyor_objects::EnvSecrets;
 
-use crate::codes;
 use crate::contract::Stage;
 use crate::pool::Pool;
-use crate::settings::{Config, ConfigValue};
+use crate::settings::Config;
 
 /// Input bytes that one subtask of a transform has in flight.
 const WINDOW_BYTES: u64 = 32 << 20;
@@ -39,19 +37,7 @@ impl Service {
 
     /// `config`, with secrets resolved.
     pub(crate) fn config(&self) -> Result<BTreeMap<String, String>> {
-        let text = |name: &str, value: &ConfigValue| match value {
-            ConfigValue::Text(text) => Ok(text.clone()),
-            ConfigValue::Secret(secret) => String::from_utf8(EnvSecrets.resolve(secret)?).map_err(|_| {
-                Error::bad_input(codes::BAD_SECRET, format!("the secret of `config.{name}` is not UTF-8"))
-                    .help("store it as text, for example in base64")
-            }),
-        };
-        self.settings
-            .calls
-            .config
-            .iter()
-            .map(|(name, value)| Ok((name.clone(), text(name, value)?)))
-            .collect()
+        ConfigValue::resolve(&self.settings.calls.config)
     }
 
     /// Its place in a pipeline. `pipeline` is empty where it is not known.

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use conveyor_connector_sdk::settings::{ConnectorSettings, Setting, Settings};
+use conveyor_connector_sdk::settings::ConfigValue;
+use conveyor_connector_sdk::settings::{ConnectorSettings, Settings};
 use conveyor_connector_sdk::tls::Tls;
-use conveyor_model::connector::FieldKind;
 use conveyor_model::secret::SecretRef;
 use conveyor_model::service::ServiceRef;
 use conveyor_model::{Error, Result};
@@ -91,26 +91,6 @@ pub(crate) enum Protocol {
 impl Protocol {
     pub(crate) fn word(self) -> &'static str {
         Self::WORDS[self as usize]
-    }
-}
-
-/// A value of `config`.
-#[derive(Debug, Clone)]
-pub(crate) enum ConfigValue {
-    Text(String),
-    Secret(SecretRef),
-}
-
-impl Setting for ConfigValue {
-    /// The planner lets the `config` of a service hold secrets too.
-    const KIND: FieldKind = FieldKind::Text;
-
-    fn parse(value: &Value) -> Result<Self, String> {
-        match value {
-            Value::String(text) => Ok(Self::Text(text.clone())),
-            Value::Number(_) | Value::Bool(_) => Ok(Self::Text(value.to_string())),
-            _ => SecretRef::parse(value).map(Self::Secret),
-        }
     }
 }
 

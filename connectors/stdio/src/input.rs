@@ -127,12 +127,8 @@ impl TypedSource for Stdin {
         })?;
         let offset = match context.restore.get(SPLIT) {
             Some(state) => state.position.0.as_u64().ok_or_else(|| {
-                Error::new(
-                    conveyor_model::Kind::Corrupt,
-                    codes::POSITION_UNREADABLE,
-                    "a restored position cannot be read",
-                )
-                .in_split(SPLIT)
+                Error::corrupt(codes::POSITION_UNREADABLE, "a restored position cannot be read")
+                    .in_split(SPLIT)
             })?,
             None => 0,
         };

@@ -51,9 +51,7 @@ pub(crate) fn sent(input: &Schema, config: &Config) -> Result<SchemaRef> {
 }
 
 /// The columns that a function returns, and the step's output, from the schema of an answer.
-///
-/// # Errors
-/// If the manifest declares a column that the output cannot have.
+/// Fails if the manifest declares a column that the output cannot have.
 pub(crate) fn plan(input: &Schema, answer: &Schema, declared: &[FieldRef]) -> Result<(SchemaRef, SchemaRef)> {
     let (mut returned, mut output) = (Vec::new(), input.fields().to_vec());
     for field in answer.fields().iter().filter(|field| !is_reserved(field.name())) {
@@ -88,9 +86,6 @@ pub(crate) struct Merger {
 
 impl Merger {
     /// `parts` have one row for each of `input`, in order.
-    ///
-    /// # Errors
-    /// What is wrong with the answer.
     pub(crate) fn merge(&self, input: &RecordBatch, parts: &[RecordBatch]) -> Result<Answer, String> {
         let (mut answer, mut first, mut bytes) = (Answer::default(), 0, 0);
         for part in parts {

@@ -24,9 +24,7 @@ pub(crate) struct Instance {
 
 impl Instance {
     /// Instantiates and initializes the module.
-    ///
-    /// # Errors
-    /// If it lacks an export or traps.
+    /// Fails if it lacks an export or traps.
     pub(crate) fn new(module: &InstancePre<Host>, config: &Config) -> Result<Self> {
         let path = &config.module;
         let mut store = Store::new(module.module().engine(), Host::new(config.max_memory));

@@ -3,13 +3,14 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow::array::{RecordBatch, RecordBatchOptions};
+use arrow::array::RecordBatch;
 use arrow::buffer::Buffer;
 use arrow::compute::cast;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use arrow::ipc::writer::StreamWriter;
 use arrow::ipc::{convert, reader, root_as_message};
+use conveyor_model::batch::record_batch;
 
 /// The columns of `rows` that `schema` names, in its types, as a stream of one batch.
 pub(crate) fn encode(rows: &RecordBatch, schema: &SchemaRef) -> Result<Vec<u8>, ArrowError> {
@@ -17,8 +18,7 @@ pub(crate) fn encode(rows: &RecordBatch, schema: &SchemaRef) -> Result<Vec<u8>, 
     for field in schema.fields() {
         columns.push(cast(rows.column(rows.schema_ref().index_of(field.name())?), field.data_type())?);
     }
-    let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-    let rows = RecordBatch::try_new_with_options(schema.clone(), columns, &options)?;
+    let rows = record_batch(schema.clone(), columns, rows.num_rows())?;
     let mut writer = StreamWriter::try_new(Vec::new(), schema)?;
     writer.write(&rows)?;
     writer.into_inner()

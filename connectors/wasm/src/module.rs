@@ -32,9 +32,7 @@ static ENGINE: LazyLock<Result<Engine, String>> = LazyLock::new(|| {
 });
 
 /// The compiled module, and its SHA-256. Blocks.
-///
-/// # Errors
-/// If the file cannot be read or compiled, or has another hash than the settings.
+/// Fails if the file cannot be read or compiled, or has another hash than the settings.
 pub(crate) fn load(config: &Config) -> Result<(InstancePre<Host>, String)> {
     let path = &config.module;
     let bytes = read(path)?;

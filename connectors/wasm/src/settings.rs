@@ -2,14 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use conveyor_connector_sdk::settings::{Setting, Settings};
-use conveyor_model::connector::FieldKind;
-use conveyor_model::secret::{SecretRef, Secrets as _};
-use conveyor_model::{Error, Result};
-use conveyor_objects::EnvSecrets;
-use serde_json::Value;
-
-use crate::codes;
+use conveyor_connector_sdk::settings::ConfigValue;
+use conveyor_connector_sdk::settings::Settings;
+use conveyor_model::Result;
 
 /// Runs a function of a WebAssembly module, without access to files or the network. The columns that it returns replace those of
 /// the same name, or are appended.
@@ -46,32 +41,6 @@ pub(crate) struct Config {
 impl Config {
     /// `config`, with secrets resolved.
     pub(crate) fn resolved(&self) -> Result<HashMap<String, String>> {
-        let text = |name: &str, value: &ConfigValue| match value {
-            ConfigValue::Text(text) => Ok(text.clone()),
-            ConfigValue::Secret(secret) => String::from_utf8(EnvSecrets.resolve(secret)?).map_err(|_| {
-                Error::bad_input(codes::BAD_SECRET, format!("the secret of `config.{name}` is not UTF-8"))
-                    .help("store it as text, for example in base64")
-            }),
-        };
-        self.config.iter().map(|(name, value)| Ok((name.clone(), text(name, value)?))).collect()
-    }
-}
-
-/// A value of `config`.
-#[derive(Debug)]
-pub(crate) enum ConfigValue {
-    Text(String),
-    Secret(SecretRef),
-}
-
-impl Setting for ConfigValue {
-    /// The planner lets the `config` of a transform hold secrets too.
-    const KIND: FieldKind = FieldKind::Text;
-
-    fn parse(value: &Value) -> Result<Self, String> {
-        match value {
-            Value::String(text) => Ok(Self::Text(text.clone())),
-            _ => SecretRef::parse(value).map(Self::Secret),
-        }
+        ConfigValue::resolve(&self.config)
     }
 }

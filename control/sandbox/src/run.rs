@@ -88,9 +88,6 @@ pub struct Outcome {
 impl Sandbox {
     /// Runs a plan from the last committed epoch, on the caller's runtime. A plan that differs from the last one is an edit.
     /// `idleTimeout`, `maxLag`, `refresh` and `dlq.maxRatio` do not apply, since they depend on time.
-    ///
-    /// # Errors
-    /// What stops the pipeline.
     pub async fn run(&self, plan: &Plan, run: &Run) -> Result<Outcome> {
         let mut registry = Registry { lookups: self.registry.lookups.clone(), ..Registry::default() };
         let plan = Arc::new(self.isolate(plan.clone(), &mut registry));
@@ -248,10 +245,7 @@ impl Script<'_> {
 
     /// The sources of the plan, with their parallelism.
     fn sources(&self) -> impl Iterator<Item = (&str, u32)> {
-        self.plan.nodes.iter().filter_map(|node| match &node.input {
-            NodeInput::Source(source) => Some((source.name.as_str(), node.parallelism)),
-            NodeInput::Edges => None,
-        })
+        self.plan.sources().map(|(node, source)| (source.name.as_str(), node.parallelism))
     }
 
     async fn until(&self, holds: impl FnMut(&Feed) -> bool) {

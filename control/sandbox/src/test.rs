@@ -4,7 +4,7 @@ mod compare;
 mod given;
 
 use conveyor_model::connector::Registry;
-use conveyor_model::plan::{NodeInput, Plan};
+use conveyor_model::plan::Plan;
 use conveyor_model::{Error, Result};
 use conveyor_planner::pipeline_tests::Test;
 use conveyor_planner::{Diagnostic, Objects, Severity};
@@ -69,10 +69,8 @@ impl Prepared {
 
     /// A warning for each given column that the pipeline does not read, if its row lacks a similar one that it does read.
     pub fn warnings(&self) -> Vec<Diagnostic> {
-        let sources = self.serial.nodes.iter().filter_map(|node| match &node.input {
-            NodeInput::Source(source) => Some((&self.test.sources, &source.name, &source.projection)),
-            NodeInput::Edges => None,
-        });
+        let sources =
+            self.serial.sources().map(|(_, source)| (&self.test.sources, &source.name, &source.projection));
         let lookups =
             self.serial.lookups.iter().map(|(name, table)| (&self.test.lookups, name, &table.projection));
         let found = sources.chain(lookups).flat_map(|(all, name, read)| {

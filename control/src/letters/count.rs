@@ -17,9 +17,6 @@ pub struct Count {
 }
 
 /// Counts the dead letters of all places.
-///
-/// # Errors
-/// If a place cannot be read.
 pub async fn count(places: &[Place]) -> Result<Vec<Count>> {
     let mut all = Vec::new();
     for place in places {

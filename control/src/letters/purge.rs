@@ -17,9 +17,6 @@ pub struct Purge<'a> {
 
 impl<'a> Purge<'a> {
     /// Finds the dead letters that `condition` selects, and changes nothing.
-    ///
-    /// # Errors
-    /// If a place cannot be read.
     pub async fn find(places: &'a [Place], condition: &'a Condition) -> Result<Self> {
         let mut purge = Self { rows: 0, files: Vec::new(), condition };
         for place in places {

@@ -29,9 +29,6 @@ const ASIDE: &str = "tmp";
 
 impl Writer {
     /// Creates a file.
-    ///
-    /// # Errors
-    /// If it cannot be written.
     pub fn create(path: &Path, era: &Era) -> Result<Self> {
         let unwritable = |e: std::io::Error| unwritable(path, e);
         std::fs::create_dir_all(folder_of(path)).map_err(unwritable)?;
@@ -46,9 +43,6 @@ impl Writer {
     }
 
     /// Adds dead letters.
-    ///
-    /// # Errors
-    /// If the file cannot be written.
     pub fn write(&mut self, letters: &RecordBatch) -> Result<()> {
         let Some(writer) = self.writer.as_mut().filter(|_| letters.num_rows() > 0) else { return Ok(()) };
         writer.write(letters).map_err(|e| unwritable(&self.path, e))
@@ -64,9 +58,6 @@ impl Writer {
     }
 
     /// Makes the file durable and gives it its final name.
-    ///
-    /// # Errors
-    /// If it cannot be written.
     pub fn finish(mut self) -> Result<()> {
         let Some(writer) = self.writer.take() else { return Ok(()) };
         let buffer = writer.into_inner().map_err(|e| unwritable(&self.path, e))?;

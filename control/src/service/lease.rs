@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use conveyor_api::rows::ReplayStatus;
 use conveyor_engine::SystemClock;
 use conveyor_model::log::{Command, Log, Outcome, PipelineState};
-use conveyor_model::{Clock as _, Error, Kind, PipelineId, Result};
+use conveyor_model::{Clock as _, Error, PipelineId, Result};
 use conveyor_raft::ClusterState;
 use conveyor_store::Store;
 use parking_lot::Mutex;
@@ -87,9 +87,7 @@ impl Lease {
     }
 
     /// Takes the record, and replaces its status if one is given.
-    ///
-    /// # Errors
-    /// `replay-running` if another lease holds it.
+    /// Fails with `replay-running` if another lease holds it.
     pub(super) async fn take(
         store: &Arc<Store>,
         id: &PipelineId,
@@ -109,7 +107,7 @@ impl Lease {
         let record = Record { holder, written_us: now_us, status: status.or(old.status), jobs: old.jobs };
         if old.holder.is_some() || !store.replace_repair_record(id, number, &record).await? {
             let why = "a replay or a purge of the pipeline's dead letters is in progress";
-            return Err(Error::new(Kind::Fenced, codes::REPLAY_RUNNING, why).in_pipeline(id).help(format!(
+            return Err(Error::fenced(codes::REPLAY_RUNNING, why).in_pipeline(id).help(format!(
                 "try again when it has ended, or {EXPIRES_AFTER:?} after its process has died"
             )));
         }
@@ -144,7 +142,7 @@ impl Lease {
 
 pub(super) fn lost() -> Error {
     let why = "the work on the dead letters has stopped, because the store failed or another process has taken it over";
-    Error::new(Kind::Fenced, codes::REPLAY_FENCED, why).help("repeat the request, which finishes the work")
+    Error::fenced(codes::REPLAY_FENCED, why).help("repeat the request, which finishes the work")
 }
 
 #[async_trait]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use conveyor_api::row_request::{MAX_ROWS, RowRequest};
 use conveyor_api::rows::{DeadLetterGroup, DeadLetterGroups, Rows};
-use conveyor_model::{Error, Kind, Life, PipelineId, Result};
+use conveyor_model::{Error, Life, PipelineId, Result};
 use conveyor_store::DeadLetterReader;
 use conveyor_store::dlq::Era;
 use futures::TryStreamExt as _;
@@ -91,7 +91,7 @@ pub(super) async fn tap(
     limit: usize,
 ) -> Result<Rows> {
     let absent = || {
-        Error::new(Kind::Unavailable, codes::NOT_RUNNING, format!("the link `{link}` is not running"))
+        Error::unavailable(codes::NOT_RUNNING, format!("the link `{link}` is not running"))
             .in_pipeline(id)
             .help("try again once the pipeline runs its current plan")
     };

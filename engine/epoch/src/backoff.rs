@@ -74,7 +74,7 @@ mod tests {
         let mut backoff = Backoff::new(Retry { max_retries: 3, base_ms: 100, max_ms: 250 });
         assert_ne!(backoff.policy, backoff.policy.with_jitter(None));
         backoff.policy = backoff.policy.with_jitter(None);
-        let down = || Error::new(Kind::Unavailable, "down", "the system is down");
+        let down = || Error::unavailable("down", "the system is down");
         let waits: Vec<_> = (0..3).map(|_| backoff.after(down()).unwrap().as_millis()).collect();
         assert_eq!(waits, [100, 200, 250]);
         assert_eq!(backoff.after(down()).unwrap_err().code(), "down");

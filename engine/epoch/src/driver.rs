@@ -13,7 +13,7 @@ use conveyor_model::log::{Command, Committed, Outcome, Phase, Refusal};
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::Plan;
 use conveyor_model::progress::{Progress, Report};
-use conveyor_model::{Epoch, Error, Incarnation, Kind, Result, RowCounters, TaskId, Watermark};
+use conveyor_model::{Epoch, Error, Incarnation, Result, RowCounters, TaskId, Watermark};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -468,8 +468,7 @@ fn there(report: Option<Report>) -> Report {
 
 fn refused(what: &str, outcome: &Outcome) -> Error {
     match outcome {
-        Outcome::Refused(why @ Refusal::Fenced { .. }) => Error::new(
-            Kind::Fenced,
+        Outcome::Refused(why @ Refusal::Fenced { .. }) => Error::fenced(
             codes::FENCED,
             format!("the log refused {what}"),
         )
@@ -478,8 +477,7 @@ fn refused(what: &str, outcome: &Outcome) -> Error {
             "another process runs this pipeline now; this one has stopped without committing anything more",
         ),
         Outcome::Refused(why) => {
-            Error::new(Kind::Fenced, codes::LOG_REFUSED, format!("the log refused {what}"))
-                .because(why.clone())
+            Error::fenced(codes::LOG_REFUSED, format!("the log refused {what}")).because(why.clone())
         }
         other => Error::runtime(codes::LOG_ANSWER, format!("the log answered {other:?} to {what}")),
     }

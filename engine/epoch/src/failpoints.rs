@@ -32,9 +32,8 @@ pub(crate) const CLEANED_UP: &str = "epoch-clean-up-after";
 /// `Unavailable`, only when armed that way.
 #[cfg(feature = "failpoints")]
 pub fn pass(name: &'static str) -> Result<()> {
-    use conveyor_model::{Error, Kind};
-    fail::fail_point!(name, |_| Err(Error::new(
-        Kind::Unavailable,
+    use conveyor_model::Error;
+    fail::fail_point!(name, |_| Err(Error::unavailable(
         codes::CRASH_POINT,
         format!("crash point {name} is armed")
     )));

@@ -4,7 +4,7 @@
 use conveyor_model::life::Holder;
 use conveyor_model::log::PipelineState;
 use conveyor_model::manifest::Manifests;
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 
 use crate::codes;
 
@@ -58,7 +58,7 @@ fn taken(manifests: &dyn Manifests, pipeline: &PipelineId, holder: &Holder, stat
              have life id {})",
             holder.incarnation, state.incarnation, holder.life
         );
-        Error::new(Kind::Fenced, codes::STORE_TAKEN, why).help(format!(
+        Error::fenced(codes::STORE_TAKEN, why).help(format!(
             "a data directory was copied, or restored from a copy: continue with the one that ran last, and give \
              the other its own store and targets. If that one is permanently lost, `run --restored` resumes where \
              it stopped, as far as {folder} has recorded it"
@@ -70,7 +70,7 @@ fn taken(manifests: &dyn Manifests, pipeline: &PipelineId, holder: &Holder, stat
             holder.life,
             if state.life.is_empty() { "" } else { "is " }
         );
-        Error::new(Kind::Fenced, codes::STORE_TAKEN, why).help(format!(
+        Error::fenced(codes::STORE_TAKEN, why).help(format!(
             "continue with the data directory or cluster that started it, or give this one another store \
              (`--store`) or the pipeline another name, under which it writes all rows from the start; if that log is \
              permanently lost, a cluster's `backup restore` or `run --restored` resumes \

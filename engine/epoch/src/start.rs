@@ -3,7 +3,7 @@
 use conveyor_model::log::{Command, Committed, Log, Outcome, PipelineState};
 use conveyor_model::manifest::{self, Manifest, ManifestRef};
 use conveyor_model::plan::Plan;
-use conveyor_model::{Epoch, Error, Incarnation, Kind, Life, PipelineId, Result};
+use conveyor_model::{Epoch, Error, Incarnation, Life, PipelineId, Result};
 use uuid::Uuid;
 
 use crate::failpoints::{self, pass};
@@ -55,9 +55,6 @@ impl Start {
     }
 
     /// Like `fence`, with a reason for the pipeline's history.
-    ///
-    /// # Errors
-    /// As for [`Start::fence`].
     pub async fn fence_because(
         plan: &Plan,
         version: u64,
@@ -85,9 +82,6 @@ impl Start {
     }
 
     /// Takes over the current incarnation, whose tasks run, from a control loop that is gone.
-    ///
-    /// # Errors
-    /// As for [`Start::fence`].
     pub async fn adopt(plan: &Plan, version: u64, components: &EpochComponents) -> Result<Self> {
         let state = current(plan, version, components).await?;
         let manifest = load(plan, &state, components).await?;
@@ -125,8 +119,7 @@ pub async fn read(log: &dyn Log, pipeline: &PipelineId) -> Result<PipelineState>
 async fn current(plan: &Plan, version: u64, components: &EpochComponents) -> Result<PipelineState> {
     let state = read(components.log.as_ref(), &plan.pipeline).await?;
     if state.version != version {
-        return Err(Error::new(
-            Kind::Fenced,
+        return Err(Error::fenced(
             codes::STALE_PLAN,
             format!("plan version {version} was to run, but {} is current", state.version),
         )
@@ -156,7 +149,7 @@ async fn new_incarnation(
             Ok(incarnation)
         }
         Outcome::Refused(why) => {
-            Err(Error::new(Kind::Fenced, codes::START_REFUSED, "the pipeline was started concurrently")
+            Err(Error::fenced(codes::START_REFUSED, "the pipeline was started concurrently")
                 .because(why)
                 .help("check whether another process runs this pipeline"))
         }
@@ -172,8 +165,7 @@ async fn load(plan: &Plan, state: &PipelineState, components: &EpochComponents) 
     let fits =
         found.format == manifest::FORMAT && found.epoch == committed.epoch && found.pipeline == plan.pipeline;
     if !fits {
-        return Err(Error::new(
-            Kind::Corrupt,
+        return Err(Error::corrupt(
             codes::MANIFEST_MISMATCH,
             format!(
                 "the manifest has format {} epoch {} of {}, but the log has epoch {}",

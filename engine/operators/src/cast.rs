@@ -23,9 +23,7 @@ pub(super) struct Cast {
 
 impl Cast {
     /// The operator of `step`.
-    ///
-    /// # Errors
-    /// If the input lacks a column.
+    /// Fails if the input lacks a column.
     pub(super) fn new(step: &Step, columns: &[CastColumn]) -> Result<Self> {
         let made: Vec<_> = columns.iter().map(|c| (c.name.clone(), c.to.clone())).collect();
         let columns = columns
@@ -52,12 +50,6 @@ impl Operator for Cast {
             failed.add(evaluated.failures);
             made.push(evaluated.values);
         }
-        let (batch, made) = failed.part(batch, made, out)?;
-        if batch.is_empty() {
-            return Ok(());
-        }
-        let rows = self.layout.assemble(batch.rows(), &made)?;
-        out.emit(batch.with_rows(rows));
-        Ok(())
+        failed.emit(batch, made, &self.layout, out)
     }
 }

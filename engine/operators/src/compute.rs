@@ -22,9 +22,7 @@ pub(super) struct Compute {
 
 impl Compute {
     /// The operator of `step`.
-    ///
-    /// # Errors
-    /// If an expression does not compile, or makes a type that the step's output does not have.
+    /// Fails if an expression does not compile, or makes a type that the step's output does not have.
     pub(super) fn new(step: &Step, columns: &[NamedExpr]) -> Result<Self> {
         let mut exprs = Vec::with_capacity(columns.len());
         let mut made = Vec::with_capacity(columns.len());
@@ -59,12 +57,6 @@ impl Operator for Compute {
             failed.add(evaluated.failures);
             made.push(evaluated.values);
         }
-        let (batch, made) = failed.part(batch, made, out)?;
-        if batch.is_empty() {
-            return Ok(());
-        }
-        let rows = self.layout.assemble(batch.rows(), &made)?;
-        out.emit(batch.with_rows(rows));
-        Ok(())
+        failed.emit(batch, made, &self.layout, out)
     }
 }

@@ -14,7 +14,7 @@ use arrow_row::RowConverter;
 use bytes::Bytes;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::step::{self, Extension, Step};
-use conveyor_model::{Batch, Error, Kind, Result, Watermark};
+use conveyor_model::{Batch, Error, Result, Watermark};
 use smallvec::SmallVec;
 
 use super::event_time;
@@ -116,17 +116,13 @@ impl Known {
 
 impl Dedupe {
     /// The operator of `step`.
-    ///
-    /// # Errors
-    /// If a column is missing, cannot be a key, or the event time is no time.
+    /// Fails if a column is missing, cannot be a key, or the event time is no time.
     pub(super) fn new(step: &Step, dedupe: &step::Dedupe, context: &BuildContext<'_>) -> Result<Self> {
         Self::with_time(step, dedupe, Some(event_time::column(step, &dedupe.event_time)?), context)
     }
 
     /// The operator of a `dedupe` step without a window.
-    ///
-    /// # Errors
-    /// If a column is missing or cannot be a key.
+    /// Fails if a column is missing or cannot be a key.
     pub(super) fn by_key(
         step: &Step,
         extension: &Extension,
@@ -204,12 +200,12 @@ impl Dedupe {
     fn overflow(&self) -> Error {
         if self.time.is_none() {
             let message = format!("`dedupe` has seen more than {} different keys", self.max_keys);
-            return Error::new(Kind::Exhausted, codes::DEDUPE_KEYS, message)
+            return Error::exhausted(codes::DEDUPE_KEYS, message)
                 .at(&self.name)
                 .help("raise `maxKeys`; keys expire only with `within` and an event time");
         }
         let message = format!("more than {} keys are within the `dedupe` window", self.max_keys);
-        Error::new(Kind::Exhausted, codes::DEDUPE_KEYS, message)
+        Error::exhausted(codes::DEDUPE_KEYS, message)
             .at(&self.name)
             .help("raise `maxKeys`, shorten `within`, or check that the watermark advances")
     }

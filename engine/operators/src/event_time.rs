@@ -10,9 +10,7 @@ use super::layout::{column_index, kernel};
 use crate::codes;
 
 /// Index of the step's event-time column.
-///
-/// # Errors
-/// If it is missing or neither a timestamp nor a date.
+/// Fails if it is missing or neither a timestamp nor a date.
 pub(super) fn column(step: &Step, name: &str) -> Result<usize> {
     let index = column_index(step, name)?;
     let of = step.input.field(index).data_type();
@@ -44,9 +42,7 @@ pub(super) fn nanos_at(nanos: Option<&Int16Array>, row: usize) -> i16 {
 }
 
 /// Event times in microseconds, rounded down; null stays null.
-///
-/// # Errors
-/// If the column is of another type than planned.
+/// Fails if the column is of another type than planned.
 pub(super) fn micros(column: &ArrayRef) -> Result<Int64Array> {
     if let Some(times) = column.as_primitive_opt::<TimestampNanosecondType>() {
         return Ok(times.unary(|time| time.div_euclid(1000)));

@@ -23,9 +23,7 @@ pub(super) struct Explode {
 
 impl Explode {
     /// The operator of `step`.
-    ///
-    /// # Errors
-    /// If the column is not a list, or the output has other columns than the input.
+    /// Fails if the column is not a list, or the output has other columns than the input.
     pub(super) fn new(step: &Step, column: &str) -> Result<Self> {
         let index = column_index(step, column)?;
         let of = step.input.field(index).data_type();

@@ -9,7 +9,7 @@ use arrow::json::LineDelimitedWriter;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::{Batch, Result};
 
-use super::layout::kernel;
+use super::layout::{Layout, kernel};
 use crate::operator::Emitter;
 
 /// Longest text of a row in an error message, in characters.
@@ -42,11 +42,24 @@ impl Failed {
         self.errors.contains_key(&row)
     }
 
+    /// Emits the good rows with the columns `made`, and the others as dead letters.
+    pub(super) fn emit(
+        self,
+        input: Batch,
+        made: Vec<ArrayRef>,
+        layout: &Layout,
+        out: &mut Emitter,
+    ) -> Result<()> {
+        let (batch, made) = self.part(input, made, out)?;
+        if !batch.is_empty() {
+            let rows = layout.assemble(batch.rows(), &made)?;
+            out.emit(batch.with_rows(rows));
+        }
+        Ok(())
+    }
+
     /// Hands the failed rows of `input` to the dead letters and returns the good rows of `input` and of the columns
     /// `made` from it, in their order.
-    ///
-    /// # Errors
-    /// Only if a kernel fails.
     pub(super) fn part(
         self,
         input: Batch,
@@ -65,9 +78,6 @@ impl Failed {
     }
 
     /// Hands the failed rows of `input` to the dead letters.
-    ///
-    /// # Errors
-    /// Only if a kernel fails.
     pub(super) fn report(self, input: &Batch, out: &mut Emitter) -> Result<()> {
         if self.errors.is_empty() {
             return Ok(());

@@ -1,8 +1,9 @@
 //! `filter`: keeps the rows for which an expression is true, and where a projection follows, only its columns.
 
-use arrow::array::{Array, AsArray, BooleanArray};
+use arrow::array::AsArray;
 use arrow::datatypes::SchemaRef;
 use conveyor_expr::Expr;
+use conveyor_model::batch::only_true;
 use conveyor_model::step::Step;
 use conveyor_model::{Batch, Result};
 
@@ -22,9 +23,7 @@ pub(super) struct Filter {
 
 impl Filter {
     /// The operator of `step`.
-    ///
-    /// # Errors
-    /// If the expression does not compile against the step's input.
+    /// Fails if the expression does not compile against the step's input.
     pub(super) fn new(step: &Step, expr: &str) -> Result<Self> {
         let condition = Expr::compile_boolean(expr, &step.input).map_err(|e| compile_error(step, e))?;
         if step.input.fields().len() != step.output.fields().len() {
@@ -71,13 +70,5 @@ impl Operator for Filter {
         }
         out.emit(batch.filter(&only_true(keep)).map_err(kernel)?);
         Ok(())
-    }
-}
-
-/// The mask with nulls turned to false, so that every column is gathered by the same plain bits.
-pub(super) fn only_true(mask: &BooleanArray) -> BooleanArray {
-    match mask.nulls() {
-        Some(nulls) => BooleanArray::new(mask.values() & nulls.inner(), None),
-        None => mask.clone(),
     }
 }

@@ -19,9 +19,7 @@ pub(super) struct FlattenStructs {
 
 impl FlattenStructs {
     /// The operator of `step`; no columns means all struct columns.
-    ///
-    /// # Errors
-    /// If the output is not what lifting these columns gives.
+    /// Fails if the output is not what lifting these columns gives.
     pub(super) fn new(step: &Step, columns: &[String], separator: &str) -> Result<Self> {
         let fields = step.input.fields();
         let mut lifted: Vec<bool> =

@@ -56,9 +56,7 @@ impl Form {
 
 impl GroupTable {
     /// An empty table for key columns of these types.
-    ///
-    /// # Errors
-    /// `BadInput` if a type cannot be a key.
+    /// Fails with `BadInput` if a type cannot be a key.
     pub(crate) fn new(types: &[DataType]) -> Result<Self> {
         let converter =
             RowConverter::new(types.iter().cloned().map(SortField::new).collect()).map_err(|e| {

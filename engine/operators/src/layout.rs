@@ -6,9 +6,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions};
+use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::compute::{CastOptions, can_cast_types, cast_with_options};
 use arrow::datatypes::{DataType, SchemaRef};
+use conveyor_model::batch::record_batch;
 use conveyor_model::step::Step;
 use conveyor_model::{Columns, Error, Result};
 
@@ -33,9 +34,7 @@ pub(super) struct Layout {
 impl Layout {
     /// The layout of `step`, whose operator computes the columns `made`. A computed column shadows an input
     /// column of the same name.
-    ///
-    /// # Errors
-    /// `plan-mismatch` if an output column is neither, or has an incompatible type.
+    /// Fails with `plan-mismatch` if an output column is neither, or has an incompatible type.
     pub(super) fn new(step: &Step, made: &[(String, DataType)]) -> Result<Self> {
         let mut slots = Vec::with_capacity(step.output.fields().len());
         let (input, output) = (Columns::of(&step.input), Columns::of(&step.output));
@@ -58,9 +57,7 @@ impl Layout {
     }
 
     /// The output batch.
-    ///
-    /// # Errors
-    /// If a column does not fit the output schema: a null where the plan promises none.
+    /// Fails if a column does not fit the output schema: a null where the plan promises none.
     pub(super) fn assemble(&self, input: &RecordBatch, made: &[ArrayRef]) -> Result<RecordBatch> {
         let columns = self.slots.iter().map(|slot| match *slot {
             Slot::Input(i) => input.column(i).clone(),
@@ -94,9 +91,7 @@ pub(super) fn no_such_column(step: &Step, column: &str) -> Error {
 }
 
 /// A batch of exactly this schema: columns of another form of the same type (`Utf8` for `Utf8View`, say) are cast.
-///
-/// # Errors
-/// If a value does not fit, or is null where the schema has no nulls.
+/// Fails if a value does not fit, or is null where the schema has no nulls.
 pub(crate) fn conform(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch> {
     let strict = CastOptions { safe: false, ..CastOptions::default() };
     let fitted = columns
@@ -109,16 +104,10 @@ pub(crate) fn conform(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -
             cast_with_options(&column, field.data_type(), &strict)
         })
         .collect::<Result<Vec<_>, _>>();
-    let options = RecordBatchOptions::new().with_row_count(Some(rows));
-    fitted
-        .and_then(|columns| RecordBatch::try_new_with_options(schema.clone(), columns, &options))
-        .map_err(kernel)
+    fitted.and_then(|columns| record_batch(schema.clone(), columns, rows)).map_err(kernel)
 }
 
 /// The same rows under the planned schema, without a copy where only names, nullability or metadata differ.
-///
-/// # Errors
-/// As for [`conform`].
 pub(super) fn with_schema(rows: RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
     if Arc::ptr_eq(rows.schema_ref(), schema) || rows.schema_ref() == schema {
         return Ok(rows);
@@ -133,9 +122,7 @@ pub fn kernel(error: arrow::error::ArrowError) -> Error {
 }
 
 /// Index of a column that the plan names.
-///
-/// # Errors
-/// `plan-mismatch` if the step's input lacks it.
+/// Fails with `plan-mismatch` if the step's input lacks it.
 pub(super) fn column_index(step: &Step, column: &str) -> Result<usize> {
     step.input.index_of(column).map_err(|_| no_such_column(step, column))
 }

@@ -113,9 +113,6 @@ pub fn build(step: &Step, context: &BuildContext<'_>) -> Result<Box<dyn Operator
 ///
 /// A filter and a following projection are fused under the filter's id (a projection is stateless and fails
 /// no rows), so that unused columns are never copied.
-///
-/// # Errors
-/// As for [`build`].
 pub fn build_chain(steps: &[Step], context: &BuildContext<'_>) -> Result<Vec<(StepInfo, Box<dyn Operator>)>> {
     let mut chain: Vec<(StepInfo, Box<dyn Operator>)> = Vec::with_capacity(steps.len());
     let mut rest = steps;
@@ -163,10 +160,7 @@ fn as_planned<T>(
 /// The error for a step's expression that does not compile.
 fn compile_error(step: &Step, error: ExprError) -> Error {
     let made = Error::bad_input(error.code, error.message).at(&step.name);
-    match error.help {
-        Some(help) => made.help(help),
-        None => made,
-    }
+    made.maybe_help(error.help)
 }
 
 /// The error for a plan that this operator cannot execute.

@@ -44,9 +44,7 @@ pub(super) struct Lookup {
 
 impl Lookup {
     /// The operator of `step`.
-    ///
-    /// # Errors
-    /// If the table lacks a column, its key has another type than the row's, or two of its rows have one key
+    /// Fails if the table lacks a column, its key has another type than the row's, or two of its rows have one key
     /// without `all_matches`.
     pub(super) fn new(
         step: &Step,

@@ -37,9 +37,7 @@ pub(super) struct Mask {
 
 impl Mask {
     /// The operator of `step`. The key is resolved here and lives in this operator only.
-    ///
-    /// # Errors
-    /// `mask-key-missing` if `tokenize` has no key; `mask-type` if a column has no text form; what resolving the key says.
+    /// Fails with `mask-key-missing` if `tokenize` has no key; `mask-type` if a column has no text form; what resolving the key says.
     pub(super) fn new(step: &Step, masks: Masks, context: &BuildContext<'_>) -> Result<Self> {
         let key =
             masks.key.map(|key| context.secrets.resolve(&key)).transpose().map_err(|e| e.at(&step.name))?;

@@ -55,9 +55,7 @@ pub(super) struct MergeByTime {
 
 impl MergeByTime {
     /// The operator of `step`.
-    ///
-    /// # Errors
-    /// If the column is no event time.
+    /// Fails if the column is no event time.
     pub(super) fn new(step: &Step, column: &str, max_bytes: u64) -> Result<Self> {
         Ok(Self {
             column: event_time::column(step, column)?,

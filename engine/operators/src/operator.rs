@@ -29,9 +29,6 @@ impl StateCopy {
     }
 
     /// Serializes the snapshot.
-    ///
-    /// # Errors
-    /// If serialization fails.
     pub fn write(self) -> Result<Bytes> {
         (self.0)()
     }
@@ -47,9 +44,6 @@ pub type Fetch = BoxFuture<'static, Result<()>>;
 pub trait Operator: Send {
     /// Returns a fetch that must complete before this batch is processed; an operator has no other way to
     /// wait. Called again after each fetch until it returns `None`.
-    ///
-    /// # Errors
-    /// As for `on_batch`.
     fn fetch(&mut self, _batch: &Batch) -> Result<Option<Fetch>> {
         Ok(None)
     }
@@ -67,9 +61,6 @@ pub trait Operator: Send {
     fn on_batch(&mut self, batch: Batch, out: &mut Emitter) -> Result<()>;
 
     /// Processes a batch of any input. Only the first step of a node gets other ports than [`Port::Main`].
-    ///
-    /// # Errors
-    /// As for `on_batch`.
     fn on_input(&mut self, _port: Port, batch: Batch, out: &mut Emitter) -> Result<()> {
         self.on_batch(batch, out)
     }
@@ -81,9 +72,6 @@ pub trait Operator: Send {
     }
 
     /// Emits the next part of the output, about one batch.
-    ///
-    /// # Errors
-    /// As for `on_batch`.
     fn next_part(&mut self, _out: &mut Emitter) -> Result<()> {
         Ok(())
     }
@@ -94,25 +82,16 @@ pub trait Operator: Send {
     }
 
     /// An epoch ends: emitted rows still belong to it. Also called just before [`Operator::on_end`], and never after.
-    ///
-    /// # Errors
-    /// As for `on_batch`.
     fn on_barrier(&mut self, _out: &mut Emitter) -> Result<()> {
         Ok(())
     }
 
     /// A final drain has ended the input: closes all windows, and moves the step's watermark past them.
-    ///
-    /// # Errors
-    /// As for `on_batch`.
     fn on_final(&mut self, _out: &mut Emitter) -> Result<()> {
         Ok(())
     }
 
     /// Event time has advanced; called before the watermark itself is forwarded.
-    ///
-    /// # Errors
-    /// As for `on_batch`.
     fn on_watermark(&mut self, _watermark: Watermark, _out: &mut Emitter) -> Result<()> {
         Ok(())
     }
@@ -129,9 +108,6 @@ pub trait Operator: Send {
 
     /// End of input for this run: emits buffered rows. After a drain, the state is saved after this call and
     /// the next run resumes from it.
-    ///
-    /// # Errors
-    /// As for `on_batch`.
     fn on_end(&mut self, _out: &mut Emitter) -> Result<()> {
         Ok(())
     }
@@ -162,9 +138,6 @@ pub trait Operator: Send {
     }
 
     /// Restores a further part of incremental state. Parts arrive newest first.
-    ///
-    /// # Errors
-    /// As for `restore`.
     fn restore_part(&mut self, _part: &[u8]) -> Result<()> {
         Ok(())
     }
@@ -175,9 +148,6 @@ pub trait Operator: Send {
     }
 
     /// Merges a part of the state that the same step has saved in a replay of dead letters. Must be idempotent.
-    ///
-    /// # Errors
-    /// If the state cannot be stored.
     fn merge_replay(&mut self, _part: &[u8]) -> Result<()> {
         Ok(())
     }
@@ -189,9 +159,6 @@ pub trait Operator: Send {
     }
 
     /// All parts are restored, and marked as clean if they stay in use.
-    ///
-    /// # Errors
-    /// As for `restore`.
     fn on_restored(&mut self) -> Result<()> {
         Ok(())
     }

@@ -34,9 +34,7 @@ pub(super) fn marked_schema(rows: &SchemaRef) -> SchemaRef {
 }
 
 /// The batch with its origin as columns, in the schema of [`schema`] or [`marked_schema`].
-///
-/// # Errors
-/// If the batch is not of that schema.
+/// Fails if the batch is not of that schema.
 pub(super) fn write(batch: &Batch, saved: &SchemaRef) -> Result<RecordBatch> {
     let (mut sources, mut splits) = (StringBuilder::new(), StringBuilder::new());
     let mut places = Vec::with_capacity(batch.num_rows());
@@ -60,9 +58,7 @@ pub(super) fn write(batch: &Batch, saved: &SchemaRef) -> Result<RecordBatch> {
 }
 
 /// The batch that [`write`] made columns of.
-///
-/// # Errors
-/// If the columns do not fit.
+/// Fails if the columns do not fit.
 pub(super) fn read(saved: &RecordBatch, rows: &SchemaRef) -> Result<Batch> {
     let (columns, added) = saved.columns().split_at(rows.fields().len());
     let (sources, splits) = (added[0].as_string::<i32>(), added[1].as_string::<i32>());
@@ -113,9 +109,6 @@ fn push_places(ids: &RowIds, to: &mut Vec<(u64, u32)>) {
 }
 
 /// A copy of the rows alone, without the buffers that they were cut from.
-///
-/// # Errors
-/// Only if a kernel fails.
 pub(super) fn compact(batch: Batch) -> Result<Batch> {
     let all: UInt32Array = (0..batch.num_rows() as u32).collect();
     let rows = batch.rows();

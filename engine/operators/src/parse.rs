@@ -47,9 +47,7 @@ pub(super) struct ParseText {
 
 impl ParseText {
     /// The operator of `step`.
-    ///
-    /// # Errors
-    /// If the column is not text or the settings of the format are wrong.
+    /// Fails if the column is not text or the settings of the format are wrong.
     pub(super) fn new(step: &Step, parse: &Parse) -> Result<Self> {
         let column = column_index(step, &parse.column)?;
         let of = step.input.field(column).data_type();
@@ -90,13 +88,7 @@ impl Operator for ParseText {
             failed.add(typed.failures);
             made.push(typed.values);
         }
-        let (batch, made) = failed.part(batch, made, out)?;
-        if batch.is_empty() {
-            return Ok(());
-        }
-        let rows = self.layout.assemble(batch.rows(), &made)?;
-        out.emit(batch.with_rows(rows));
-        Ok(())
+        failed.emit(batch, made, &self.layout, out)
     }
 }
 

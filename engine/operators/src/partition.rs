@@ -110,18 +110,12 @@ impl KeyEncoder {
     }
 
     /// The hash of every row's key.
-    ///
-    /// # Errors
-    /// As for `encode`.
     pub fn hash(&self, rows: &RecordBatch) -> Result<Vec<u64>> {
         Ok(self.encode(rows)?.iter().map(|row| hash_key(row.data())).collect())
     }
 }
 
 /// The hash of every row's key, for one batch; use a [`KeyEncoder`] for many.
-///
-/// # Errors
-/// As for [`KeyEncoder`].
 pub fn hash_rows(rows: &RecordBatch, columns: &[String]) -> Result<Vec<u64>> {
     KeyEncoder::new(rows.schema_ref(), columns)?.hash(rows)
 }

@@ -16,9 +16,7 @@ pub(super) struct Project {
 
 impl Project {
     /// The operator of `step` with `(output name, input column)` in output order.
-    ///
-    /// # Errors
-    /// If the input lacks a column or the step's output has other names.
+    /// Fails if the input lacks a column or the step's output has other names.
     pub(super) fn new(step: &Step, columns: &[(String, String)]) -> Result<Self> {
         let names = step.output.fields().iter().map(|f| f.name().as_str());
         if let Some((name, _)) = columns.iter().zip(names).find(|((name, _), planned)| name != planned) {
@@ -34,9 +32,7 @@ impl Project {
     }
 
     /// The picked columns under the step's output schema.
-    ///
-    /// # Errors
-    /// If a column is null where the plan promises no nulls.
+    /// Fails if a column is null where the plan promises no nulls.
     pub(super) fn rows(&self, rows: &RecordBatch) -> Result<RecordBatch> {
         let columns = self.columns.iter().map(|&i| rows.column(i).clone()).collect();
         conform(&self.schema, columns, rows.num_rows())

@@ -24,9 +24,7 @@ pub(super) struct RateLimit {
 
 impl RateLimit {
     /// The operator of `step` in one of `context.parallelism` subtasks, which share rate and burst evenly.
-    ///
-    /// # Errors
-    /// If the rate is not above zero.
+    /// Fails if the rate is not above zero.
     pub(super) fn new(
         step: &Step,
         rows_per_second: f64,

@@ -20,9 +20,7 @@ pub(super) struct Selected {
 
 impl Selected {
     /// For selected columns of these names and types.
-    ///
-    /// # Errors
-    /// `plan-mismatch` if the planned struct has other fields.
+    /// Fails with `plan-mismatch` if the planned struct has other fields.
     pub(super) fn new(step: &Step, result: &LookupResult, mut made: Vec<(String, DataType)>) -> Result<Self> {
         if let LookupResult::Prefix(prefix) = result {
             made.iter_mut().for_each(|(name, _)| name.insert_str(0, prefix));
@@ -37,9 +35,7 @@ impl Selected {
     }
 
     /// The output columns. `hits` is null for rows without a match.
-    ///
-    /// # Errors
-    /// If the columns have other types than planned.
+    /// Fails if the columns have other types than planned.
     pub(super) fn arrange(
         &self,
         columns: Vec<ArrayRef>,

@@ -75,9 +75,6 @@ impl<S: Callee> Caller<S> {
     }
 
     /// Calls the service, at first together with other calls unless `alone`.
-    ///
-    /// # Errors
-    /// What stops the pipeline.
     pub async fn call(&self, rows: &S::Rows, alone: bool) -> Result<Outcome<S::Answer>> {
         if !alone {
             let _shared = self.exclusive.read().await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use conveyor_model::progress::Progress;
 use conveyor_model::retry::{RetryPolicy, jitter_seed};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -44,9 +44,7 @@ impl ServiceWait {
     }
 
     /// Awaits a call, and reports a wait while it takes long.
-    ///
-    /// # Errors
-    /// `service-silent` if a drain has waited too long.
+    /// Fails with `service-silent` if a drain has waited too long.
     pub(crate) async fn watch<T>(&self, call: impl Future<Output = T>) -> Result<T> {
         let began = Instant::now();
         let mut call = std::pin::pin!(call);
@@ -59,9 +57,6 @@ impl ServiceWait {
     }
 
     /// Reports a failed call, and waits before the next. `retries` counts the failures before this one.
-    ///
-    /// # Errors
-    /// As for `watch`.
     pub(crate) async fn back_off(&self, error: impl Display, retries: u32) -> Result<()> {
         let error = error.to_string();
         self.outage.lock().first_error.get_or_insert_with(|| {
@@ -92,7 +87,7 @@ impl ServiceWait {
                 "the pipeline stops without a last commit, because a service has not answered for {} s",
                 DRAIN_LIMIT.as_secs()
             );
-            return Err(Error::new(Kind::Unavailable, codes::SERVICE_SILENT, what).because(why).help(
+            return Err(Error::unavailable(codes::SERVICE_SILENT, what).because(why).help(
                 "check the service; the pipeline resumes from its committed epoch when it is started again",
             ));
         }

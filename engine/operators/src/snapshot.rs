@@ -12,7 +12,7 @@ use arrow::ipc::reader::{FileReaderBuilder, StreamReader};
 use arrow::ipc::writer::{FileWriter, IpcWriteOptions, StreamWriter};
 use bytes::Bytes;
 use conveyor_model::nested::MAX_LEVELS;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 
 use crate::codes;
 
@@ -34,17 +34,12 @@ pub struct Snapshot {
 
 impl Snapshot {
     /// Writes the snapshot, compressed.
-    ///
-    /// # Errors
-    /// If the columns cannot be written as Arrow IPC.
+    /// Fails if the columns cannot be written as Arrow IPC.
     pub(crate) fn write(&self) -> Result<Bytes> {
         self.write_with(Some(CompressionType::LZ4_FRAME))
     }
 
     /// Writes the snapshot with this compression.
-    ///
-    /// # Errors
-    /// As for [`Snapshot::write`].
     pub(crate) fn write_with(&self, compression: Option<CompressionType>) -> Result<Bytes> {
         self.stream(compression).map(Bytes::from).map_err(|e| {
             Error::runtime(codes::STATE_NOT_WRITTEN, format!("the state {} cannot be written", self.form))
@@ -80,8 +75,7 @@ impl Snapshot {
     /// `state-form` if it is of another kind or version, or its columns are others; `state-damaged` if it is no snapshot.
     pub fn read(bytes: &[u8], form: &'static str, schema: &SchemaRef) -> Result<Self> {
         let damaged = |e: ArrowError| {
-            Error::new(Kind::Corrupt, codes::STATE_DAMAGED, format!("the state {form} cannot be read"))
-                .because(e)
+            Error::corrupt(codes::STATE_DAMAGED, format!("the state {form} cannot be read")).because(e)
         };
         let (found, reader) = open(bytes).map_err(damaged)?;
         let mut facts = found.metadata().clone();

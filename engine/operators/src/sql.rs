@@ -25,9 +25,7 @@ pub(super) fn unnests(select: &Select) -> bool {
 
 impl Sql {
     /// The operator of `step`.
-    ///
-    /// # Errors
-    /// If the query does not compile, or gives other columns than planned.
+    /// Fails if the query does not compile, or gives other columns than planned.
     pub(super) fn new(step: &Step, query: &str) -> Result<Self> {
         let has_planned_types = |select: &Select| {
             select

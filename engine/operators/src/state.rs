@@ -90,9 +90,6 @@ impl KeyedState {
     }
 
     /// The value of a key.
-    ///
-    /// # Errors
-    /// If the disk cannot be read.
     pub fn get(&self, key: &[u8]) -> Result<Option<Cow<'_, [u8]>>> {
         let hash = hash_key(key);
         Ok(self.shards[shard_of(hash)].get(hash, key)?.flatten())
@@ -119,18 +116,12 @@ impl KeyedState {
     }
 
     /// Removes a key.
-    ///
-    /// # Errors
-    /// As for [`KeyedState::put`].
     pub fn remove(&mut self, key: &[u8]) -> Result<()> {
         self.write(hash_key(key), key, None)
     }
 
     /// Loads a checkpointed record unless the key has a newer one; parts load newest first. Returns whether
     /// it was used.
-    ///
-    /// # Errors
-    /// As for [`KeyedState::put`].
     pub fn load(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<bool> {
         let hash = hash_key(key);
         let is_new = self.shards[shard_of(hash)].get(hash, key)?.is_none();
@@ -169,9 +160,6 @@ impl KeyedState {
     }
 
     /// Visits all records, including tombstones, in no particular order.
-    ///
-    /// # Errors
-    /// If the disk cannot be read.
     pub fn each(&self, take: &mut dyn FnMut(&[u8], &[u8])) -> Result<()> {
         for Shard { table, runs } in &self.shards {
             for record in table.newest() {

@@ -25,9 +25,7 @@ pub(super) struct Validate {
 
 impl Validate {
     /// The operator of `step`.
-    ///
-    /// # Errors
-    /// If a rule does not compile against the step's input.
+    /// Fails if a rule does not compile against the step's input.
     pub(super) fn new(step: &Step, rules: &[Rule], on_fail: OnFail) -> Result<Self> {
         let rules = rules
             .iter()

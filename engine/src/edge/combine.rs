@@ -42,9 +42,7 @@ pub(crate) struct Combining {
 
 impl Combining {
     /// Combines for the first step of `node`, none of whose subtasks starts with a watermark above `start`.
-    ///
-    /// # Errors
-    /// If that step cannot be built.
+    /// Fails if that step cannot be built.
     pub(crate) fn new(plan: &Plan, node: &Node, edge: OutEdge, start: Watermark) -> Result<Self> {
         let receivers = topology::has_windows(node).then(|| Receivers {
             node: node.id,

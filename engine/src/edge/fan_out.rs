@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array};
+use arrow::array::{ArrayRef, AsArray, BooleanArray, UInt32Array};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use conveyor_expr::{Evaluated, Expr};
+use conveyor_model::batch::only_true;
+use conveyor_model::batch::record_batch;
 use conveyor_model::credit::half;
 use conveyor_model::edge::{Outlet, Watchers};
 use conveyor_model::plan::{Edge, Node, Port};
@@ -88,9 +90,7 @@ pub(crate) struct OutChannel {
 
 impl OutEdge {
     /// Compiles an edge; `schema` is the sender's.
-    ///
-    /// # Errors
-    /// `BadInput` if the condition, a column or a key does not fit the schema.
+    /// Fails with `BadInput` if the condition, a column or a key does not fit the schema.
     pub(crate) fn new(
         index: usize,
         edge: &Edge,
@@ -214,13 +214,11 @@ impl OutEdge {
             Some(indices) => indices.iter().map(|&i| rows.column(i).clone()).collect(),
             None => rows.columns().to_vec(),
         };
-        let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-        let rows =
-            RecordBatch::try_new_with_options(self.schema.clone(), columns, &options).map_err(|e| {
-                Error::runtime(codes::EDGE_SCHEMA, "rows do not have the columns that the edge declares")
-                    .because(e)
-                    .at(&self.name)
-            })?;
+        let rows = record_batch(self.schema.clone(), columns, rows.num_rows()).map_err(|e| {
+            Error::runtime(codes::EDGE_SCHEMA, "rows do not have the columns that the edge declares")
+                .because(e)
+                .at(&self.name)
+        })?;
         Ok(batch.with_rows(rows))
     }
 }
@@ -242,9 +240,7 @@ impl FanOut {
 
     /// Sends a barrier, a watermark, idleness or the end on every channel. Waits for credit only to send
     /// the combined rows that must precede it.
-    ///
-    /// # Errors
-    /// If a receiver is gone.
+    /// Fails if a receiver is gone.
     pub(crate) async fn control(&mut self, frame: Frame) -> Result<()> {
         match frame {
             Frame::Watermark(watermark) => {
@@ -264,9 +260,7 @@ impl FanOut {
     }
 
     /// Marks this task's channels as idle or active, if that changes their state.
-    ///
-    /// # Errors
-    /// If a receiver is gone.
+    /// Fails if a receiver is gone.
     pub(crate) async fn set_idle(&mut self, idle: bool) -> Result<()> {
         match (idle, self.watermark.idle) {
             (true, false) => self.control(Frame::Idle).await,
@@ -276,9 +270,7 @@ impl FanOut {
     }
 
     /// Sends every row on each edge whose condition is true for it.
-    ///
-    /// # Errors
-    /// If a receiver is gone.
+    /// Fails if a receiver is gone.
     pub(crate) async fn send(&mut self, batch: Batch) -> Result<Sent> {
         // Reactivate all channels of this task, not only the one that gets these rows.
         self.set_idle(false).await?;
@@ -313,7 +305,7 @@ impl FanOut {
                 continue;
             };
             let Evaluated { values, failures } = when.evaluate(batch.rows());
-            let mask = only_true(values.as_boolean().clone());
+            let mask = only_true(&values.as_boolean().clone());
             gone = &gone | mask.values();
             masks.push(Some(mask));
             if !failures.is_empty() {
@@ -348,13 +340,6 @@ impl FanOut {
     /// As [`Combining::follow`].
     pub(crate) fn follow(&mut self, progress: &Progress) {
         self.edges.iter_mut().flat_map(|edge| &mut edge.combining).for_each(|c| c.follow(progress));
-    }
-}
-
-fn only_true(mask: BooleanArray) -> BooleanArray {
-    match mask.nulls() {
-        Some(nulls) => BooleanArray::new(mask.values() & nulls.inner(), None),
-        None => mask,
     }
 }
 

@@ -89,9 +89,7 @@ impl InletSet {
     }
 
     /// The next arrival. Cancel-safe: what has been taken from a channel is kept.
-    ///
-    /// # Errors
-    /// If a sender is gone without an end.
+    /// Fails if a sender is gone without an end.
     pub(crate) async fn next(&mut self) -> Result<Arrival> {
         poll_fn(|context| self.poll(context)).await
     }

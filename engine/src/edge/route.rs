@@ -21,9 +21,7 @@ pub(super) enum Route {
 
 impl Route {
     /// The route of an edge with this many channels.
-    ///
-    /// # Errors
-    /// If a key does not fit the edge's schema.
+    /// Fails if a key does not fit the edge's schema.
     pub(super) fn new(edge: &Edge, receiver: &Node, channels: usize) -> Result<Self> {
         let keys = match &edge.partition {
             Partition::Hash(keys) if channels > 1 => keys,
@@ -49,9 +47,7 @@ impl Route {
     }
 
     /// The rows for each channel, in order within a channel.
-    ///
-    /// # Errors
-    /// If the batch has another schema.
+    /// Fails if the batch has another schema.
     pub(super) fn split(&mut self, batch: Batch, channels: usize) -> Result<Vec<(usize, Batch)>> {
         let keys = match self {
             Route::Turn(next) => {

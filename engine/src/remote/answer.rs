@@ -1,7 +1,6 @@
 //! Turns a service's answer into rows with an origin, dead letters, and counts that add up.
 
 use arrow::array::UInt32Array;
-use arrow::error::ArrowError;
 use conveyor_model::origin::{RowIds, Segment};
 use conveyor_model::transform::Answer;
 use conveyor_model::{Batch, Error, Origin, Result, RowRef};
@@ -9,11 +8,10 @@ use conveyor_model::{Batch, Error, Origin, Result, RowRef};
 use crate::chain::Flow;
 use crate::codes;
 use crate::operator::{Failed, StepInfo};
+use crate::operators::kernel;
 
 /// What became of the rows of `input`.
-///
-/// # Errors
-/// If the answer breaks the rules of [`Answer`], which its connector should have checked.
+/// Fails if the answer breaks the rules of [`Answer`], which its connector should have checked.
 pub(super) fn flow(
     step: &StepInfo,
     input: &Batch,
@@ -114,10 +112,6 @@ fn invalid() -> Error {
         "an answer names rows that were not sent, or that have also failed",
     )
     .help("this is a bug in the connector; report it with the manifest")
-}
-
-pub(super) fn kernel(error: ArrowError) -> Error {
-    Error::runtime(codes::KERNEL_FAILED, "a batch could not be computed").because(error)
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use conveyor_model::manifest::StagedRef;
 use conveyor_model::mask::has_mask;
 use conveyor_model::plan::Plan;
 use conveyor_model::progress::Report;
+use conveyor_model::text::truncated;
 use conveyor_model::{Batch, Epoch, Error, Frame, Result};
 
 use super::Shared;
@@ -47,18 +48,14 @@ impl DeadLetterOutput {
     }
 
     /// Sends a barrier, a watermark or the end to the sink of `dlq.sink`.
-    ///
-    /// # Errors
-    /// If a receiver is gone.
+    /// Fails if a receiver is gone.
     pub(crate) async fn control(&mut self, frame: &Frame) -> Result<()> {
         let Some((edge, _)) = &mut self.copies else { return Ok(()) };
         edge.control(frame.clone()).await
     }
 
     /// As [`FanOut::set_idle`], for the same sink.
-    ///
-    /// # Errors
-    /// If a receiver is gone.
+    /// Fails if a receiver is gone.
     pub(crate) async fn set_idle(&mut self, idle: bool) -> Result<()> {
         let Some((edge, _)) = &mut self.copies else { return Ok(()) };
         edge.set_idle(idle).await
@@ -70,9 +67,7 @@ impl DeadLetterOutput {
     }
 
     /// Takes rows that failed in a step; returns how many.
-    ///
-    /// # Errors
-    /// If dead letters are off, or cannot be written.
+    /// Fails if dead letters are off, or cannot be written.
     pub(crate) async fn typed(&mut self, step: &StepInfo, failed: Failed) -> Result<u64> {
         let Failed { rows, errors } = failed;
         let rows = labels::removed(rows);
@@ -88,14 +83,11 @@ impl DeadLetterOutput {
     }
 
     /// Takes records that never became rows; returns how many.
-    ///
-    /// # Errors
-    /// As for `typed`.
     pub(crate) async fn raw(&mut self, step: &StepInfo, rejected: Vec<Rejected>) -> Result<u64> {
         let Some(first) = rejected.first() else { return Ok(0) };
         if !self.shared.plan.dlq.enabled {
             let text = String::from_utf8_lossy(&first.bytes);
-            return Err(refuse(&self.shared.plan, step, &first.error, &shorten(&text), &first.row));
+            return Err(refuse(&self.shared.plan, step, &first.error, &truncated(&text, SHOWN), &first.row));
         }
         self.count(rejected.iter().map(|r| &r.error));
         let sample = without_values(&first.error);
@@ -149,9 +141,6 @@ impl DeadLetterOutput {
     }
 
     /// Closes what holds rows.
-    ///
-    /// # Errors
-    /// As for `DeadLetters::stage`.
     pub(crate) async fn stage(&mut self, epoch: Epoch) -> Result<Vec<StagedRef>> {
         self.writer.stage(epoch).await
     }
@@ -214,12 +203,5 @@ fn show(rows: &Batch) -> String {
         };
         parts.push(format!("{}={value}", field.name()));
     }
-    shorten(&parts.join(" "))
-}
-
-fn shorten(text: &str) -> String {
-    match text.char_indices().nth(SHOWN) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
-    }
+    truncated(&parts.join(" "), SHOWN)
 }

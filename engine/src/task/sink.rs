@@ -43,9 +43,7 @@ pub(crate) struct SinkOutput {
 
 impl Output {
     /// Hands on rows.
-    ///
-    /// # Errors
-    /// If a receiver is gone, or the sink cannot take rows even after retries.
+    /// Fails if a receiver is gone, or the sink cannot take rows even after retries.
     pub(crate) async fn send(&mut self, batch: Batch) -> Result<Sent> {
         match self {
             Output::Edges(edges, meter) => {
@@ -58,9 +56,7 @@ impl Output {
     }
 
     /// Sends a control frame; a sink needs none.
-    ///
-    /// # Errors
-    /// If a receiver is gone.
+    /// Fails if a receiver is gone.
     pub(crate) async fn control(&mut self, frame: Frame) -> Result<()> {
         match self {
             Output::Edges(edges, _) => edges.control(frame).await,
@@ -69,9 +65,7 @@ impl Output {
     }
 
     /// Marks this task as idle or active; see [`FanOut::set_idle`].
-    ///
-    /// # Errors
-    /// If a receiver is gone.
+    /// Fails if a receiver is gone.
     pub(crate) async fn set_idle(&mut self, idle: bool) -> Result<()> {
         match self {
             Output::Edges(edges, _) => edges.set_idle(idle).await,

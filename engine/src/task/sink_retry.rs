@@ -43,9 +43,7 @@ impl Attempts {
     }
 
     /// The delay before the next attempt.
-    ///
-    /// # Errors
-    /// If there is no next attempt. If the sink lost rows in an outage, the outage is the error that users
+    /// Fails if there is no next attempt. If the sink lost rows in an outage, the outage is the error that users
     /// need to see.
     pub(crate) fn after(&mut self, error: Error) -> Result<Duration, Failure> {
         if error.kind() != Kind::Unavailable {
@@ -57,21 +55,8 @@ impl Attempts {
 }
 
 fn again(error: &Error) -> Error {
-    let mut copy = Error::new(error.kind(), error.code(), error.message());
-    if let Some(cause) = error.cause_text() {
-        copy = copy.because(cause);
-    }
-    if let Some(help) = error.help_text() {
-        copy = copy.help(help);
-    }
-    let place = error.place();
-    if let Some(split) = &place.split {
-        copy = copy.in_split(split);
-    }
-    match &place.object {
-        Some(object) => copy.at(object),
-        None => copy,
-    }
+    let copy = error.place().split.iter().fold(error.duplicate(), Error::in_split);
+    error.place().object.iter().fold(copy, Error::at)
 }
 
 /// Counts the epochs that a task refuses in a row.
@@ -93,9 +78,7 @@ impl Refusals {
 }
 
 /// Awaits a sink call, giving up if it hangs.
-///
-/// # Errors
-/// `Unavailable` if epochs keep being aborted meanwhile, and the target answers no request.
+/// Fails with `Unavailable` if epochs keep being aborted meanwhile, and the target answers no request.
 pub(crate) async fn with_deadline<T>(
     progress: &watch::Receiver<Progress>,
     waiting: &Waiting,
@@ -109,7 +92,7 @@ pub(crate) async fn with_deadline<T>(
             let (epochs, time) = UNANSWERED;
             let minutes = time.as_secs() / 60;
             let what = format!("the sink has not answered for {minutes} minutes, in which {epochs} epochs were aborted");
-            let error = Error::new(Kind::Unavailable, codes::SINK_SILENT, what)
+            let error = Error::unavailable(codes::SINK_SILENT, what)
                 .help("check the target; the pipeline resumes from its committed epoch when it is started again");
             Err(Failure { error, fatal: true })
         }

@@ -54,9 +54,6 @@ pub(crate) struct SourceTask {
 
 impl SourceTask {
     /// Runs until it is cancelled.
-    ///
-    /// # Errors
-    /// What stops the pipeline.
     pub(crate) async fn run(mut self) -> Result<()> {
         let backlog = self.source.backlog();
         self.meter.set_backlog(backlog.as_ref());

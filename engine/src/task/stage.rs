@@ -26,9 +26,6 @@ pub(crate) struct StageTask {
 
 impl StageTask {
     /// Runs until it is cancelled.
-    ///
-    /// # Errors
-    /// What stops the pipeline.
     pub(crate) async fn run(mut self) -> Result<()> {
         self.worker.begin().await?;
         loop {

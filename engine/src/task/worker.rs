@@ -199,9 +199,6 @@ impl Worker {
 
     /// Resends the restored watermark before anything else: downstream tasks have none yet, so a quiet input
     /// would hold back all others.
-    ///
-    /// # Errors
-    /// As for `rows`.
     pub(crate) async fn begin(&mut self) -> Result<()> {
         self.held_mark = Some(self.output_mark).filter(|&watermark| watermark > Watermark::MIN);
         self.chain.advance(self.watermark);
@@ -225,9 +222,6 @@ impl Worker {
     }
 
     /// Takes the result of the remote transform before the chain.
-    ///
-    /// # Errors
-    /// As for `rows`.
     pub(crate) async fn answer(&mut self, mut flow: Flow) -> Result<()> {
         let batches = std::mem::take(&mut flow.batches);
         self.carry(flow).await?;
@@ -271,9 +265,6 @@ impl Worker {
     }
 
     /// Passes a watermark to the chain and to downstream tasks.
-    ///
-    /// # Errors
-    /// As for `rows`.
     pub(crate) async fn advance(&mut self, watermark: Watermark) -> Result<()> {
         if watermark <= self.watermark {
             return Ok(());
@@ -290,9 +281,6 @@ impl Worker {
     }
 
     /// Marks the input as idle or active. An idle input does not hold back the watermark.
-    ///
-    /// # Errors
-    /// As for `rows`.
     pub(crate) async fn set_idle(&mut self, idle: bool) -> Result<()> {
         if idle != std::mem::replace(&mut self.idle, idle) {
             self.shared.touch();
@@ -306,9 +294,6 @@ impl Worker {
     }
 
     /// Flushes buffered rows.
-    ///
-    /// # Errors
-    /// As for `rows`.
     pub(crate) async fn flush(&mut self) -> Result<()> {
         let mut ready = Vec::new();
         self.input.flush(&mut ready)?;
@@ -319,9 +304,6 @@ impl Worker {
     /// Ends the task's output. Steps flush their buffers, even after a drain, since the pipeline may never
     /// restart. `whole` means that the input, and so event time, has ended; otherwise the next run resumes
     /// from the last watermark, and windows stay open unless the drain is final.
-    ///
-    /// # Errors
-    /// As for `rows`.
     pub(crate) async fn end(&mut self, whole: bool) -> Result<()> {
         // Send the last watermark before the end separately: it applies once all other inputs are idle.
         self.flush().await?;

@@ -205,7 +205,7 @@ struct TargetSink {
 }
 
 fn down() -> Error {
-    Error::new(conveyor_model::Kind::Unavailable, "target-down", "the target is down")
+    Error::unavailable("target-down", "the target is down")
 }
 
 #[async_trait]

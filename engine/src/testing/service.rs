@@ -15,7 +15,7 @@ use conveyor_model::transform::{
     Answer, CallError, Described, Limits, RemoteStep, Transform, TransformConnector, TransformContext,
     TransformRequest,
 };
-use conveyor_model::{Batch, Error, Kind, Result};
+use conveyor_model::{Batch, Error, Result};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -88,7 +88,7 @@ impl Service {
         let (crashes, latency_ms) = {
             let mut state = self.0.lock();
             if state.down_until.is_some_and(|until| Instant::now() < until) {
-                return Err(Error::new(Kind::Unavailable, "service-down", "connection refused"));
+                return Err(Error::unavailable("service-down", "connection refused"));
             }
             state.calls += 1;
             state.in_flight += 1;

@@ -81,7 +81,7 @@ impl KeyedTable for Squares {
         let away = std::mem::replace(&mut *self.away.lock(), 0);
         if away > 0 {
             *self.away.lock() = away - 1;
-            return Err(Error::new(conveyor_model::Kind::Unavailable, "away", "the table is away"));
+            return Err(Error::unavailable("away", "the table is away"));
         }
         let keys = keys.column(0).as_primitive::<Int64Type>().values();
         self.asked.lock().extend(keys);

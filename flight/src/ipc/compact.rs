@@ -1,8 +1,9 @@
 //! Compacts batches before sending, so that no more is sent than they cost. Otherwise views would carry every
 //! buffer they point into, and some nested columns their whole children.
 
-use arrow_array::{ArrayRef, RecordBatch, RecordBatchOptions};
+use arrow_array::{ArrayRef, RecordBatch};
 use arrow_schema::ArrowError;
+use conveyor_model::batch::record_batch;
 use conveyor_model::credit;
 
 /// Bytes that are not worth a copy.
@@ -16,8 +17,7 @@ pub(super) fn compact(rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     }
     let either = |(small, column): (Option<ArrayRef>, &ArrayRef)| small.unwrap_or_else(|| column.clone());
     let columns = small.into_iter().zip(rows.columns()).map(either).collect();
-    let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-    RecordBatch::try_new_with_options(rows.schema(), columns, &options)
+    record_batch(rows.schema(), columns, rows.num_rows())
 }
 
 /// Whether buffers are 50% larger than their used part.

@@ -15,9 +15,6 @@ use super::check::{Limits, check};
 use super::deep::root_as_message;
 
 /// The schema in the flatbuffer of an IPC message.
-///
-/// # Errors
-/// A description of the problem.
 pub(crate) fn schema_of(header: &[u8]) -> Result<Schema, String> {
     guarded(|| {
         let message = root_as_message(header).map_err(|e| format!("invalid IPC message: {e}"))?;
@@ -48,9 +45,6 @@ impl Decoder {
 
     /// Decodes a frame's rows and returns how many bytes of `body` they used. `body` holds the bodies of
     /// `dictionaries`, followed by that of `rows`.
-    ///
-    /// # Errors
-    /// A description of the problem.
     pub(crate) fn decode<'a>(
         &mut self,
         dictionaries: impl Iterator<Item = &'a [u8]>,
@@ -74,9 +68,6 @@ impl Decoder {
 
     /// Stores a dictionary sent as a separate message. All current dictionaries of a stream share the limit;
     /// replaced ones do not count.
-    ///
-    /// # Errors
-    /// A description of the problem.
     pub(crate) fn keep_dictionary(
         &mut self,
         header: &[u8],

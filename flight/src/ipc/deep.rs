@@ -7,9 +7,6 @@ use conveyor_model::nested::MAX_LEVELS;
 const MOST_TABLES: usize = 2 * MAX_LEVELS + 8;
 
 /// The message in a header.
-///
-/// # Errors
-/// A description of the problem.
 pub(crate) fn root_as_message(header: &[u8]) -> Result<Message<'_>, String> {
     let mut options = default_of(root_as_message_with_opts);
     options.max_depth = MOST_TABLES;

@@ -40,9 +40,7 @@ pub(crate) struct Encoder {
 
 impl Encoder {
     /// For rows of `schema`.
-    ///
-    /// # Errors
-    /// If Arrow IPC cannot carry the schema.
+    /// Fails if Arrow IPC cannot carry the schema.
     pub(crate) fn new(schema: &SchemaRef, compression: Compression) -> Result<Self, ArrowError> {
         let options = options(compression)?;
         let stream = StreamEncoder::try_new_with_options(schema, options)?;
@@ -50,9 +48,7 @@ impl Encoder {
     }
 
     /// The messages of a batch.
-    ///
-    /// # Errors
-    /// If the rows do not have the schema.
+    /// Fails if the rows do not have the schema.
     pub(crate) fn encode(&mut self, rows: &RecordBatch) -> Result<EncodedRows, ArrowError> {
         if rows.schema_ref() != &self.schema && rows.schema_ref().fields() != self.schema.fields() {
             return Err(ArrowError::SchemaError("the rows do not have the schema of their edge".into()));

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use arrow_array::RecordBatch;
 use arrow_flight::{FlightData, FlightDescriptor, PutResult};
-use conveyor_model::{Epoch, Error, Kind, PipelineId, Result};
+use conveyor_model::{Epoch, Error, PipelineId, Result};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
 use serde::Deserialize;
@@ -41,9 +41,7 @@ struct Label {
 /// Handles `DoPut`. Responds with one `{"epoch":n}` per batch, in order, with its `sequence` if it has one.
 /// The epoch is omitted for a batch resent after its commit. An error follows the responses to all accepted
 /// batches.
-///
-/// # Errors
-/// If the first message names no source that the caller may use.
+/// Fails if the first message names no source that the caller may use.
 pub(crate) async fn feed(
     public: Public,
     allowed: NamespaceCheck,
@@ -247,7 +245,7 @@ async fn elsewhere(public: &Public, source: FlightDescriptor) -> Error {
         Ok(flight) if flight.source => {
             let Flight { pipeline, name, at, .. } = flight;
             let what = format!("the source `{name}` of {pipeline} does not currently accept these rows here");
-            Error::new(Kind::Unavailable, codes::SOURCE_ELSEWHERE, what)
+            Error::unavailable(codes::SOURCE_ELSEWHERE, what)
                 .help(format!("put them at {}, as GetFlightInfo for the same path says", at.join(" or ")))
         }
         Ok(edge) => {

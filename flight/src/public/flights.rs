@@ -3,7 +3,7 @@
 use arrow_flight::{FlightDescriptor, FlightEndpoint, FlightInfo, Ticket};
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use serde_json::json;
 
 use super::{NamespaceCheck, Public, pipeline_of};
@@ -48,9 +48,7 @@ pub(crate) async fn list(public: &Public, allowed: &NamespaceCheck) -> Result<Ve
 
 /// Resolves a descriptor's path: a pipeline, and an edge or source. If it names a producer, only the endpoint
 /// that accepts that producer is returned.
-///
-/// # Errors
-/// `BadInput` if there is no such flight; `Unavailable` if it is starting; or the directory's error.
+/// Fails with `BadInput` if there is no such flight; `Unavailable` if it is starting; or the directory's error.
 pub(crate) async fn describe(public: &Public, descriptor: &FlightDescriptor) -> Result<Flight> {
     let (pipeline, name, producer) = match &descriptor.path[..] {
         [pipeline, name] => (pipeline_of(pipeline), name, None),
@@ -80,7 +78,7 @@ pub(crate) async fn describe(public: &Public, descriptor: &FlightDescriptor) -> 
             "the pipeline {pipeline} is not running, so `{name}` is unavailable: it is about to start, paused or \
              failed"
         );
-        return Err(Error::new(Kind::Unavailable, codes::FLIGHT_STARTS, what).help("ask again once it runs"));
+        return Err(Error::unavailable(codes::FLIGHT_STARTS, what).help("ask again once it runs"));
     }
     if let Some(producer) = producer.filter(|_| flight.source) {
         let subtasks = u32::try_from(flight.at.len()).unwrap_or(u32::MAX);
@@ -97,9 +95,6 @@ impl Flight {
     }
 
     /// What a client needs to watch an edge, or to feed a source.
-    ///
-    /// # Errors
-    /// If the schema cannot be written.
     pub(crate) fn info(&self) -> Result<FlightInfo> {
         info_of(self)
     }

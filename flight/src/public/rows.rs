@@ -28,9 +28,6 @@ impl Rows {
     }
 
     /// The rows in a message; schemas and dictionaries have none.
-    ///
-    /// # Errors
-    /// A description of the problem.
     pub(super) fn read(&mut self, data: FlightData) -> Result<Option<RecordBatch>, String> {
         let header = &data.data_header;
         if header.is_empty() && data.data_body.is_empty() {

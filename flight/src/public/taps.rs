@@ -10,7 +10,7 @@ use conveyor_model::credit::cost;
 use conveyor_model::edge::Watchers;
 use conveyor_model::mask::unmasked_edges;
 use conveyor_model::plan::{DEAD_LETTERS, Plan};
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -72,9 +72,7 @@ impl Taps {
     }
 
     /// The edge of that name.
-    ///
-    /// # Errors
-    /// `BadInput` if there is none here.
+    /// Fails with `BadInput` if there is none here.
     pub(crate) fn find(&self, pipeline: &PipelineId, edge: &str) -> Result<Arc<EdgeTap>> {
         let key = (pipeline.clone(), edge.to_owned());
         self.edges.lock().get(&key).and_then(Weak::upgrade).ok_or_else(|| {
@@ -109,15 +107,13 @@ impl Watchers for EdgeTap {
 
 impl EdgeTap {
     /// A new viewer.
-    ///
-    /// # Errors
-    /// `Exhausted` if there are too many.
+    /// Fails with `Exhausted` if there are too many.
     pub(crate) fn watch(self: Arc<Self>) -> Result<Viewer> {
         let queue = Arc::new(Queue::default());
         let mut viewers = self.viewers.lock();
         if viewers.len() >= MOST_VIEWERS {
             let what = format!("{MOST_VIEWERS} viewers are already watching the edge");
-            return Err(Error::new(Kind::Exhausted, codes::TOO_MANY_VIEWERS, what));
+            return Err(Error::exhausted(codes::TOO_MANY_VIEWERS, what));
         }
         viewers.push(queue.clone());
         self.watched.store(viewers.len(), Ordering::Relaxed);

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use arrow_array::{RecordBatch, RecordBatchOptions};
+use arrow_array::RecordBatch;
 use arrow_flight::{FlightData, FlightDescriptor};
 use arrow_schema::{Schema, SchemaRef};
 use bytes::Bytes;
+use conveyor_model::batch::record_batch;
 use conveyor_model::credit::cost;
 use conveyor_model::types::without_views;
 use conveyor_model::{Error, Kind, Result};
@@ -54,9 +55,7 @@ struct Ask {
 
 /// Streams an edge's rows from now on. Each message's `app_metadata` is `{"missed":n}`, the number of rows
 /// dropped so far because the viewer's queue was full.
-///
-/// # Errors
-/// If the ticket refers to something that does not exist, or that the caller may not see.
+/// Fails if the ticket refers to something that does not exist, or that the caller may not see.
 pub(crate) async fn view(
     public: &Public,
     allowed: NamespaceCheck,
@@ -99,7 +98,7 @@ async fn elsewhere(public: &Public, ticket: &[u8], error: Error) -> Error {
     let asked = serde_json::from_slice::<Ask>(ticket).ok().filter(|_| error.code() == codes::EDGE_UNKNOWN);
     let Some(Ask { pipeline, edge, .. }) = asked else { return error };
     match super::describe(public, &FlightDescriptor::new_path(vec![pipeline, edge])).await {
-        Ok(flight) => Error::new(Kind::Unavailable, codes::EDGE_UNKNOWN, error.message().to_owned())
+        Ok(flight) => Error::unavailable(codes::EDGE_UNKNOWN, error.message().to_owned())
             .help(format!("watch it at {}, as GetFlightInfo says", flight.at.join(" or "))),
         Err(gone) if gone.kind() == Kind::Unavailable => gone,
         Err(_) => error,
@@ -221,8 +220,7 @@ impl Sight {
         let columns = rows.columns().iter().zip(self.schema.fields());
         let columns = columns.map(|(column, field)| arrow_cast::cast(column, field.data_type()));
         let columns = columns.collect::<Result<_, _>>().map_err(unsent)?;
-        let count = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-        let rows = RecordBatch::try_new_with_options(self.schema.clone(), columns, &count).map_err(unsent)?;
+        let rows = record_batch(self.schema.clone(), columns, rows.num_rows()).map_err(unsent)?;
         let (mut pending, mut messages) = (vec![rows.clone()], Vec::new());
         while let Some(part) = pending.pop() {
             let half = part.num_rows() / 2;

@@ -79,9 +79,7 @@ impl Channel {
     }
 
     /// Attaches a sender's stream.
-    ///
-    /// # Errors
-    /// `Fenced` if another process has the channel, since their frames could not be distinguished.
+    /// Fails with `Fenced` if another process has the channel, since their frames could not be distinguished.
     pub(crate) fn link(
         self: &Arc<Self>,
         session: &Arc<Session>,
@@ -141,9 +139,6 @@ impl Channel {
 
 impl Link {
     /// Whether a frame is to be read.
-    ///
-    /// # Errors
-    /// As [`ReceiveState::admit`].
     pub(crate) fn admit(&self, sequence: u64, cost: u64) -> Result<Admission, Failure> {
         self.channel.state.lock().admit(self.number, sequence, cost)
     }

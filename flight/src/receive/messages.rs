@@ -28,9 +28,6 @@ impl Messages {
     /// The next message, or none when the sender has ended the stream.
     ///
     /// Cancel-safe: what has come of a message is kept.
-    ///
-    /// # Errors
-    /// What is wrong with the connection or the message.
     pub(crate) async fn next(&mut self) -> Result<Option<FlightData>, Status> {
         loop {
             if let Some(message) = self.take()? {

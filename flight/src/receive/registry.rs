@@ -71,9 +71,7 @@ impl Registry {
     }
 
     /// Records an incarnation and fails the channels of older ones.
-    ///
-    /// # Errors
-    /// `Fenced` if there is a newer one.
+    /// Fails with `Fenced` if there is a newer one.
     pub(crate) fn raise(&self, pipeline: &PipelineId, to: Incarnation) -> Result<(), Failure> {
         let now_us = self.clock.monotonic_us();
         let old = {
@@ -113,9 +111,7 @@ impl Registry {
     }
 
     /// Makes a channel of this process.
-    ///
-    /// # Errors
-    /// `Fenced` if it is there already, or one of a newer incarnation.
+    /// Fails with `Fenced` if it is there already, or one of a newer incarnation.
     pub(crate) fn add(&self, spec: ChannelSpec, clock: Arc<dyn Clock>) -> Result<Arc<Channel>, Failure> {
         self.raise(&spec.id.pipeline, spec.id.incarnation)?;
         let id = spec.id.clone();

@@ -51,9 +51,7 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// Starts HTTP/2 on `wire`, a connection to `peer` (`host:port`).
-    ///
-    /// # Errors
-    /// `Unavailable` if the handshake fails.
+    /// Fails with `Unavailable` if the handshake fails.
     pub(crate) async fn open(
         wire: Box<dyn Wire>,
         peer: &str,

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result};
+use conveyor_model::{Error, Incarnation, PipelineId, Result};
 use conveyor_proto::v1;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared as SharedFuture};
@@ -90,9 +90,8 @@ struct Way {
 
 impl Way {
     async fn connect(&self, lane: Lane) -> Result<Connection, Error> {
-        let unavailable = |what: &str| {
-            Error::new(Kind::Unavailable, codes::PEER_UNREACHABLE, format!("{}: {what}", self.address))
-        };
+        let unavailable =
+            |what: &str| Error::unavailable(codes::PEER_UNREACHABLE, format!("{}: {what}", self.address));
         let opening = async {
             let wire = self.components.dial.dial(&self.address, lane).await?;
             let opened = Connection::open(wire, &self.address, &self.settings, &self.tasks).await;

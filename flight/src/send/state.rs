@@ -149,9 +149,7 @@ impl SendState {
     }
 
     /// Applies a credit update from the receiver; stale ones are ignored.
-    ///
-    /// # Errors
-    /// If the update is impossible.
+    /// Fails if the update is impossible.
     pub(crate) fn credit(&mut self, credit: &v1::EdgeCredit) -> Result<(), Failure> {
         if self.failure.is_some() {
             return Ok(());

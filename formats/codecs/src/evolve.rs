@@ -9,8 +9,7 @@ use arrow::array::{Array, ArrayRef, AsArray, ListArray, MapArray, RecordBatch, S
 use arrow::compute::take;
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema};
 use arrow::error::ArrowError;
-
-use super::batch;
+use conveyor_model::batch::record_batch;
 
 /// Makes a field's default, as a batch of one row and one column.
 pub(super) type MakeDefault<'a> = Box<dyn Fn() -> Result<RecordBatch, String> + 'a>;
@@ -92,7 +91,7 @@ impl Resolution {
             return Ok(rows);
         }
         let (fields, arrays) = self.fields(rows.schema_ref().fields(), rows.columns(), rows.num_rows())?;
-        batch(&Arc::new(Schema::new(fields)), arrays, rows.num_rows())
+        record_batch(Arc::new(Schema::new(fields)), arrays, rows.num_rows())
     }
 
     fn fields(

@@ -19,10 +19,11 @@ pub mod varint;
 mod write;
 mod writer;
 
-use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
+use arrow::array::RecordBatch;
 use arrow::compute::interleave;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
+use conveyor_model::batch::record_batch;
 use conveyor_model::dropped::Unplanned;
 use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
@@ -99,17 +100,8 @@ impl Decoded {
             )
         };
         let columns = (0..schema.fields().len()).map(column).collect::<Result<_, _>>().map_err(internal)?;
-        Ok((batch(schema, columns, from.len()).map_err(internal)?, from, self.bad))
+        Ok((record_batch(schema.clone(), columns, from.len()).map_err(internal)?, from, self.bad))
     }
-}
-
-/// Builds a batch that may have no columns.
-pub fn batch(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, ArrowError> {
-    RecordBatch::try_new_with_options(
-        schema.clone(),
-        columns,
-        &RecordBatchOptions::new().with_row_count(Some(rows)),
-    )
 }
 
 /// The error for a failure not caused by any single row.

@@ -11,10 +11,10 @@ use arrow::datatypes::{
     ArrowPrimitiveType, DataType, Float32Type, Float64Type, Int32Type, Int64Type, TimeUnit, UInt32Type,
     UInt64Type,
 };
+use conveyor_model::batch::record_batch;
 use conveyor_model::dead_letter::RowError;
 use prost_reflect::Kind;
 
-use super::batch;
 use super::evolve::Definition;
 use super::protobuf_schema::{MessageField, columns};
 use super::writer::Payload;
@@ -46,7 +46,7 @@ pub(super) fn decode(
     let cells: Vec<_> =
         payloads.iter().enumerate().map(|(row, &(_, bytes))| Cell { row, number: 0, bytes }).collect();
     let rows = arrays(members, &cells, cells.len())
-        .and_then(|arrays| Ok(batch(&columns(members), arrays, cells.len())?));
+        .and_then(|arrays| Ok(record_batch(columns(members), arrays, cells.len())?));
     rows.map_err(|why| {
         RowError::new(
             codes::PROTOBUF_BROKEN,

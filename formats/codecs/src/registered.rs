@@ -10,12 +10,13 @@ use conveyor_formats::DecodeOptions;
 use conveyor_formats::columnar::Columns;
 use conveyor_formats::read::ReadRequest;
 use conveyor_model::Result;
+use conveyor_model::batch::record_batch;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::origin::RowIds;
 
 use super::evolve::Resolution;
 use super::writer::{Payload, RecordType, WriterSchema};
-use super::{Decoded, batch, framed};
+use super::{Decoded, framed};
 use crate::codes;
 use crate::config::Format;
 use crate::registry::Registry;
@@ -171,7 +172,7 @@ impl SchemaReader {
             let column: ArrayRef = Arc::new(StructArray::from(rows));
             (planned.clone().with_data_type(column.data_type().clone()), column)
         };
-        batch(&Arc::new(Schema::new(vec![field])), vec![column], count)
+        record_batch(Arc::new(Schema::new(vec![field])), vec![column], count)
     }
 
     /// Decodes all values at once, bisecting on failure.

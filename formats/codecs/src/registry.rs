@@ -7,7 +7,7 @@ use conveyor_connector_sdk::settings::{Setting, Settings};
 use conveyor_connector_sdk::tls::Tls;
 use conveyor_model::connector::FieldKind;
 use conveyor_model::secret::{SecretPlace, SecretRef};
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use futures::FutureExt as _;
 use reqwest::Url;
 use serde::Deserialize;
@@ -338,8 +338,7 @@ impl Registry {
         match status {
             404 if matches!(answer["error_code"].as_u64(), Some(40400..=40499)) => Ok(None),
             // Credentials expire and are renewed.
-            401 | 403 => Err(Error::new(
-                Kind::Unavailable,
+            401 | 403 => Err(Error::unavailable(
                 codes::REGISTRY_DENIED,
                 format!("the schema registry {} denies access", self.place),
             )
@@ -395,8 +394,7 @@ impl Registry {
     }
 
     fn unavailable(&self) -> Error {
-        Error::new(
-            Kind::Unavailable,
+        Error::unavailable(
             codes::REGISTRY_UNREACHABLE,
             format!("the schema registry {} does not answer", self.place),
         )

@@ -88,9 +88,6 @@ impl Shape {
     }
 
     /// Skips one value and returns its approximate decoded size. Stops once that exceeds `most`.
-    ///
-    /// # Errors
-    /// What is wrong with the bytes.
     pub fn walk(&self, bytes: &mut Bytes<'_>, most: u64) -> Result<u64, WalkError> {
         let cost = match &self.kind {
             Kind::Null => 1,

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, NullArray, RecordBatch, RecordBatchOptions};
+use arrow::array::{Array, ArrayRef, NullArray, RecordBatch};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Schema, SchemaRef, TimeUnit};
+use conveyor_model::batch::record_batch;
 use conveyor_model::credit::column_cost;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
@@ -72,8 +73,7 @@ pub fn fit(declared: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch> {
         Ok(column)
     });
     let columns = columns.collect::<Result<Vec<_>>>()?;
-    let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-    RecordBatch::try_new_with_options(declared.clone(), columns, &options)
+    record_batch(declared.clone(), columns, rows.num_rows())
         .map_err(|e| wrong(codes::COLUMN_TYPE, e.to_string(), declared))
 }
 
@@ -136,8 +136,7 @@ pub fn pick(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
         })
     };
     let columns = schema.fields().iter().map(|f| column(f.name())).collect::<Result<Vec<_>>>()?;
-    let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-    RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options).map_err(|e| {
+    record_batch(Arc::clone(schema), columns, rows.num_rows()).map_err(|e| {
         Error::runtime(codes::COLUMN_TYPE, "the rows do not have the declared columns").because(e)
     })
 }

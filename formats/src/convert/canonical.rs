@@ -12,6 +12,7 @@ use arrow::datatypes::{
     DataType, Date32Type, Date64Type, Field, FieldRef, Fields, IntervalMonthDayNano, IntervalUnit, TimeUnit,
 };
 use arrow::error::ArrowError;
+use conveyor_model::text::hex;
 use conveyor_model::types::MEANING;
 
 use super::unions;
@@ -125,9 +126,7 @@ impl Meaning {
 }
 
 /// Converts a file's column to its canonical type. Values that do not fit become null.
-///
-/// # Errors
-/// If Arrow cannot convert the type.
+/// Fails if Arrow cannot convert the type.
 pub(super) fn to_canonical(column: &ArrayRef, field: &Field) -> Result<ArrayRef, ArrowError> {
     let to = canonical_field(field);
     if *column.data_type() == to {
@@ -192,9 +191,7 @@ pub(super) fn to_canonical(column: &ArrayRef, field: &Field) -> Result<ArrayRef,
 }
 
 /// Aligns struct members, at any depth, to those of another type. Missing members are null.
-///
-/// # Errors
-/// If the parts do not form a valid array.
+/// Fails if the parts do not form a valid array.
 pub(super) fn align_members(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
     match (column.data_type(), to) {
         // A file has no other type for a column that is always null.
@@ -271,7 +268,6 @@ fn is_aligned(a: &DataType, b: &DataType) -> bool {
 /// UUIDs in their text form.
 fn uuids(column: &ArrayRef) -> ArrayRef {
     let bytes = column.as_fixed_size_binary();
-    let hex = |bytes: &[u8]| bytes.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"));
     let text = |id: &[u8]| [&id[..4], &id[4..6], &id[6..8], &id[8..10], &id[10..]].map(hex).join("-");
     Arc::new(bytes.iter().map(|id| id.map(text)).collect::<StringViewArray>())
 }

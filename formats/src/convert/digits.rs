@@ -38,9 +38,7 @@ fn exceeds<T: DecimalType>(leaf: &ArrayRef, precision: u8) -> bool {
 
 /// The rows with the widest decimal type in each column that exceeds its own, so that converting it to the planned
 /// type finds the values that do not fit. `None` if no column does.
-///
-/// # Errors
-/// If Arrow cannot convert the type.
+/// Fails if Arrow cannot convert the type.
 pub(crate) fn widened(rows: &RecordBatch) -> Result<Option<RecordBatch>, ArrowError> {
     if !rows.columns().iter().any(overflows) {
         return Ok(None);

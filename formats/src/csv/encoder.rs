@@ -329,8 +329,4 @@ impl crate::Encoder for Encoder {
         self.pen.flush(out);
         Ok(())
     }
-
-    fn buffered(&self) -> usize {
-        0
-    }
 }

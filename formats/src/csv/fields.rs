@@ -36,9 +36,7 @@ impl<'a> Fields<'a> {
     }
 
     /// The next value.
-    ///
-    /// # Errors
-    /// If its quotes are wrong.
+    /// Fails if its quotes are wrong.
     #[inline(always)]
     pub(crate) fn next(&mut self) -> Option<Result<Field, Malformed>> {
         if self.done {

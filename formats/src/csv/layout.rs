@@ -30,9 +30,7 @@ impl Layout {
     }
 
     /// Maps columns by name, falling back on ignoring letter case and surrounding spaces.
-    ///
-    /// # Errors
-    /// `csv-header` for a column that the schema does not know, or if none is known.
+    /// Fails with `csv-header` for a column that the schema does not know, or if none is known.
     pub(super) fn of(names: &[String], schema: &Schema) -> Result<Self> {
         let known: Vec<&str> = schema.fields().iter().map(|f| f.name().as_str()).collect();
         let by_name = crate::places(schema);

@@ -35,9 +35,7 @@ pub(crate) fn values(csv: &CsvOptions, line: &[u8]) -> Option<Vec<(Vec<u8>, bool
 }
 
 /// Column names from the header line; an unnamed column is named by its number.
-///
-/// # Errors
-/// `BadInput` if the header is not UTF-8, its quotes are wrong, or two columns have the same name.
+/// Fails with `BadInput` if the header is not UTF-8, its quotes are wrong, or two columns have the same name.
 pub(crate) fn header_names(csv: &CsvOptions, line: &[u8]) -> Result<Vec<String>> {
     let broken = |why: String| {
         Error::bad_input(codes::CSV_HEADER, why).help(
@@ -195,9 +193,7 @@ impl Column {
 }
 
 /// The schema of CSV.
-///
-/// # Errors
-/// If the header is missing or invalid, or a declared column does not exist.
+/// Fails if the header is missing or invalid, or a declared column does not exist.
 pub(crate) fn csv(
     csv: &CsvOptions,
     sample: &[u8],

@@ -14,9 +14,7 @@ use crate::text::number::{NOT_FINITE, float, whole as whole_number};
 use crate::text::write::shown;
 
 /// The schema of NDJSON: the union of the keys, in the order in which they were first seen.
-///
-/// # Errors
-/// If there is no record to learn from and nothing is declared.
+/// Fails if there is no record to learn from and nothing is declared.
 pub(crate) fn ndjson(sample: &[u8], complete: bool, declared: &[FieldRef]) -> Result<Inferred> {
     let mut members = Members::default();
     let (mut records, mut skipped, mut deep) = (0, 0, None);

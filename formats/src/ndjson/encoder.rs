@@ -88,10 +88,6 @@ impl crate::Encoder for Encoder {
     fn finish(&mut self, _out: &mut Vec<u8>) -> Result<()> {
         Ok(())
     }
-
-    fn buffered(&self) -> usize {
-        0
-    }
 }
 
 /// Encodes one row as an object that our decoder accepts, even if others do not; `None` if impossible.

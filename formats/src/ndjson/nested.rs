@@ -40,9 +40,6 @@ fn entry_fields(entries: &FieldRef) -> Option<(&FieldRef, &FieldRef)> {
 }
 
 /// Parses the value of a nested column and makes sure that it fits.
-///
-/// # Errors
-/// Why it does not.
 pub(super) fn value(slot: &Slot, token: &[u8]) -> Result<Json, RowError> {
     let name = &slot.name;
     let value = Json::parse(token)
@@ -107,9 +104,6 @@ pub(crate) fn unplanned_members(slot: &Slot, values: &[Option<Json>]) -> u64 {
 }
 
 /// Parses a nested column's value from text: JSON, or base64 for binary.
-///
-/// # Errors
-/// Why it does not fit.
 pub(crate) fn value_in_text(slot: &Slot, text: &[u8]) -> Result<Json, RowError> {
     if !slot.data_type.is_binary() {
         return value(slot, text);
@@ -192,9 +186,7 @@ fn leaf<'a>(data_type: &DataType, value: &'a Json) -> Option<(Cell, Cow<'a, str>
 }
 
 /// The array of values, all of which fit.
-///
-/// # Errors
-/// If the type is one that [`readable`] rejects.
+/// Fails if the type is one that [`readable`] rejects.
 pub(crate) fn nested_array(data_type: &DataType, values: &[Option<&Json>]) -> Result<ArrayRef> {
     let present = |v: &Option<&Json>| !matches!(v, None | Some(Json::Null));
     let nulls = || Some(NullBuffer::from_iter(values.iter().map(present))).filter(|n| n.null_count() > 0);

@@ -46,9 +46,6 @@ pub(crate) struct JsonField<'a> {
 
 impl Json {
     /// Parses a whole text as one value.
-    ///
-    /// # Errors
-    /// Why it is invalid.
     pub(crate) fn parse(text: &[u8]) -> Result<Self, ParseError> {
         let (value, end) = read(text, gap(text, 0), 0)?;
         match gap(text, end) {

@@ -146,9 +146,7 @@ fn unwritable(data_type: &DataType) -> Error {
 
 impl Value {
     /// Values of a column.
-    ///
-    /// # Errors
-    /// If its type is not [`writable`].
+    /// Fails if its type is not [`writable`].
     pub(crate) fn new(array: &ArrayRef) -> Result<Self> {
         let data_type = array.data_type();
         if let Some(to) = canonical(data_type) {
@@ -218,9 +216,7 @@ impl Value {
     }
 
     /// Writes the value of a row.
-    ///
-    /// # Errors
-    /// If JSON cannot represent it.
+    /// Fails if JSON cannot represent it.
     #[inline(always)]
     pub(crate) fn write(&self, row: usize, pen: &mut TextWriter) -> Result<(), EncodeError> {
         if let Some(nulls) = &self.nulls

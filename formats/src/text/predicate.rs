@@ -106,9 +106,7 @@ impl Test {
 
 impl ColumnFilter {
     /// Adds a condition on a column of this kind.
-    ///
-    /// # Errors
-    /// If it compares the column with a constant of another type.
+    /// Fails if it compares the column with a constant of another type.
     pub(crate) fn add(&mut self, condition: &Condition, kind: Kind) -> Result<()> {
         self.0.push(match condition {
             Condition::Compare { column, op, value } => {

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{DataType, Schema, SchemaRef};
 use bytes::Bytes;
+use conveyor_model::batch::record_batch;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::dropped::{Required, Unplanned};
 use conveyor_model::{Error, Result};
@@ -89,9 +89,7 @@ fn unknown_column(name: &str, schema: &Schema) -> Error {
 
 impl Records {
     /// Finds the wanted columns in the full schema.
-    ///
-    /// # Errors
-    /// `BadInput` if one is not there, or a condition does not fit its type.
+    /// Fails with `BadInput` if one is not there, or a condition does not fit its type.
     pub(crate) fn new(options: &DecodeOptions) -> Result<Self> {
         let full = &options.full_schema;
         let (places, warner) = (places(full), UnplannedWarner::of(full));
@@ -257,11 +255,9 @@ impl Records {
             }
         }
         let columns: Result<Vec<_>> = self.columns.iter_mut().map(|(_, c)| c.finish()).collect();
-        let options = RecordBatchOptions::new().with_row_count(Some(self.at.len()));
-        let rows =
-            RecordBatch::try_new_with_options(self.schema.clone(), columns?, &options).map_err(|error| {
-                Error::runtime(codes::DECODE_BATCH, "the decoded columns do not form a batch").because(error)
-            })?;
+        let rows = record_batch(self.schema.clone(), columns?, self.at.len()).map_err(|error| {
+            Error::runtime(codes::DECODE_BATCH, "the decoded columns do not form a batch").because(error)
+        })?;
         self.rejected_bytes = 0;
         Ok(Decoded {
             rows,

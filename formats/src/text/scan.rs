@@ -127,9 +127,7 @@ pub(crate) const MAX_DEPTH: usize = conveyor_model::nested::MAX_LEVELS;
 
 /// The end of the JSON value at `at`. Only its outline is checked: brackets are counted, strings are skipped,
 /// and other bytes are not validated.
-///
-/// # Errors
-/// If it does not end on its line, or nests too deep.
+/// Fails if it does not end on its line, or nests too deep.
 pub(crate) fn value_end(text: &[u8], at: usize) -> Result<usize, SkipError> {
     match byte(text, at) {
         b'"' => string_end(text, at + 1).map(|s| s.at + 1).map_err(SkipError::Syntax),

@@ -1,6 +1,7 @@
 //! Parses and formats dates and timestamps (RFC 3339, UTC).
 
 use arrow::datatypes::TimeUnit;
+use conveyor_model::types::per_second;
 
 use super::write::TextWriter;
 
@@ -149,12 +150,7 @@ pub(crate) fn in_unit((seconds, nanos): Instant, unit: TimeUnit) -> Option<i64> 
 /// The inverse of [`in_unit`].
 #[inline(always)]
 pub(crate) fn from_unit(value: i64, unit: TimeUnit) -> Instant {
-    let per_second = match unit {
-        TimeUnit::Second => 1,
-        TimeUnit::Millisecond => 1_000,
-        TimeUnit::Microsecond => 1_000_000,
-        TimeUnit::Nanosecond => 1_000_000_000,
-    };
+    let per_second = per_second(unit);
     let nanos = value.rem_euclid(per_second) * (1_000_000_000 / per_second);
     (value.div_euclid(per_second), nanos as u32)
 }

@@ -7,6 +7,7 @@ use conveyor_model::dropped::{Omitted, Required};
 use conveyor_model::log::{Phase, PipelineState, What};
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{Forget, NodeInput, Plan};
+use conveyor_model::text::hex;
 use conveyor_model::{Error, Result};
 use conveyor_planner::PlanDiff;
 use conveyor_store::Store;
@@ -202,7 +203,7 @@ fn requires_other_values(old: &Plan, new: &Plan, registry: &Registry) -> bool {
 /// If the plan cannot be written as JSON.
 pub fn fingerprint(plan: &Plan) -> Result<String> {
     let digest = Sha256::digest(without_forget(plan)?.to_string());
-    Ok(digest.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex(&digest))
 }
 
 /// A plan's stored form, without its list of discarded state, and without [`Omitted`]: plans of

@@ -16,7 +16,7 @@ use conveyor_store::Store;
 use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::targets::{Targets, sinks};
+use crate::targets::Targets;
 use crate::{codes, instances};
 
 /// Timeout for reading the other pipelines' plans, and again for asking the targets.
@@ -89,7 +89,7 @@ async fn find(
         });
     }
     let end = Instant::now() + WITHIN;
-    for (node, sink) in sinks(plan) {
+    for (node, sink) in plan.sinks() {
         let Some(connector) = targets.registry.sinks.get(sink.connector.as_str()) else { continue };
         let Some(place) = destination(connector.as_ref(), sink) else { continue };
         let mut others = same_route(targets.registry, &outline, sink, &earlier);
@@ -105,7 +105,8 @@ async fn find(
             }
         }
         // Under the same two names, the sink finds the ledger and refuses the target.
-        others.retain(|(other, theirs)| other != id || sinks(plan).all(|(_, ours)| ours.name != theirs.name));
+        others
+            .retain(|(other, theirs)| other != id || plan.sinks().all(|(_, ours)| ours.name != theirs.name));
         let appends = connector.write_mode(&sink.config, sink.delivery) != WriteMode::Upsert;
         let is_one_object = product.is_some_and(|product| product.only);
         for (other, theirs) in others {
@@ -230,7 +231,7 @@ fn same_route(
         if Outline::of(other, registry).inputs.is_disjoint(&ours.inputs) {
             continue;
         }
-        for (_, theirs) in sinks(other).filter(|(_, theirs)| registry.same_target(theirs, sink)) {
+        for (_, theirs) in other.sinks().filter(|(_, theirs)| registry.same_target(theirs, sink)) {
             let (name, delivery) = (theirs.name.clone(), theirs.delivery);
             found.push((id.clone(), SinkPlan { name, delivery, ..sink.clone() }));
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use conveyor_epoch::reset::{check_replace, one_time_source};
 use conveyor_model::connector::Registry;
 use conveyor_model::log::PipelineState;
-use conveyor_model::plan::{Node, NodeOutput, Plan, SinkPlan};
+use conveyor_model::plan::{Node, Plan, SinkPlan};
 use conveyor_model::sink::{Committer, Holdings, NoStaging, SinkContext};
 use conveyor_model::{Clock, Epoch, Error, Kind, PipelineId, Result};
 
@@ -67,7 +67,7 @@ impl Targets<'_> {
     /// If a ledger cannot be read, or a target does not take this sink.
     pub async fn ahead(&self, plan: &Plan, state: &PipelineState) -> Result<Option<Ahead>> {
         let newest = state.newest_published();
-        for (node, sink) in sinks(plan) {
+        for (node, sink) in plan.sinks() {
             let mut committer = self.open(plan, (node, sink), state).await?;
             let ledger = committer.ledger().await.map_err(|e| e.at(&sink.name))?;
             if let Some(epoch) = ledger.filter(|epoch| Some(*epoch) > newest) {
@@ -98,7 +98,7 @@ impl Targets<'_> {
             Ok(Some(Ahead { sink, epoch, place, start_over })) => {
                 let ours = after.forgotten.map_or("none".to_owned(), |epoch| epoch.to_string());
                 let why = format!("the target's ledger is at epoch {epoch}, but this pipeline is at {ours}");
-                let error = Error::new(Kind::Fenced, codes::LEDGER_AHEAD, why).at(sink).help(format!(
+                let error = Error::fenced(codes::LEDGER_AHEAD, why).at(sink).help(format!(
                     "nothing was reset: another data directory or cluster has written there. To write all rows again, {start_over}"
                 ));
                 Err(match place {
@@ -120,12 +120,12 @@ impl Targets<'_> {
     /// # Errors
     /// `target-taken`.
     pub async fn take_replay(&self, plan: &Plan, state: &PipelineState) -> Result<()> {
-        for (node, sink) in sinks(plan) {
+        for (node, sink) in plan.sinks() {
             let Ok(mut committer) = self.open(plan, (node, sink), state).await else { continue };
             let is_foreign = committer.owner().await.ok().flatten().is_some_and(|life| life != state.life);
             if is_foreign || committer.ledger().await.is_ok_and(|epoch| epoch > state.newest_published()) {
                 let why = "another data directory, or a newer copy of this one, has written to the target";
-                return Err(Error::new(Kind::Fenced, codes::TARGET_TAKEN, why)
+                return Err(Error::fenced(codes::TARGET_TAKEN, why)
                     .at(&sink.name)
                     .help("nothing was replayed: use the data directory that writes there, or give the sink another target"));
             }
@@ -137,7 +137,7 @@ impl Targets<'_> {
     /// ledger or are unreachable are omitted.
     pub async fn ledgers(&self, plan: &Plan, state: &PipelineState) -> Vec<(String, Epoch, Option<String>)> {
         let mut all = Vec::new();
-        for (node, sink) in sinks(plan) {
+        for (node, sink) in plan.sinks() {
             let Ok(mut committer) = self.open(plan, (node, sink), state).await else { continue };
             if let Ok(Some(epoch)) = committer.ledger().await {
                 all.push((node.name.clone(), epoch, committer.place()));
@@ -150,7 +150,7 @@ impl Targets<'_> {
     /// are unreachable are omitted.
     pub async fn holdings(&self, plan: &Plan, state: &PipelineState) -> Vec<(String, Holdings)> {
         let mut all = Vec::new();
-        for (node, sink) in sinks(plan) {
+        for (node, sink) in plan.sinks() {
             let asked = async {
                 let mut committer = self.open(plan, (node, sink), state).await?;
                 committer.holdings().await
@@ -194,13 +194,6 @@ impl Targets<'_> {
         }
         all
     }
-}
-
-pub(crate) fn sinks(plan: &Plan) -> impl Iterator<Item = (&Node, &SinkPlan)> {
-    plan.nodes.iter().filter_map(|node| match &node.output {
-        NodeOutput::Sink(sink) => Some((node, sink.as_ref())),
-        NodeOutput::Edges => None,
-    })
 }
 
 /// The warning for a target that keeps its rows, which a reset would duplicate.

@@ -27,6 +27,7 @@ use crate::concat::concat_views;
 use crate::error::ExprError;
 use crate::growth::{self, GROWING};
 use crate::size::Sizes;
+use crate::udf;
 
 /// Maximum bytes of one function result.
 pub(crate) const MAX_VALUE: u64 = 8 << 20;
@@ -150,9 +151,7 @@ impl Bounded {
 }
 
 impl ScalarUDFImpl for Bounded {
-    fn name(&self) -> &str {
-        self.inner.name()
-    }
+    udf::typed_like!(inner);
 
     fn schema_name(&self, args: &[Logical]) -> Result<String> {
         self.inner.schema_name(args)
@@ -162,20 +161,8 @@ impl ScalarUDFImpl for Bounded {
         self.inner.signature()
     }
 
-    fn return_type(&self, arguments: &[DataType]) -> Result<DataType> {
-        self.inner.return_type(arguments)
-    }
-
-    fn return_field_from_args(&self, arguments: ReturnFieldArgs) -> Result<FieldRef> {
-        self.inner.return_field_from_args(arguments)
-    }
-
     fn is_strict(&self) -> bool {
         self.inner.is_strict()
-    }
-
-    fn coerce_types(&self, arguments: &[DataType]) -> Result<Vec<DataType>> {
-        self.inner.coerce_types(arguments)
     }
 
     fn simplify(&self, args: Vec<Logical>, _info: &SimplifyContext) -> Result<ExprSimplifyResult> {
@@ -231,11 +218,7 @@ impl ScalarUDFImpl for Concatenate {
         let joined = BinaryExpr::new(column(0), Operator::StringConcat, column(1))
             .evaluate(&RecordBatch::try_new(schema, columns)?)?
             .into_array(rows)?;
-        Ok(if constant {
-            ColumnarValue::Scalar(datafusion_common::ScalarValue::try_from_array(&joined, 0)?)
-        } else {
-            ColumnarValue::Array(joined)
-        })
+        udf::result(joined, constant)
     }
 }
 

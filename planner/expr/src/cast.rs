@@ -7,6 +7,7 @@ use arrow::compute::can_cast_types;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use arrow_schema::{DataType, Field, Schema, TimeUnit};
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::text::truncated;
 use datafusion_physical_expr::PhysicalExpr;
 use datafusion_physical_expr::expressions::{CastExpr, Column};
 
@@ -62,7 +63,7 @@ pub(crate) fn lost(from: &ArrayRef, values: ArrayRef, column: Option<&Arc<str>>)
             continue;
         }
         let shown = match &formatter {
-            Ok(formatter) => short(&formatter.value(row).try_to_string().unwrap_or_default()),
+            Ok(formatter) => truncated(&formatter.value(row).try_to_string().unwrap_or_default(), SHOWN),
             Err(_) => String::new(),
         };
         let error = RowError::new(codes::CAST_FAILED, format!("'{shown}' is not a valid {to}"));
@@ -70,13 +71,6 @@ pub(crate) fn lost(from: &ArrayRef, values: ArrayRef, column: Option<&Arc<str>>)
         failures.push((row, RowError { column: column.cloned(), ..error }));
     }
     Checked { values, failures }
-}
-
-fn short(text: &str) -> String {
-    match text.char_indices().nth(SHOWN) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
-    }
 }
 
 /// A type's name in messages.

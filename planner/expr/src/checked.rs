@@ -7,11 +7,10 @@
 
 use std::sync::Arc;
 
-use arrow::array::{
-    Array, ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array, new_null_array,
-};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, UInt32Array, new_null_array};
 use arrow::compute::{and_kleene, concat, or_kleene, take, take_record_batch};
 use arrow_schema::{DataType, Field, Schema, SchemaRef};
+use conveyor_model::batch::record_batch;
 use conveyor_model::dead_letter::RowError;
 use datafusion_expr::Operator;
 use datafusion_physical_expr::expressions::{
@@ -202,8 +201,7 @@ impl Call {
             arrays.push(checked.values);
             failures = merge(failures, checked.failures);
         }
-        let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-        let arguments = RecordBatch::try_new_with_options(Arc::clone(&self.schema), arrays, &options)
+        let arguments = record_batch(Arc::clone(&self.schema), arrays, rows.num_rows())
             .expect("arguments have the types that the call was made for");
         if failures.is_empty() {
             return self.apply(&arguments);

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow_schema::{DataType, SchemaRef, TimeUnit};
+use conveyor_model::batch::record_batch;
 use conveyor_model::types::type_name;
 use datafusion_common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion_common::{Column, DFSchema, DataFusionError, ExprSchema, ScalarValue};
@@ -240,8 +240,7 @@ fn fold_integers(logical: Logical) -> Result<Logical, DataFusionError> {
         }
         let context = PhysicalPlanningContext::default();
         let physical = create_physical_expr(&node, &no_columns, &ExecutionProps::new(), &context)?;
-        let one_row = RecordBatchOptions::new().with_row_count(Some(1));
-        let one_row = RecordBatch::try_new_with_options(Arc::clone(&empty), Vec::new(), &one_row)?;
+        let one_row = record_batch(Arc::clone(&empty), Vec::new(), 1)?;
         let value = overflow_fails(physical, &empty)?.evaluate(&one_row)?.into_array(1)?;
         Ok(Transformed::yes(lit(ScalarValue::try_from_array(&value, 0)?)))
     };

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
-use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
+use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::concat;
 use arrow_schema::{DataType, SchemaRef};
+use conveyor_model::batch::record_batch;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::predicate::Predicate;
 use datafusion_common::tree_node::{TreeNode as _, TreeNodeRecursion};
@@ -217,8 +218,7 @@ impl Expr {
             return Err(TooMuch);
         }
         let columns = compiled.indices.iter().map(|&i| Arc::clone(rows.column(i))).collect();
-        let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-        let used = RecordBatch::try_new_with_options(Arc::clone(&compiled.schema), columns, &options)
+        let used = record_batch(Arc::clone(&compiled.schema), columns, rows.num_rows())
             .expect("the batch has the schema that the expression was compiled against");
         bounded::begin(rows.num_rows());
         match run(&compiled.physical, &used, &compiled.data_type) {

@@ -48,6 +48,7 @@ mod size;
 #[cfg(test)]
 mod tests;
 mod times;
+mod udf;
 mod workarounds;
 mod zones;
 

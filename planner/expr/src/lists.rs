@@ -1,5 +1,6 @@
 //! Workarounds for functions of two lists whose result for a row would depend on the rest of the batch.
 
+use crate::udf;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray};
@@ -27,24 +28,10 @@ pub(crate) fn by_row(mut node: Logical) -> Logical {
 struct ByRow(Arc<ScalarUDF>);
 
 impl ScalarUDFImpl for ByRow {
-    fn name(&self) -> &str {
-        self.0.name()
-    }
+    udf::typed_like!(0);
 
     fn signature(&self) -> &Signature {
         self.0.signature()
-    }
-
-    fn coerce_types(&self, arguments: &[DataType]) -> Result<Vec<DataType>> {
-        self.0.coerce_types(arguments)
-    }
-
-    fn return_type(&self, arguments: &[DataType]) -> Result<DataType> {
-        self.0.return_type(arguments)
-    }
-
-    fn return_field_from_args(&self, arguments: ReturnFieldArgs) -> Result<FieldRef> {
-        self.0.return_field_from_args(arguments)
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {

@@ -8,7 +8,7 @@ use arrow::buffer::BooleanBuffer;
 use arrow::compute::{CastOptions, cast, cast_with_options, nullif};
 use arrow::datatypes::{Decimal128Type, Float64Type};
 use arrow_schema::{ArrowError, DataType, Field, FieldRef};
-use datafusion_common::{Result, ScalarValue};
+use datafusion_common::Result;
 use datafusion_expr::{
     ColumnarValue, Expr as Logical, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
@@ -16,6 +16,7 @@ use datafusion_expr::{
 use datafusion_physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 
 use crate::functions::CONFIG;
+use crate::udf;
 
 /// A cast to a float type or a time of day. What does not fit is null if it is safe, and an error if not.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -130,11 +131,6 @@ impl ScalarUDFImpl for ExactCast {
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        Ok(match &call.args[0] {
-            ColumnarValue::Array(values) => ColumnarValue::Array(self.convert(values)?),
-            ColumnarValue::Scalar(value) => {
-                ColumnarValue::Scalar(ScalarValue::try_from_array(&self.convert(&value.to_array()?)?, 0)?)
-            }
-        })
+        udf::unary(&call.args[0], |values| self.convert(values))
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! See [`conveyor_model::floats`] for why the underlying engine does not do this by itself.
 
+use crate::udf;
 use std::sync::{Arc, LazyLock};
 
 use arrow::array::{ArrayRef, BooleanArray};
@@ -10,7 +11,7 @@ use arrow::compute::kernels::zip::zip;
 use arrow::compute::{is_not_null, is_null, nullif};
 use arrow_schema::{DataType, Field, FieldRef};
 use conveyor_model::floats;
-use datafusion_common::{Result, ScalarValue};
+use datafusion_common::Result;
 use datafusion_expr::{
     ColumnarValue, Expr as Logical, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
@@ -63,13 +64,7 @@ impl ScalarUDFImpl for Canonical {
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        Ok(match &call.args[0] {
-            ColumnarValue::Array(values) => ColumnarValue::Array(floats::canonical(values)),
-            ColumnarValue::Scalar(value) => {
-                let value = floats::canonical(&value.to_array()?);
-                ColumnarValue::Scalar(ScalarValue::try_from_array(&value, 0)?)
-            }
-        })
+        udf::unary(&call.args[0], |values| Ok(floats::canonical(values)))
     }
 }
 
@@ -117,24 +112,10 @@ impl Choice {
 }
 
 impl ScalarUDFImpl for Choice {
-    fn name(&self) -> &str {
-        self.inner.name()
-    }
+    udf::typed_like!(inner);
 
     fn signature(&self) -> &Signature {
         self.inner.signature()
-    }
-
-    fn return_type(&self, arguments: &[DataType]) -> Result<DataType> {
-        self.inner.return_type(arguments)
-    }
-
-    fn return_field_from_args(&self, arguments: ReturnFieldArgs) -> Result<FieldRef> {
-        self.inner.return_field_from_args(arguments)
-    }
-
-    fn coerce_types(&self, arguments: &[DataType]) -> Result<Vec<DataType>> {
-        self.inner.coerce_types(arguments)
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
@@ -143,10 +124,6 @@ impl ScalarUDFImpl for Choice {
         let mut columns = call.args.into_iter().map(|arg| arg.into_array(rows));
         let first = columns.next().expect("planning has counted the arguments")?;
         let chosen = columns.try_fold(first, |best, next| self.choose(&best, &next?))?;
-        Ok(if constant {
-            ColumnarValue::Scalar(ScalarValue::try_from_array(&chosen, 0)?)
-        } else {
-            ColumnarValue::Array(chosen)
-        })
+        udf::result(chosen, constant)
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use arrow::array::RecordBatch;
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_model::batch::BATCH_ROWS;
-use conveyor_model::{Error, Kind, credit};
+use conveyor_model::{Error, credit};
 use datafusion::catalog::streaming::StreamingTable;
 use datafusion::common::DataFusionError;
 use datafusion::execution::context::SQLOptions;
@@ -127,7 +127,7 @@ fn running(error: DataFusionError, memory: usize) -> Error {
         DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => running(*inner, memory),
         other if matches!(other.find_root(), DataFusionError::ResourcesExhausted(_)) => {
             let why = format!("the query exceeds its memory limit of {} MiB", memory >> 20);
-            Error::new(Kind::Exhausted, codes::MEMORY_EXHAUSTED, why)
+            Error::exhausted(codes::MEMORY_EXHAUSTED, why)
                 .because(other)
                 .help("select fewer columns, or add a condition or a LIMIT")
         }

@@ -5,9 +5,10 @@ mod grouped;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt32Array};
 use arrow::compute::{filter_record_batch, take};
 use arrow_schema::{DataType, Field, FieldRef, Schema, SchemaRef};
+use conveyor_model::batch::record_batch;
 use conveyor_model::credit::column_cost;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::types::type_name;
@@ -163,8 +164,7 @@ impl Select {
             }
             state.explode(place, &mut columns)?;
         }
-        let options = RecordBatchOptions::new().with_row_count(Some(state.from.len()));
-        let rows = RecordBatch::try_new_with_options(self.schema(), columns, &options).map_err(internal)?;
+        let rows = record_batch(self.schema(), columns, state.from.len()).map_err(internal)?;
         let State { from, failures, filtered, .. } = state;
         Ok(Some(Selected { rows, from: from.into(), failures, filtered }))
     }
@@ -394,12 +394,8 @@ fn refused(what: &str) -> ExprError {
 }
 
 fn too_many() -> conveyor_model::Error {
-    conveyor_model::Error::new(
-        conveyor_model::Kind::Exhausted,
-        codes::TOO_MANY_ROWS,
-        "a batch would have 2^32 rows or more",
-    )
-    .help("make batches or lists smaller")
+    conveyor_model::Error::exhausted(codes::TOO_MANY_ROWS, "a batch would have 2^32 rows or more")
+        .help("make batches or lists smaller")
 }
 
 fn internal(error: arrow_schema::ArrowError) -> conveyor_model::Error {

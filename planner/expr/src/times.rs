@@ -3,12 +3,14 @@
 //! DataFusion treats `TIMESTAMP` as nanoseconds, which cover only 1677 to 2262, and fails on local times that
 //! are ambiguous or skipped.
 
+use crate::udf;
 use std::sync::{Arc, LazyLock};
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array};
 use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::Int64Type;
 use arrow_schema::{DataType, Field, FieldRef, TimeUnit};
+use conveyor_model::types::per_second;
 use datafusion_common::{DFSchema, Result, ScalarValue};
 use datafusion_expr::expr::ScalarFunction;
 use datafusion_expr::planner::TypePlanner;
@@ -209,14 +211,7 @@ impl ScalarUDFImpl for Local {
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let convert =
-            |times: &ArrayRef| -> Result<ArrayRef> { Ok(cast(&self.convert(times)?, &self.label)?) };
-        Ok(match &call.args[0] {
-            ColumnarValue::Array(times) => ColumnarValue::Array(convert(times)?),
-            ColumnarValue::Scalar(time) => {
-                ColumnarValue::Scalar(ScalarValue::try_from_array(&convert(&time.to_array()?)?, 0)?)
-            }
-        })
+        udf::unary(&call.args[0], |times| Ok(cast(&self.convert(times)?, &self.label)?))
     }
 }
 
@@ -261,24 +256,10 @@ impl Cyclic {
 }
 
 impl ScalarUDFImpl for Cyclic {
-    fn name(&self) -> &str {
-        self.inner.name()
-    }
+    udf::typed_like!(inner);
 
     fn signature(&self) -> &Signature {
         &self.signature
-    }
-
-    fn return_type(&self, arguments: &[DataType]) -> Result<DataType> {
-        self.inner.return_type(arguments)
-    }
-
-    fn return_field_from_args(&self, arguments: ReturnFieldArgs) -> Result<FieldRef> {
-        self.inner.return_field_from_args(arguments)
-    }
-
-    fn coerce_types(&self, arguments: &[DataType]) -> Result<Vec<DataType>> {
-        self.inner.coerce_types(arguments)
     }
 
     fn invoke_with_args(&self, mut call: ScalarFunctionArgs) -> Result<ColumnarValue> {
@@ -309,19 +290,6 @@ impl ScalarUDFImpl for Cyclic {
         call.args[1] = ColumnarValue::Array(moved(&times, -1)?);
         call.number_rows = rows;
         let made = moved(&self.inner.invoke_with_args(call)?.into_array(rows)?, 1)?;
-        Ok(if constant {
-            ColumnarValue::Scalar(ScalarValue::try_from_array(&made, 0)?)
-        } else {
-            ColumnarValue::Array(made)
-        })
-    }
-}
-
-fn per_second(unit: TimeUnit) -> i64 {
-    match unit {
-        TimeUnit::Second => 1,
-        TimeUnit::Millisecond => 1_000,
-        TimeUnit::Microsecond => 1_000_000,
-        TimeUnit::Nanosecond => 1_000_000_000,
+        udf::result(made, constant)
     }
 }

@@ -161,10 +161,7 @@ impl From<ExprError> for conveyor_model::Error {
             None => error.message,
         };
         let made = conveyor_model::Error::bad_input(error.code, message);
-        match error.help {
-            Some(help) => made.help(help),
-            None => made,
-        }
+        made.maybe_help(error.help)
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use conveyor_proto::{decode, encode, v1};
 
 use super::{ReplicatedLog, wal};
@@ -29,9 +29,6 @@ pub struct Identity {
 
 impl ReplicatedLog {
     /// The identity in a data directory, if it has one.
-    ///
-    /// # Errors
-    /// As [`ReplicatedLog::has_node`].
     pub fn identity_in(dir: &Path) -> Result<Option<Identity>> {
         if dir.exists() { read(&RealDisk, dir).map_err(error::of_node) } else { Ok(None) }
     }
@@ -93,7 +90,7 @@ pub(crate) fn refuse_replicated(disk: &dyn Disk, dir: &Path) -> Result<()> {
 }
 
 fn wrong_use(dir: &Path, why: &str) -> Error {
-    Error::new(Kind::BadInput, codes::DATA_DIR_IN_OTHER_USE, format!("the data directory {why}"))
+    Error::bad_input(codes::DATA_DIR_IN_OTHER_USE, format!("the data directory {why}"))
         .in_split(dir.display())
         .help("give this process its own data directory")
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use conveyor_proto::v1;
 use conveyor_proto::v1::raft_request::Body as Request;
 use conveyor_proto::v1::raft_response::Body as Response;
@@ -128,15 +128,16 @@ impl ReplicatedLog {
         if knows.is_some_and(|knows| knows < level) {
             let why =
                 format!("node {} runs an older version, which cannot read this cluster's log", member.id);
-            return Err(Error::new(Kind::Fenced, codes::NODE_TOO_OLD, why)
-                .help("upgrade it to the version of the others"));
+            return Err(
+                Error::fenced(codes::NODE_TOO_OLD, why).help("upgrade it to the version of the others")
+            );
         }
         // A stale read is safe: while a membership change is unapplied, further changes are rejected anyway.
         let known = self.machine.applied().read().ever.get(&member.id).cloned();
         if known.is_some_and(|known| known.disk != disk) {
             let why =
                 format!("node id {} belongs to another data directory, which is or was a member", member.id);
-            return Err(Error::new(Kind::Fenced, codes::NODE_ID_KNOWN, why)
+            return Err(Error::fenced(codes::NODE_ID_KNOWN, why)
                 .help("remove that member if it is one, start a router with an empty data directory and an id that was never used, and add that"));
         }
         let peer = Peer { address: member.address.clone(), disk };
@@ -160,9 +161,6 @@ impl ReplicatedLog {
     }
 
     /// Removes a member, voter or learner. Its id is not given to another data directory again.
-    ///
-    /// # Errors
-    /// As [`ReplicatedLog::promote`].
     pub async fn remove(&self, id: u64) -> Result<()> {
         self.check(Change::Remove(id)).await?;
         let membership = self.raft.metrics().borrow().membership_config.clone();
@@ -278,11 +276,7 @@ impl ReplicatedLog {
     fn change_failed(&self, cause: ChangeError) -> Error {
         match cause {
             RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => {
-                let error = Error::new(
-                    Kind::Unavailable,
-                    codes::NOT_LEADER,
-                    "this node is not the leader of the log",
-                );
+                let error = Error::unavailable(codes::NOT_LEADER, "this node is not the leader of the log");
                 match (to.leader_id, to.leader_node) {
                     (Some(id), Some(peer)) => {
                         error.help(format!("ask the leader: node {id} at {}", peer.address))

@@ -34,7 +34,7 @@ use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use conveyor_model::log::{Command, Log, Outcome, PipelineState};
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use conveyor_proto::v1::raft_request::Body as Request;
 use conveyor_proto::v1::raft_response::Body as Response;
 use conveyor_proto::{encode_command, v1};
@@ -223,7 +223,7 @@ impl ReplicatedLog {
         }
         let why =
             "the data directory was deleted while the router was running: what it acknowledges would be lost";
-        Err(Error::new(Kind::Corrupt, codes::DATA_DIR_GONE, why).help(error::REPLACE_NODE))
+        Err(Error::corrupt(codes::DATA_DIR_GONE, why).help(error::REPLACE_NODE))
     }
 
     /// Stops the node and releases its data directory. Acknowledged entries remain durable.
@@ -344,11 +344,9 @@ impl ReplicatedLog {
         match timeout_at(deadline, applied).await {
             Ok(Ok(_)) => Ok(true),
             Ok(Err(_)) => Err(stopped()),
-            Err(_) => Err(Error::new(
-                Kind::Unavailable,
-                codes::LOG_BEHIND,
-                "this node has not caught up with the leader",
-            )),
+            Err(_) => {
+                Err(Error::unavailable(codes::LOG_BEHIND, "this node has not caught up with the leader"))
+            }
         }
     }
 
@@ -467,11 +465,11 @@ fn stopped() -> Error {
 
 fn unanswered() -> Error {
     let why = "no answer in time; the command may or may not have been applied";
-    Error::new(Kind::Unavailable, codes::LOG_UNANSWERED, why).help("read the state before trying again")
+    Error::unavailable(codes::LOG_UNANSWERED, why).help("read the state before trying again")
 }
 
 fn no_leader() -> Error {
-    Error::new(Kind::Unavailable, codes::NO_LEADER, "the log has no leader that a majority follows")
+    Error::unavailable(codes::NO_LEADER, "the log has no leader that a majority follows")
         .help("check that a majority of the voters are running and can reach each other")
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 
 use crate::codes;
 
@@ -52,7 +52,7 @@ pub fn check_change(members: &[Standing], change: Change) -> Result<()> {
     }
     if after.is_empty() {
         let why = format!("router {id} is the only voter: it cannot be removed");
-        return Err(Error::new(Kind::Fenced, codes::LAST_VOTER, why).help("add another one first"));
+        return Err(Error::fenced(codes::LAST_VOTER, why).help("add another one first"));
     }
     let majority = |voters: &BTreeSet<u64>| 2 * voters.intersection(&answer).count() > voters.len();
     if majority(&before) && majority(&after) {
@@ -63,7 +63,7 @@ pub fn check_change(members: &[Standing], change: Change) -> Result<()> {
         named(after.iter()),
         named(after.intersection(&answer)),
     );
-    Err(Error::new(Kind::Fenced, codes::MAJORITY_WOULD_BE_LOST, why)
+    Err(Error::fenced(codes::MAJORITY_WOULD_BE_LOST, why)
         .help("restart those that do not answer, or remove one of them first"))
 }
 

@@ -17,9 +17,7 @@ use crate::{error, segment};
 pub(crate) type Entries = BTreeMap<u64, (Entry, usize)>;
 
 /// Reads the log in `dir` and cuts off a torn tail; `None` if there is none.
-///
-/// # Errors
-/// `log-corrupt` if an acknowledged record is damaged or missing, `log-version` or `proto-unknown` if a newer version wrote
+/// Fails with `log-corrupt` if an acknowledged record is damaged or missing, `log-version` or `proto-unknown` if a newer version wrote
 /// it.
 pub(crate) fn recover(
     disk: &Arc<dyn Disk>,

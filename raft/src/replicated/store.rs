@@ -73,9 +73,7 @@ pub(crate) struct LogStore {
 
 impl LogStore {
     /// The store over a log as it was opened.
-    ///
-    /// # Errors
-    /// When there is no thread for it.
+    /// Fails if there is no thread for it.
     pub(crate) fn new(wal: Wal, entries: Entries) -> Result<Self> {
         let reached = wal.reached.clone();
         let memory = Reader(Arc::new(RwLock::new(Memory { entries, reached })));

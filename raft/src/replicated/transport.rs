@@ -88,9 +88,7 @@ pub(crate) struct Link {
 
 impl Link {
     /// Sends a request to a node; `peer.disk` may be empty if unknown.
-    ///
-    /// # Errors
-    /// If there is no readable response. A [`v1::Failure`] counts as a response.
+    /// Fails if there is no readable response. A [`v1::Failure`] counts as a response.
     pub(crate) async fn ask(&self, to: u64, peer: &Peer, rpc: Rpc, body: Request) -> Result<Response> {
         let request = v1::RaftRequest {
             cluster: self.identity.cluster.clone(),
@@ -160,7 +158,7 @@ impl Client {
     ) -> Result<T, Unreachable> {
         if matches!(rpc, Rpc::Append | Rpc::Snapshot) && self.link.silence.holds() {
             let why = "no majority answers this leader: it stops sending, so that another one can be elected";
-            return Err(Unreachable::new(&Error::new(Kind::Unavailable, codes::LEADER_SILENT, why)));
+            return Err(Unreachable::new(&Error::unavailable(codes::LEADER_SILENT, why)));
         }
         let answer = self.link.ask(self.target, &self.peer, rpc, body).await;
         let answer = answer.and_then(|answer| match answer {
@@ -183,8 +181,7 @@ impl Client {
     fn has_lost_entries(&self) -> Error {
         let (node, address) = (self.target, &self.peer.address);
         let why = format!("node {node} at {address} has lost entries that it had acknowledged");
-        let error =
-            Error::new(Kind::Corrupt, codes::ACKNOWLEDGED_ENTRIES_LOST, why).help(error::REPLACE_NODE);
+        let error = Error::corrupt(codes::ACKNOWLEDGED_ENTRIES_LOST, why).help(error::REPLACE_NODE);
         tracing::error!("{error}");
         error
     }

@@ -148,9 +148,7 @@ impl Wal {
     }
 
     /// Writes a group of changes with at most one fsync. When it returns, votes, entries and truncations are durable.
-    ///
-    /// # Errors
-    /// When the disk refuses. The group may be there in part after a restart; nothing is taken any more until then.
+    /// Fails if the disk refuses. The group may be there in part after a restart; nothing is taken any more until then.
     pub(crate) fn write(&mut self, ops: &[Op]) -> Result<(), Failure> {
         if let Some(broken) = &self.broken {
             return Err(broken.clone());

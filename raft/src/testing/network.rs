@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -122,5 +122,5 @@ async fn wait(delay: Duration) {
 }
 
 fn lost() -> Error {
-    Error::new(Kind::Unavailable, "network-lost", "the node cannot be reached")
+    Error::unavailable("network-lost", "the node cannot be reached")
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use conveyor_model::log::PipelineState;
 use conveyor_model::stored::{ObjectKey, ObjectVersion, StoredObjects};
+use conveyor_model::text::hex;
 use conveyor_model::{Error, PipelineId, Result};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, Value, json};
@@ -115,9 +116,6 @@ impl Backup {
     }
 
     /// As [`Backup::parse`].
-    ///
-    /// # Errors
-    /// As [`Backup::parse`].
     pub fn read(document: Value) -> Result<Self> {
         match document["format"].as_u64() {
             Some(1..=NEWEST) => {}
@@ -205,7 +203,7 @@ fn checksum(document: &Value) -> Result<String> {
     let mut said = ["format", "cluster", "takenAtUs", "pipelines"].map(|name| &document[name]).to_vec();
     said.extend(document.get("objects"));
     let bytes = serde_json::to_vec(&said).map_err(|e| not_json().because(e))?;
-    Ok(Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex(&Sha256::digest(&bytes)))
 }
 
 fn json(value: &impl Serialize) -> Result<Value> {

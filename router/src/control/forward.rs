@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use conveyor_net::limits::MAX_CONTROL_MESSAGE;
 use conveyor_net::{Expect, Guard, PeerName, Role, Traffic};
 use conveyor_proto::v1;
@@ -216,7 +216,7 @@ impl LeaderClient {
         let reply = timeout_at(deadline, client.ask(v1::Question { request, to: Some(router.id) })).await;
         let away = || {
             let why = format!("router {} at {} does not answer", router.id, router.address);
-            Error::new(Kind::Unavailable, codes::ROUTER_UNANSWERED, why)
+            Error::unavailable(codes::ROUTER_UNANSWERED, why)
         };
         let reply =
             reply.map_err(|_| away())?.map_err(|status| away().because(status.message().to_owned()))?;
@@ -255,7 +255,7 @@ impl LeaderClient {
             Question::Rows(inquiry) => {
                 let _permit = self.rows.try_acquire().map_err(|_| {
                     let why = format!("{MAX_ROW_REQUESTS} requests for rows are in progress");
-                    Error::new(Kind::Exhausted, codes::TOO_MANY_ROW_REQUESTS, why).help("try again")
+                    Error::exhausted(codes::TOO_MANY_ROW_REQUESTS, why).help("try again")
                 })?;
                 inquiry.answer(leading).await
             }
@@ -282,7 +282,7 @@ impl LeaderClient {
         let turn = self.turns.acquire().await.map_err(|_| not_leader())?;
         match expect {
             Some(expect) if expect != cluster_status(self.hub.log()).tag() => {
-                Err(Error::new(Kind::Fenced, codes::STALE_CLUSTER, "the set of routers has changed"))
+                Err(Error::fenced(codes::STALE_CLUSTER, "the set of routers has changed"))
             }
             _ => Ok(turn),
         }
@@ -310,14 +310,14 @@ fn json(value: &impl Serialize) -> Result<Vec<u8>> {
 fn removed(me: u64, cluster: &ClusterStatus) -> Error {
     let left: Vec<_> = cluster.routers.iter().map(|r| format!("router {} at {}", r.id, r.address)).collect();
     let why = format!("router {me} was removed from the cluster and no longer has its state");
-    Error::new(Kind::Unavailable, codes::ROUTER_REMOVED, why).help(format!(
+    Error::unavailable(codes::ROUTER_REMOVED, why).help(format!(
         "ask a current member, and stop this router; the members are (gRPC addresses): {}",
         left.join(", ")
     ))
 }
 
 fn not_leader() -> Error {
-    Error::new(Kind::Unavailable, codes::NOT_LEADER, "no router leads the cluster now")
+    Error::unavailable(codes::NOT_LEADER, "no router leads the cluster now")
         .help("check that a majority of the routers are running and can reach each other")
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use conveyor_api::identity::RouterIdentity;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use conveyor_net::{is_other_machine, is_unspecified};
 use conveyor_raft::NodeAddress;
 
@@ -42,7 +42,7 @@ impl Control {
         for router in routers {
             if log.is_initialized(router).await? && !log.has_log() {
                 let why = format!("router {} at {} already has a cluster's log", router.id, router.address);
-                return Err(Error::new(Kind::Fenced, codes::CLUSTER_EXISTS, why)
+                return Err(Error::fenced(codes::CLUSTER_EXISTS, why)
                     .help("add the new routers to that cluster, or empty that router's data directory"));
             }
         }

@@ -15,9 +15,6 @@ impl Control {
     }
 
     /// The first sink of a plan whose target is ahead of what is published.
-    ///
-    /// # Errors
-    /// If a ledger cannot be read.
     pub(super) async fn ahead(&self, plan: &Plan, state: &PipelineState) -> Result<Option<Ahead>> {
         self.targets().ahead(plan, state).await
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use conveyor_model::plan::Plan;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use tokio::time::Instant;
 
 use super::Control;
@@ -37,7 +37,7 @@ impl Control {
                 .map(ToString::to_string)
                 .collect();
         let why = format!("not all processes of this cluster support {}", newer.join(", "));
-        Err(Error::new(Kind::Unavailable, codes::UPGRADE_UNDER_WAY, why)
+        Err(Error::unavailable(codes::UPGRADE_UNDER_WAY, why)
             .in_pipeline(&plan.pipeline)
             .help("upgrade them first: `conveyorctl cluster status` names them"))
     }

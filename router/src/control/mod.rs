@@ -30,7 +30,7 @@ use std::sync::Arc;
 use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Log, Outcome, PipelineState, Refusal};
 use conveyor_model::plan::Plan;
-use conveyor_model::{Clock, Error, Kind, PipelineId, Result};
+use conveyor_model::{Clock, Error, PipelineId, Result};
 use conveyor_raft::ReplicatedLog;
 use conveyor_store::Store;
 
@@ -132,8 +132,7 @@ fn refused(id: &PipelineId, what: &str, outcome: &Outcome) -> Error {
                 .because(why.clone())
         }
         Outcome::Refused(why) => {
-            Error::new(Kind::Fenced, codes::LOG_REFUSED, format!("the log refused {what}"))
-                .because(why.clone())
+            Error::fenced(codes::LOG_REFUSED, format!("the log refused {what}")).because(why.clone())
         }
         other => Error::runtime(codes::LOG_ANSWER, format!("the log answered {other:?} to {what}")),
     };
@@ -150,6 +149,5 @@ pub(crate) fn stale(got: u64, current: u64) -> Error {
         }
         _ => format!("version {got} of the pipeline was expected, and it has version {current}"),
     };
-    Error::new(Kind::Fenced, codes::STALE_PLAN, why)
-        .help("check its history for what has changed, and plan again")
+    Error::fenced(codes::STALE_PLAN, why).help("check its history for what has changed, and plan again")
 }

@@ -78,9 +78,6 @@ impl Control {
     }
 
     /// Plans all pipelines of the manifests, and those that share a changed object with them. Changes nothing.
-    ///
-    /// # Errors
-    /// As [`Control::plan`].
     pub(crate) async fn preview(&self, apply: &Apply) -> Result<Vec<Affected>, Failure> {
         let (objects, selected) = self.parse(apply, Scope::Pipelines).await?;
         let stored = self.stored().await?;
@@ -439,8 +436,9 @@ impl Control {
             let users = record::users(&Record::all(stored)?, key);
             if !users.is_empty() {
                 let why = format!("{key} is used by {}", users.join(", "));
-                return Err(Error::new(Kind::Fenced, codes::OBJECT_IN_USE, why)
-                    .help("delete or edit those pipelines first"));
+                return Err(
+                    Error::fenced(codes::OBJECT_IN_USE, why).help("delete or edit those pipelines first")
+                );
             }
             Ok((if validate_only { Vec::new() } else { owners::delete_with_owner(stored, key) }, ()))
         })

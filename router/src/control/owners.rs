@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use conveyor_api::managed::{KUBERNETES, MAX_IDS};
 use conveyor_model::log::{Outcome, Phase, PipelineState, Refusal};
 use conveyor_model::stored::{ObjectKey, ObjectWrite, StoredObjects};
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use serde::{Deserialize, Serialize};
 
 use super::objects::record;
@@ -57,13 +57,9 @@ impl Owner {
     pub(crate) fn of(stored: &StoredObjects, owned: &ObjectKey) -> Result<Self> {
         let Some(newest) = stored.newest(&key(owned)) else { return Ok(Self::default()) };
         serde_json::from_str(&newest.text).map_err(|cause| {
-            Error::new(
-                Kind::Corrupt,
-                codes::RECORD_UNREADABLE,
-                format!("the owner of {owned} cannot be read"),
-            )
-            .because(cause)
-            .help("use routers of the version that stored it, or a later one")
+            Error::corrupt(codes::RECORD_UNREADABLE, format!("the owner of {owned} cannot be read"))
+                .because(cause)
+                .help("use routers of the version that stored it, or a later one")
         })
     }
 
@@ -72,7 +68,7 @@ impl Owner {
         for (name, id) in ids {
             if self.done.insert(name.clone(), id.clone()).as_ref() == Some(id) {
                 let why = format!("the request `{name}={id}` on {owned} is already done");
-                return Err(Error::new(Kind::Fenced, codes::ALREADY_DONE, why)
+                return Err(Error::fenced(codes::ALREADY_DONE, why)
                     .help("nothing was changed; to do it again, send another id"));
             }
         }
@@ -142,7 +138,7 @@ impl Control {
         };
         let why =
             format!("the {kind} {namespace}/{name} is managed by {manager}, so it cannot be changed here");
-        Err(Error::new(Kind::Fenced, codes::MANAGED_ELSEWHERE, why).help(help))
+        Err(Error::fenced(codes::MANAGED_ELSEWHERE, why).help(help))
     }
 
     /// The write that records the caller as the manager, if it is one, and its request ids.

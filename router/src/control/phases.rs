@@ -5,7 +5,7 @@ use std::time::Duration;
 use conveyor_epoch::reset::one_time_source;
 use conveyor_model::log::{Command, Expected, Outcome, Phase, PipelineState, Refusal};
 use conveyor_model::plan::Plan;
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 
 use super::objects::record;
 use super::{Control, refused, stale};
@@ -32,9 +32,6 @@ impl Control {
     }
 
     /// Like `pause`, for a temporary stop such as before an upgrade.
-    ///
-    /// # Errors
-    /// As [`Control::pause`].
     pub async fn drain(&self, id: &PipelineId, by: &str, expect: Option<u64>) -> Result<()> {
         self.request_stop(id, &format!("drained by {by}"), expect).await
     }
@@ -226,7 +223,7 @@ impl Control {
 fn not_published(id: &PipelineId, state: PipelineState) -> Error {
     let phase = format!("{:?}", state.visible_phase()).to_lowercase();
     let why = format!("the pipeline is {phase}, and its last committed rows may not be in all targets yet");
-    let error = Error::new(Kind::Unavailable, codes::NOT_PUBLISHED, why).in_pipeline(id).help(
+    let error = Error::unavailable(codes::NOT_PUBLISHED, why).in_pipeline(id).help(
         "fix the cause, resume it, and delete it again; or force the deletion, which discards what the targets do not have yet",
     );
     if state.reason.is_empty() { error } else { error.because(state.reason) }

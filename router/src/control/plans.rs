@@ -420,9 +420,7 @@ impl Control {
 pub(super) fn plan_mismatch(id: &PipelineId) -> Error {
     let why = "the plan no longer matches the saved one: a source or lookup has different columns, or the routers have \
      different settings";
-    Error::new(Kind::Fenced, codes::PLAN_DIFFERS, why)
-        .in_pipeline(id)
-        .help("plan again, and review the differences")
+    Error::fenced(codes::PLAN_DIFFERS, why).in_pipeline(id).help("plan again, and review the differences")
 }
 
 /// The warning for reusing the name of a deleted or unrestored pipeline, whose targets may or may not be

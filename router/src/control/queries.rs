@@ -167,9 +167,7 @@ impl Control {
     }
 
     /// This router's metrics. Cluster-wide ones come only from the leader, so that nothing is counted twice.
-    ///
-    /// # Errors
-    /// If the leadership is lost meanwhile.
+    /// Fails if the leadership is lost meanwhile.
     pub(crate) async fn metrics_snapshot(&self) -> Result<MetricsSnapshot> {
         let (views, sidecars): (Option<Vec<(PipelineId, PipelineView)>>, _) = match self.backend() {
             Backend::Cluster(routers) => (

@@ -10,7 +10,7 @@ pub mod under_way;
 
 use std::collections::BTreeSet;
 
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use tokio::sync::watch;
 
 use self::dry_run::DryRun;
@@ -77,7 +77,7 @@ impl Control {
         let own = &self.replicated_log()?.identity().cluster;
         if backup.cluster != *own {
             let why = format!("the backup is from the cluster {}, but this one is {own}", backup.cluster);
-            return Err(Error::new(Kind::Fenced, codes::BACKUP_OTHER_CLUSTER, why)
+            return Err(Error::fenced(codes::BACKUP_OTHER_CLUSTER, why)
                 .help("restore it into routers that have the same --cluster-name"));
         }
         choice.check(&backup)?;

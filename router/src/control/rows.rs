@@ -4,7 +4,7 @@ use conveyor_api::row_request::{RowOperation, RowRequest};
 use conveyor_model::log::{Phase, PipelineState};
 use conveyor_model::mask::unmasked_edges;
 use conveyor_model::plan::{DEAD_LETTERS, Plan};
-use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result};
+use conveyor_model::{Error, Incarnation, PipelineId, Result};
 
 use super::Control;
 use super::backend::Backend;
@@ -72,7 +72,7 @@ fn explain(error: Error, is_change: bool) -> Error {
     match error.code() {
         codes::QUESTION_MALFORMED => {
             let why = "the leading router is of an earlier release, which cannot pass on requests for rows";
-            Error::new(Kind::Unavailable, codes::NO_SIDECAR_FOR_ROWS, why)
+            Error::unavailable(codes::NO_SIDECAR_FOR_ROWS, why)
                 .help("upgrade all routers, or use `conveyorctl dlq` or `conveyorctl tap`")
         }
         codes::ROUTER_UNANSWERED | codes::SIDECAR_UNANSWERED if is_change => {

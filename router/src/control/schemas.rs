@@ -1,7 +1,7 @@
 //! Named schemas, as stored objects whose versions are all kept.
 
 use conveyor_model::stored::{ObjectKey, ObjectVersion, ObjectWrite, StoredObjects};
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use conveyor_planner::Objects;
 use conveyor_planner::schemas::{Draft, Version};
 
@@ -18,7 +18,7 @@ pub(super) fn key(name: &str) -> ObjectKey {
 
 fn read(stored: &ObjectVersion) -> Result<Version> {
     serde_json::from_str(&stored.text).map_err(|e| {
-        Error::new(Kind::Corrupt, codes::SCHEMA_UNREADABLE, "a stored version of a schema cannot be read")
+        Error::corrupt(codes::SCHEMA_UNREADABLE, "a stored version of a schema cannot be read")
             .because(e)
             .help("if a newer release registered it, upgrade this router")
     })
@@ -85,7 +85,7 @@ impl Control {
             if let Some(expect) = expect.filter(|expect| *expect != before) {
                 let why =
                     format!("version {expect} of the schema was expected to be active, and it is {before}");
-                return Err(Error::new(Kind::Fenced, codes::STALE_SCHEMA, why)
+                return Err(Error::fenced(codes::STALE_SCHEMA, why)
                     .help("list its versions to see what has changed, and try again"));
             }
             let found = draft.among(&known)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use conveyor_model::level::THIRD;
 use conveyor_model::log::{Command, Outcome, Refusal};
 use conveyor_model::stored::{ObjectWrite, StoredObjects};
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 
 use super::Control;
 use crate::codes;
@@ -15,9 +15,7 @@ pub(super) const CONFLICT_TRIES: usize = 100;
 
 impl Control {
     /// The stored objects, as of all changes before the call.
-    ///
-    /// # Errors
-    /// If no leader answers.
+    /// Fails if no leader answers.
     pub(crate) async fn stored(&self) -> Result<Arc<StoredObjects>> {
         self.backend().check_membership().await?;
         self.backend().objects().await
@@ -63,7 +61,7 @@ impl Control {
             return Ok(());
         }
         let why = "not all processes of this cluster are known to support stored objects";
-        Err(Error::new(Kind::Unavailable, codes::UPGRADE_UNDER_WAY, why).help(
+        Err(Error::unavailable(codes::UPGRADE_UNDER_WAY, why).help(
             "start a sidecar if none is attached, and upgrade those that `conveyorctl cluster status` names",
         ))
     }
@@ -71,5 +69,5 @@ impl Control {
 
 /// The error after [`CONFLICT_TRIES`].
 pub(super) fn busy() -> Error {
-    Error::new(Kind::Fenced, codes::BUSY_OBJECTS, "the stored objects keep changing").help("try again")
+    Error::fenced(codes::BUSY_OBJECTS, "the stored objects keep changing").help("try again")
 }

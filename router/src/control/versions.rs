@@ -30,9 +30,6 @@ impl Control {
     }
 
     /// The manifest of a version. By default it is the one that was applied last, even if it still waits for its plan.
-    ///
-    /// # Errors
-    /// As [`Control::plan_of`].
     pub async fn manifest(&self, id: &PipelineId, version: Option<u64>) -> Result<PipelineManifest> {
         if let Some(record) = Record::of(&*self.stored().await?, id)?.filter(|_| version.is_none()) {
             return Ok(PipelineManifest {
@@ -48,18 +45,12 @@ impl Control {
     }
 
     /// The stages and links of a version, the current one by default.
-    ///
-    /// # Errors
-    /// As [`Control::plan_of`].
     pub async fn graph(&self, id: &PipelineId, version: Option<u64>) -> Result<Graph> {
         let found = retained(id, &self.state(id).await?, version)?;
         Ok(graph::of(&self.0.store.get_plan(&found.plan).await?, found.version, &self.0.registry))
     }
 
     /// What changes from the plan of one version to that of another.
-    ///
-    /// # Errors
-    /// As [`Control::plan_of`].
     pub async fn diff(&self, id: &PipelineId, from: u64, to: u64) -> Result<PlanDiff> {
         let current = Some(self.state(id).await?).filter(|state| state.version == from);
         let (from, to) = (self.plan_of(id, Some(from)).await?, self.plan_of(id, Some(to)).await?);

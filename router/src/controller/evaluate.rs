@@ -7,7 +7,7 @@ use conveyor_model::level::THIRD;
 use conveyor_model::listen::PortClaim;
 use conveyor_model::log::{Command, Expected, Log as _, Outcome, Phase};
 use conveyor_model::plan::Plan;
-use conveyor_model::{Error, Kind, PipelineId};
+use conveyor_model::{Error, PipelineId};
 use conveyor_planner::Placement;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -322,8 +322,7 @@ impl Controller {
 }
 
 fn too_slow() -> Error {
-    Error::new(
-        Kind::Unavailable,
+    Error::unavailable(
         codes::STORE_SILENT,
         format!("the plan could not be read from the store within {PLAN_WITHIN:?}"),
     )

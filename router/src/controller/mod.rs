@@ -89,9 +89,6 @@ pub(crate) struct Controller {
 
 impl Controller {
     /// Takes over from the previous leader by reading the committed state.
-    ///
-    /// # Errors
-    /// If the log cannot be read.
     pub(crate) async fn new(
         world: LeaderContext,
         leading: &Leading,

@@ -27,9 +27,7 @@ impl Controller {
     }
 
     /// Places a plan; `preferred` breaks ties.
-    ///
-    /// # Errors
-    /// If a node fits nowhere.
+    /// Fails if a node fits nowhere.
     pub(super) fn place(
         &self,
         plan: &Plan,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use conveyor_model::progress::Report;
-use conveyor_model::{Error, Incarnation, Kind, PipelineId};
+use conveyor_model::{Error, Incarnation, PipelineId};
 use conveyor_proto::v1;
 use conveyor_proto::v1::sidecar_message::Message;
 
@@ -266,10 +266,6 @@ impl Controller {
 
 /// The error for a member that ended without a reason; another member may still report the cause.
 fn gone(sidecar: &str) -> Error {
-    Error::new(
-        Kind::Unavailable,
-        conveyor_epoch::GONE,
-        format!("a member on the sidecar {sidecar} has ended"),
-    )
-    .help("see the sidecar's log")
+    Error::unavailable(conveyor_epoch::GONE, format!("a member on the sidecar {sidecar} has ended"))
+        .help("see the sidecar's log")
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use conveyor_api::objects::StoredObject;
-use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
+use conveyor_model::plan::Plan;
 use conveyor_model::step::Op;
 use conveyor_model::stored::ObjectKey;
 use conveyor_model::transform::RemoteStep;
@@ -111,18 +111,10 @@ async fn current(control: &Control, namespace: String, name: String, version: u6
 fn named(plan: &Plan, kind: Kind) -> Vec<(String, String)> {
     let nodes = plan.nodes.iter();
     match kind {
-        Kind::Source => nodes
-            .filter_map(|node| match &node.input {
-                NodeInput::Source(source) => Some((source.name.clone(), source.connector.clone())),
-                NodeInput::Edges => None,
-            })
-            .collect(),
-        Kind::Sink => nodes
-            .filter_map(|node| match &node.output {
-                NodeOutput::Sink(sink) => Some((sink.name.clone(), sink.connector.clone())),
-                NodeOutput::Edges => None,
-            })
-            .collect(),
+        Kind::Source => {
+            plan.sources().map(|(_, source)| (source.name.clone(), source.connector.clone())).collect()
+        }
+        Kind::Sink => plan.sinks().map(|(_, sink)| (sink.name.clone(), sink.connector.clone())).collect(),
         Kind::Step => {
             nodes.flat_map(|node| &node.steps).map(|step| (step.id.clone(), type_of(&step.op))).collect()
         }

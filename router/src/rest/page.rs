@@ -2,6 +2,7 @@
 
 use axum::Json;
 pub(super) use conveyor_api::views::Page;
+use conveyor_model::text::hex;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -43,13 +44,9 @@ impl PageQuery {
             .filter(|item| after.as_ref().is_none_or(|after| key(item).as_bytes() > &after[..]));
         let items: Vec<T> = rest.by_ref().take(size).collect();
         let more = rest.next().is_some();
-        let next_page_token = items.last().filter(|_| more).map(|last| encode(key(last).as_bytes()));
+        let next_page_token = items.last().filter(|_| more).map(|last| hex(key(last).as_bytes()));
         Ok(Json(Page { items, next_page_token }))
     }
-}
-
-fn encode(key: &[u8]) -> String {
-    key.iter().map(|b| format!("{b:02x}")).collect()
 }
 
 fn decode(token: &str) -> Result<Vec<u8>, Problem> {

@@ -254,13 +254,13 @@ mod tests {
     fn errors_become_statuses_and_keep_their_codes() {
         let cases = [
             (Error::bad_input("unknown-pipeline", "x"), 404),
-            (Error::new(Kind::Fenced, "stale-plan", "x"), 409),
+            (Error::fenced("stale-plan", "x"), 409),
             (Error::bad_input("state-would-be-lost", "x"), 409),
             (Error::bad_input("odd", "x"), 422),
-            (Error::new(Kind::Unavailable, "not-leader", "x"), 503),
-            (Error::new(Kind::Exhausted, "full", "x"), 503),
-            (Error::new(Kind::Fenced, "fenced", "x"), 409),
-            (Error::new(Kind::Corrupt, "torn", "x"), 500),
+            (Error::unavailable("not-leader", "x"), 503),
+            (Error::exhausted("full", "x"), 503),
+            (Error::fenced("fenced", "x"), 409),
+            (Error::corrupt("torn", "x"), 500),
             (Error::runtime("broken", "x"), 500),
         ];
         for (error, status) in cases {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use conveyor_model::service::ServiceRef;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use conveyor_proto::inquiry::Request;
 use conveyor_proto::v1;
 use serde::{Deserialize, Serialize};
@@ -60,11 +60,9 @@ impl Inquiry {
             let why = format!("planning needs {missing}");
             // A service may still be started, so its pipeline waits. A process needs another setting.
             match self.need.service {
-                ServiceRef::Process { .. } => {
-                    Error::new(Kind::Unavailable, codes::NO_SIDECAR_FOR_PROCESS, why)
-                        .help("apply the manifest again once a sidecar may start the process")
-                }
-                _ => Error::new(Kind::Unavailable, codes::NO_SIDECAR_FOR_SERVICE, why)
+                ServiceRef::Process { .. } => Error::unavailable(codes::NO_SIDECAR_FOR_PROCESS, why)
+                    .help("apply the manifest again once a sidecar may start the process"),
+                _ => Error::unavailable(codes::NO_SIDECAR_FOR_SERVICE, why)
                     .help("start the service next to a sidecar"),
             }
         })
@@ -72,7 +70,7 @@ impl Inquiry {
 
     fn unanswered(&self, sidecar: &str) -> Error {
         let why = format!("sidecar {sidecar} gave no answer about {}", self.need);
-        Error::new(Kind::Unavailable, codes::SIDECAR_UNANSWERED, why)
+        Error::unavailable(codes::SIDECAR_UNANSWERED, why)
             .help("check that the service responds and that the sidecar is attached, then try again")
     }
 }

@@ -6,7 +6,7 @@ use conveyor_api::row_request::{RowOperation, RowRequest};
 use conveyor_api::rows::Rows;
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{Node, NodeInput, NodeOutput, Plan};
-use conveyor_model::{Error, Kind, NodeId, Result};
+use conveyor_model::{Error, NodeId, Result};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
@@ -133,7 +133,7 @@ impl RowInquiry {
         let hosts =
             wait_for_hosts(leading, || view::Question::RowHosts(id.clone(), self.hosts.clone())).await?;
         let hosts = hosts.map_err(|missing| {
-            Error::new(Kind::Unavailable, codes::NO_SIDECAR_FOR_ROWS, format!("the request needs {missing}"))
+            Error::unavailable(codes::NO_SIDECAR_FOR_ROWS, format!("the request needs {missing}"))
                 .in_pipeline(id)
                 .help("start or upgrade such a sidecar, or use `conveyorctl dlq` or `conveyorctl tap`")
         })?;
@@ -142,13 +142,10 @@ impl RowInquiry {
         let no_rows = serde_json::to_vec(&Rows::default()).expect("rows are JSON with text keys");
         let mut answers: FuturesUnordered<_> =
             hosts.iter().take(MAX_TAPPED).map(|host| self.ask(leading, host)).collect();
-        let mut result = Err(Error::new(
-            Kind::Unavailable,
-            codes::NOT_RUNNING,
-            format!("the link `{link}` is not running"),
-        )
-        .in_pipeline(id)
-        .help("try again once the pipeline runs its current plan"));
+        let mut result =
+            Err(Error::unavailable(codes::NOT_RUNNING, format!("the link `{link}` is not running"))
+                .in_pipeline(id)
+                .help("try again once the pipeline runs its current plan"));
         while let Some(answer) = answers.next().await {
             match answer {
                 Ok(rows) if rows != no_rows => return Ok(rows),
@@ -162,7 +159,7 @@ impl RowInquiry {
         let answer = timeout(INQUIRY_WITHIN, inquire(leading, sidecar, "", &self.request)).await;
         answer.ok().flatten().unwrap_or_else(|| {
             let why = format!("sidecar {sidecar} gave no answer");
-            Err(Error::new(Kind::Unavailable, codes::SIDECAR_UNANSWERED, why).help("try again"))
+            Err(Error::unavailable(codes::SIDECAR_UNANSWERED, why).help("try again"))
         })
     }
 }

@@ -11,9 +11,7 @@ use crate::control::forward::{LeaderClient, Question};
 use crate::controller::view::PipelineView;
 
 /// Pipelines that are running or about to, with their plans and any placements.
-///
-/// # Errors
-/// If no leader responds or the request is invalid.
+/// Fails if no leader responds or the request is invalid.
 pub(super) async fn running(
     leader_client: &LeaderClient,
     request: v1::RunningRequest,

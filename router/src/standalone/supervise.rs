@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use conveyor_model::log::{Phase, PipelineState};
 use conveyor_model::plan::{NodeInput, Plan};
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -122,9 +122,8 @@ impl Control {
     pub(crate) async fn put_drained(&self, plan: Plan, expect: u64, accept: Accept) -> Result<u64> {
         let control = self.clone();
         let edit = tokio::spawn(async move { control.edit(plan, expect, accept).await });
-        edit.await.map_err(|e| {
-            Error::new(Kind::Unavailable, codes::BUSY_PIPELINE, "the edit was interrupted").because(e)
-        })?
+        edit.await
+            .map_err(|e| Error::unavailable(codes::BUSY_PIPELINE, "the edit was interrupted").because(e))?
     }
 
     async fn edit(&self, plan: Plan, expect: u64, accept: Accept) -> Result<u64> {

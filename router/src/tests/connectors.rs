@@ -11,7 +11,7 @@ use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::{Committer, Sink, SinkConnector, SinkContext};
 use conveyor_model::source::{DiscoverRequest, Discovered, Pushdown, Source, SourceConnector, SourceContext};
-use conveyor_model::{Epoch, Error, Kind, Result};
+use conveyor_model::{Epoch, Error, Result};
 use parking_lot::Mutex;
 
 static IN: ConnectorSpec = ConnectorSpec { name: "in", doc: "Rows.", fields: &[PATH] };
@@ -34,16 +34,12 @@ impl SourceConnector for In {
 
     async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {
         if request.config["path"] == "away" {
-            return Err(Error::new(Kind::Unavailable, "source-away", "the source does not answer"));
+            return Err(Error::unavailable("source-away", "the source does not answer"));
         }
         // An absolute path stands for a service, which is up once that file exists.
         let path = std::path::Path::new(request.config["path"].as_str().unwrap_or_default());
         if path.is_absolute() && !path.exists() {
-            return Err(Error::new(
-                Kind::Unavailable,
-                crate::codes::SERVICE_UNAVAILABLE,
-                "it does not answer",
-            ));
+            return Err(Error::unavailable(crate::codes::SERVICE_UNAVAILABLE, "it does not answer"));
         }
         let schema = Schema::new(vec![
             Field::new("id", DataType::Int64, true),

@@ -3,7 +3,7 @@
 use conveyor_model::log::{Outcome, Phase, What};
 use conveyor_model::plan::Mode;
 use conveyor_model::progress::Report;
-use conveyor_model::{Epoch, Error, Incarnation, Kind, PipelineId};
+use conveyor_model::{Epoch, Error, Incarnation, PipelineId};
 
 use super::world::{World, plan};
 use crate::control::types::Live;
@@ -106,9 +106,10 @@ async fn what_may_heal_is_tried_again_until_it_is_degraded_and_a_commit_heals() 
     let world = World::start(1).await;
     let a = Fake::start("a", world.endpoints());
     let plan = plan("p", Mode::Streaming);
-    a.state.lock().fail.insert(plan.pipeline.clone(), || {
-        Error::new(Kind::Unavailable, "target-away", "the target does not answer")
-    });
+    a.state
+        .lock()
+        .fail
+        .insert(plan.pipeline.clone(), || Error::unavailable("target-away", "the target does not answer"));
     world.put(&plan, 0).await;
     let degraded = world.state_when(&plan.pipeline, "degraded", |s| s.phase == Phase::Degraded).await;
     assert!(degraded.reason.contains("the target does not answer"), "{}", degraded.reason);
@@ -122,7 +123,7 @@ async fn a_drain_whose_starts_keep_failing_ends_and_says_why() {
     let world = World::start(1).await;
     let a = Fake::start("a", world.endpoints());
     let plan = plan("p", Mode::Streaming);
-    let away = || Error::new(Kind::Unavailable, "target-away", "the target does not answer");
+    let away = || Error::unavailable("target-away", "the target does not answer");
     a.state.lock().fail.insert(plan.pipeline.clone(), away);
     world.put(&plan, 0).await;
     world.state_when(&plan.pipeline, "degraded", |s| s.phase == Phase::Degraded).await;
@@ -137,7 +138,7 @@ async fn what_cannot_heal_fails_at_once() {
     let a = Fake::start("a", world.endpoints());
     let plan = plan("p", Mode::Streaming);
     a.state.lock().fail.insert(plan.pipeline.clone(), || {
-        Error::new(Kind::Fenced, "ledger-ahead", "the ledger is ahead").help("use the right data directory")
+        Error::fenced("ledger-ahead", "the ledger is ahead").help("use the right data directory")
     });
     world.put(&plan, 0).await;
     let failed = world.state_when(&plan.pipeline, "the failure", |s| s.phase == Phase::Failed).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use conveyor_model::{Error, Incarnation, Kind, PipelineId};
+use conveyor_model::{Error, Incarnation, PipelineId};
 use conveyor_proto::pipeline_from_wire;
 use conveyor_proto::v1::control_client::ControlClient;
 use conveyor_proto::v1::{self, router_message::Message as FromRouter, sidecar_message::Message as ToRouter};
@@ -68,8 +68,7 @@ impl Session {
             Ok((answers, welcome))
         };
         let (answers, welcome) = timeout(ANSWER_WITHIN, opening).await.map_err(|_| {
-            Refused::from(Error::new(
-                Kind::Unavailable,
+            Refused::from(Error::unavailable(
                 codes::ROUTER_SILENT,
                 format!("{address} did not answer in time"),
             ))
@@ -110,7 +109,7 @@ fn size(reply: &v1::InquiryReply) -> usize {
 }
 
 fn lost(why: &str) -> Error {
-    Error::new(Kind::Unavailable, codes::ROUTER_LOST, why.to_owned())
+    Error::unavailable(codes::ROUTER_LOST, why.to_owned())
 }
 
 impl Agent {

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, SystemTime};
 
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -72,7 +72,7 @@ impl SlowInquiries {
 
 fn unanswered() -> Error {
     let why = format!("the service did not describe itself within {ANSWER_WITHIN:?}");
-    Error::new(Kind::Unavailable, codes::DESCRIBE_TIMEOUT, why)
+    Error::unavailable(codes::DESCRIBE_TIMEOUT, why)
         .help("it may still be starting; check the service's log, then try again")
 }
 

@@ -39,9 +39,6 @@ pub async fn aws_credentials(region: &str) -> Result<Arc<AwsCredential>> {
 }
 
 /// Like [`aws_credentials`], after assuming the role with this ARN. All callers share the result for a minute.
-///
-/// # Errors
-/// As for [`aws_credentials`].
 pub async fn aws_role_credentials(region: &str, role: Option<&str>) -> Result<Arc<AwsCredential>> {
     static SHARED: Mutex<BTreeMap<(String, Option<String>), Cache>> = Mutex::new(BTreeMap::new());
     let cell = SHARED.lock().entry((region.to_owned(), role.map(str::to_owned))).or_default().current();

@@ -64,9 +64,7 @@ pub(crate) struct Client<'a> {
 
 impl<'a> Client<'a> {
     /// Takes the settings and resolves their secrets.
-    ///
-    /// # Errors
-    /// If a secret cannot be resolved.
+    /// Fails if a secret cannot be resolved.
     pub(crate) fn new(
         url: &'a Url,
         options: &'a StoreOptions,
@@ -79,9 +77,7 @@ impl<'a> Client<'a> {
     }
 
     /// Makes the client.
-    ///
-    /// # Errors
-    /// `BadInput` for settings that the store refuses.
+    /// Fails with `BadInput` for settings that the store refuses.
     pub(crate) fn build(&self, kind: Kind) -> Result<Arc<dyn ObjectStore>> {
         match kind {
             Kind::S3 => Ok(Arc::new(self.s3()?)),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use object_store::path::Path;
 use object_store::{Extensions, GetOptions, ObjectStoreExt};
 
@@ -28,9 +28,6 @@ enum CopyOutcome {
 }
 
 /// Copies an object of `size` bytes. Returns false if it does not exist.
-///
-/// # Errors
-/// If the copy fails.
 pub(crate) async fn copy(store: &Store, from: &Path, to: &Path, size: u64) -> Result<bool> {
     if size <= WHOLE {
         let await_copy = match store.objects.copy(from, to).await {
@@ -88,15 +85,13 @@ async fn await_copy(store: &Store, to: &Path, size: u64) -> Result<CopyOutcome> 
         return Ok(CopyOutcome::Never);
     }
     let message = "the store started copying an object and has not finished";
-    Err(Error::new(Kind::Unavailable, codes::COPY_UNFINISHED, message)
+    Err(Error::unavailable(codes::COPY_UNFINISHED, message)
         .in_split(store.url(to))
         .help("the original is kept; start again, and the copy is checked again"))
 }
 
 /// Streams an object into an upload.
-///
-/// # Errors
-/// If it is missing, changes meanwhile, or the store is unavailable.
+/// Fails if it is missing, changes meanwhile, or the store is unavailable.
 pub(crate) async fn append(store: &Store, from: &Path, to: &mut Upload) -> Result<()> {
     let failed = |e| store_error(e, &store.url(from));
     let found = store.objects.head(from).await.map_err(failed)?;

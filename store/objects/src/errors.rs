@@ -1,6 +1,6 @@
 //! Converts file system and object store errors into ours, with a location, cause and suggested fix.
 
-use conveyor_model::{Error, Kind, cause};
+use conveyor_model::{Error, cause};
 
 use crate::codes;
 use crate::identity::{self, Missing};
@@ -65,7 +65,7 @@ fn remote_error(error: &object_store::Error, url: &str) -> Error {
             Error::bad_input(codes::STORE_REFUSED, "the server refuses the request")
                 .help("check the path, `endpoint` and `region`")
         }
-        _ => Error::new(Kind::Unavailable, codes::STORE_UNAVAILABLE, "the server does not respond correctly").help(
+        _ => Error::unavailable(codes::STORE_UNAVAILABLE, "the server does not respond correctly").help(
             "check that it is running and that `endpoint` is right, then start again: the run resumes from the \
              last committed epoch",
         ),
@@ -95,7 +95,7 @@ fn no_credentials(missing: Missing, url: &str) -> Error {
             "`machineIdentity: true` lets a cloud machine use its own role",
         ),
         Missing::Silent => (
-            Error::new(Kind::Unavailable, codes::STORE_CREDENTIALS, message),
+            Error::unavailable(codes::STORE_CREDENTIALS, message),
             "the cloud returned no role for this machine",
         ),
     };
@@ -132,7 +132,7 @@ pub fn io_error(error: std::io::Error, url: &str) -> Error {
         )
         .help("check the path: a part of it is a file, or the whole is a folder"),
         K::StorageFull | K::QuotaExceeded | K::FileTooLarge => {
-            Error::new(Kind::Exhausted, codes::DISK_FULL, "there is no space left to write")
+            Error::exhausted(codes::DISK_FULL, "there is no space left to write")
                 .help("free space and start again: nothing half-written is visible")
         }
         // EMFILE

@@ -31,17 +31,11 @@ pub async fn aside<T: Send + 'static>(
 }
 
 /// Fsyncs a folder, making its entries durable.
-///
-/// # Errors
-/// Any I/O error.
 pub fn sync_folder(folder: &Path) -> io::Result<()> {
     File::open(if folder.as_os_str().is_empty() { Path::new(".") } else { folder })?.sync_all()
 }
 
 /// Durably creates a folder and its parents.
-///
-/// # Errors
-/// Any I/O error.
 pub fn make_folder(folder: &Path) -> io::Result<()> {
     if folder.as_os_str().is_empty() || folder.is_dir() {
         return Ok(());
@@ -56,9 +50,6 @@ pub fn make_folder(folder: &Path) -> io::Result<()> {
 }
 
 /// Durably creates many folders and their parents, syncing each parent only once.
-///
-/// # Errors
-/// Any I/O error.
 pub fn make_folders(folders: &[PathBuf]) -> io::Result<()> {
     let mut changed = BTreeSet::new();
     for folder in folders {
@@ -75,9 +66,6 @@ pub fn make_folders(folders: &[PathBuf]) -> io::Result<()> {
 }
 
 /// Atomically creates a file, through a temporary one, unless the name is taken.
-///
-/// # Errors
-/// Any I/O error.
 pub fn create(path: &Path, bytes: &[u8]) -> io::Result<Created> {
     let folder = path.parent().unwrap_or(Path::new("."));
     make_folder(folder)?;
@@ -95,9 +83,6 @@ pub fn create(path: &Path, bytes: &[u8]) -> io::Result<Created> {
 }
 
 /// Renames a file, unless the new name is taken.
-///
-/// # Errors
-/// Any I/O error.
 pub fn rename_new(from: &Path, to: &Path) -> io::Result<Created> {
     let folder = to.parent().unwrap_or(Path::new("."));
     make_folder(folder)?;
@@ -111,9 +96,6 @@ pub fn rename_new(from: &Path, to: &Path) -> io::Result<Created> {
 }
 
 /// Preserves a file under a second name, unaffected if the first is replaced. Never modify it in place.
-///
-/// # Errors
-/// Any I/O error.
 pub fn keep(from: &Path, to: &Path) -> io::Result<()> {
     keep_with(from, to, |from, to| fs::hard_link(from, to))
 }

@@ -128,9 +128,6 @@ impl Folder {
     }
 
     /// Makes folders that are about to get objects. An object store needs none.
-    ///
-    /// # Errors
-    /// When the folder cannot be written.
     pub async fn make(&self, folders: &BTreeSet<&str>) -> Result<()> {
         let Folder::Local(root) = self else { return Ok(()) };
         let folders: Vec<PathBuf> = folders.iter().map(|folder| root.join(folder)).collect();
@@ -138,9 +135,6 @@ impl Folder {
     }
 
     /// Makes the names of a folder durable.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub async fn sync(&self, folder: &str) -> Result<()> {
         match self {
             Folder::Local(root) => aside(root.join(folder), sync_folder).await,
@@ -149,9 +143,6 @@ impl Folder {
     }
 
     /// Gives an object of `size` bytes its final name. `false` if there is no object `from`. Durable after [`Folder::sync`].
-    ///
-    /// # Errors
-    /// When the folder cannot be written.
     pub async fn rename(&self, from: &str, to: &str, size: u64) -> Result<bool> {
         match self {
             Folder::Local(root) => {
@@ -177,9 +168,6 @@ impl Folder {
     }
 
     /// Whether an object exists.
-    ///
-    /// # Errors
-    /// If the folder cannot be read.
     pub async fn exists(&self, name: &str) -> Result<bool> {
         match self {
             Folder::Local(root) => aside(root.join(name), FsPath::try_exists).await,
@@ -188,18 +176,12 @@ impl Folder {
     }
 
     /// Whether an object exists under the percent-encoded name that earlier versions used in object stores.
-    ///
-    /// # Errors
-    /// If the folder cannot be read.
     pub async fn exists_encoded(&self, name: &str) -> Result<bool> {
         let Folder::Remote(store, prefix) = self else { return Ok(false) };
         Ok(store.look(&encoded(prefix, name)).await?.is_some())
     }
 
     /// Writes a small object whole and durably, unless there is one of this name: then `false`.
-    ///
-    /// # Errors
-    /// When the folder cannot be written.
     pub async fn put_new(&self, name: &str, bytes: Vec<u8>) -> Result<bool> {
         let created = match self {
             Folder::Local(root) => {
@@ -264,9 +246,6 @@ impl Folder {
     }
 
     /// Sorted names of the objects directly in a folder; empty if there is no such folder.
-    ///
-    /// # Errors
-    /// If the folder cannot be listed.
     pub async fn names(&self, folder: &str) -> Result<Vec<String>> {
         let mut names = match self {
             Folder::Local(root) => aside(root.join(folder), local_names).await?,
@@ -285,9 +264,6 @@ impl Folder {
     }
 
     /// Deletes an object, if it is there.
-    ///
-    /// # Errors
-    /// When the folder cannot be written.
     pub async fn delete(&self, name: &str) -> Result<()> {
         match self {
             Folder::Local(root) => {
@@ -298,9 +274,6 @@ impl Folder {
     }
 
     /// Preserves the current version of `from` under the name `to`. Returns false if `from` does not exist.
-    ///
-    /// # Errors
-    /// If the folder cannot be written.
     pub async fn keep(&self, from: &str, to: &str) -> Result<bool> {
         match self {
             Folder::Local(root) => {

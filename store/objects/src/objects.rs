@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use conveyor_model::{Error, Kind, Result, cause};
+use conveyor_model::{Error, Result, cause};
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectMeta, ObjectStoreExt, PutMode, PutPayload};
@@ -28,9 +28,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Store {
     /// An object's metadata, if it exists.
-    ///
-    /// # Errors
-    /// If the request fails.
     pub async fn look(&self, path: &Path) -> Result<Option<ObjectMeta>> {
         match self.objects.head(path).await {
             Ok(meta) => Ok(Some(meta)),
@@ -83,9 +80,6 @@ impl Store {
 
     /// Atomically creates an object unless it exists. Large objects use a multipart upload after a plain
     /// existence check, so no other process may write the same name.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub async fn create(&self, path: &Path, bytes: &Bytes) -> Result<Created> {
         match bytes.len() > WHOLE {
             true => self.create_large(path, bytes).await,
@@ -120,7 +114,7 @@ impl Store {
                 Ok(None) if taken && tries < TRIES => tokio::time::sleep(RETRY_DELAY * tries).await,
                 Ok(None) if taken => {
                     let message = "the store repeatedly refused to create an object: other processes are writing the same name";
-                    return Err(Error::new(Kind::Unavailable, codes::STORE_CONFLICT, message)
+                    return Err(Error::unavailable(codes::STORE_CONFLICT, message)
                         .because(cause::shown(&error))
                         .in_split(self.url(path)));
                 }
@@ -140,9 +134,6 @@ impl Store {
     }
 
     /// Deletes an object, if it exists.
-    ///
-    /// # Errors
-    /// If the request fails.
     pub async fn remove(&self, path: &Path) -> Result<()> {
         match self.objects.delete(path).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
@@ -151,9 +142,6 @@ impl Store {
     }
 
     /// Lists objects under a prefix recursively, sorted by their relative keys.
-    ///
-    /// # Errors
-    /// If the request fails.
     pub async fn below(&self, prefix: &Path) -> Result<Vec<(String, ObjectMeta)>> {
         let listed: Vec<ObjectMeta> = self
             .objects
@@ -183,6 +171,7 @@ fn folders<'a>(keys: impl Iterator<Item = &'a str>) -> BTreeSet<String> {
 
 #[cfg(test)]
 mod tests {
+    use conveyor_model::Kind;
     use std::sync::Arc;
 
     use object_store::memory::InMemory;

@@ -29,9 +29,6 @@ impl Pieces {
 }
 
 /// Durably concatenates pieces in a local folder.
-///
-/// # Errors
-/// Any I/O error.
 pub(crate) fn join_local(folder: &FsPath, pieces: &Pieces, scratch: &FsPath, to: &FsPath) -> io::Result<()> {
     make_folder(scratch.parent().unwrap_or(scratch))?;
     match fs::remove_file(scratch) {

@@ -34,9 +34,7 @@ pub(crate) struct Profile {
 }
 
 /// The profile that `AWS_PROFILE` names, or `default`. `None` if the latter says nothing about credentials.
-///
-/// # Errors
-/// `aws-profile` if its credentials are missing or of an unsupported kind, so that no other identity is used instead.
+/// Fails with `aws-profile` if its credentials are missing or of an unsupported kind, so that no other identity is used instead.
 pub(crate) fn of(environment: &Environment) -> Result<Option<Profile>> {
     let named = environment.get("AWS_PROFILE").or_else(|| environment.get("AWS_DEFAULT_PROFILE"));
     let first = named.unwrap_or("default");

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use conveyor_model::secret::{FOLDER_VARIABLE, SecretPlace, SecretRef, Secrets, file_name};
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 
 use crate::codes;
 
@@ -52,15 +52,11 @@ fn read_named(folder: Option<&Path>, [namespace, name, key]: [&str; 3]) -> Resul
             .help(format!("set {FOLDER_VARIABLE} to a folder with the file `{file}`; in a cluster, for all routers and sidecars")));
     };
     if path.try_exists().is_ok_and(|exists| !exists) {
-        return Err(Error::new(
-            Kind::Unavailable,
-            codes::SECRET_NOT_MOUNTED,
-            format!("{what} is not mounted yet"),
-        )
-        .help(format!(
-            "create the file {}; on Kubernetes, create the Secret and allow up to two minutes",
-            path.display()
-        )));
+        return Err(Error::unavailable(codes::SECRET_NOT_MOUNTED, format!("{what} is not mounted yet"))
+            .help(format!(
+                "create the file {}; on Kubernetes, create the Secret and allow up to two minutes",
+                path.display()
+            )));
     }
     read_file(&path.to_string_lossy())
 }

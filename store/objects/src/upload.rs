@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use conveyor_model::{Error, Kind, Result, cause};
+use conveyor_model::{Error, Result, cause};
 use object_store::path::Path;
 use object_store::{MultipartUpload, ObjectStoreExt, PutPayload, PutPayloadMut, Result as Answer};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -60,9 +60,7 @@ impl Upload {
     }
 
     /// Appends bytes, waiting while too many are in flight.
-    ///
-    /// # Errors
-    /// If uploading a part fails.
+    /// Fails if uploading a part fails.
     pub(crate) async fn put(&mut self, mut bytes: Bytes) -> Result<()> {
         while self.held.content_length() + bytes.len() >= self.part {
             self.held.push(bytes.split_to(self.part - self.held.content_length()));
@@ -122,9 +120,6 @@ impl Upload {
     }
 
     /// Completes the upload; the object appears atomically.
-    ///
-    /// # Errors
-    /// The store's error.
     pub(crate) async fn finish(mut self) -> Result<()> {
         let url = self.store.url(&self.path);
         self.end().await.map_err(|e| {
@@ -132,14 +127,10 @@ impl Upload {
                 return store_error(e, &url);
             }
             // The upload was either completed with a lost response or aborted externally. A retry helps.
-            Error::new(
-                Kind::Unavailable,
-                codes::UPLOAD_LOST,
-                "the store has no record of an upload that was started",
-            )
-            .because(cause::shown(&e))
-            .in_split(&*url)
-            .help("start again: the run resumes from the last committed epoch")
+            Error::unavailable(codes::UPLOAD_LOST, "the store has no record of an upload that was started")
+                .because(cause::shown(&e))
+                .in_split(&*url)
+                .help("start again: the run resumes from the last committed epoch")
         })
     }
 }

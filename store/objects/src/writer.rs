@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path as FsPath, PathBuf};
 
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::codes;
@@ -55,9 +55,6 @@ impl Writer {
     }
 
     /// Completes the object and makes its bytes durable.
-    ///
-    /// # Errors
-    /// When the target cannot be written.
     pub async fn finish(self) -> Result<()> {
         match self {
             Writer::Local { mut file, mut pending, path } => {
@@ -110,6 +107,6 @@ async fn settle(
 }
 
 fn lost(path: &FsPath) -> Error {
-    Error::new(Kind::Runtime, codes::WRITE_FAILED_BEFORE, "an earlier write to this file has failed")
+    Error::runtime(codes::WRITE_FAILED_BEFORE, "an earlier write to this file has failed")
         .in_split(path.display())
 }

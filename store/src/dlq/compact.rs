@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 
 use arrow::array::{Array, AsArray, RecordBatch};
 use bytes::Bytes;
-use conveyor_model::{Epoch, Error, Kind, NodeId, PipelineId, Result, TaskId};
+use conveyor_model::{Epoch, Error, NodeId, PipelineId, Result, TaskId};
 use serde::{Deserialize, Serialize};
 
 use super::file::{self, Encoder};
@@ -114,9 +114,7 @@ impl Compaction {
 impl DeadLetterReader {
     /// Compacts small files under a folder if there are many. Skips epochs from `newest` on, which may still
     /// be published. Files from before and after `since`, the last epoch before a reset, are kept apart.
-    ///
-    /// # Errors
-    /// If the store is unavailable; nothing is lost, and the next call resumes.
+    /// Fails if the store is unavailable; nothing is lost, and the next call resumes.
     pub(crate) async fn compact(&self, below: &str, since: Epoch, newest: Epoch) -> Result<()> {
         let files = self.files_below(below).await?;
         let today = files.iter().map(|f| f.date.clone()).max();
@@ -207,14 +205,10 @@ impl DeadLetterReader {
             }
             let Some(bytes) = self.objects.get(&key).await? else { continue };
             let intent = serde_json::from_slice(&bytes).map(Some).map_err(|e| {
-                Error::new(
-                    Kind::Corrupt,
-                    codes::JOIN_DAMAGED,
-                    "the record of a dead-letter compaction cannot be read",
-                )
-                .because(e)
-                .in_split(format!("{}/{key}", self.objects.location()))
-                .help("delete it: the dead letters are in the files that were to be compacted")
+                Error::corrupt(codes::JOIN_DAMAGED, "the record of a dead-letter compaction cannot be read")
+                    .because(e)
+                    .in_split(format!("{}/{key}", self.objects.location()))
+                    .help("delete it: the dead letters are in the files that were to be compacted")
             });
             if let Some(intent) = self.or_else(intent, None)? {
                 self.apply_compaction(&key, &intent).await?;

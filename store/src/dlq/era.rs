@@ -42,9 +42,6 @@ impl Era {
 
 impl DeadLetterReader {
     /// Keeps dead letters of an era open after the reset that ended it at the epoch `until`: those from `sources`.
-    ///
-    /// # Errors
-    /// If the store is unavailable.
     pub async fn keep_open(
         &mut self,
         pipeline: &PipelineId,
@@ -72,9 +69,6 @@ impl DeadLetterReader {
 
     /// All eras of a pipeline's dead letters. Resets are known only from replay records, so an era may
     /// include dead letters from before a reset that no replay followed.
-    ///
-    /// # Errors
-    /// If the store is unavailable.
     pub async fn eras(&self, pipeline: &PipelineId) -> Result<Vec<Era>> {
         let files = self.files(Some(pipeline)).await?;
         let mut eras: BTreeMap<String, Epoch> = files.into_iter().map(|f| (f.life, Epoch(0))).collect();

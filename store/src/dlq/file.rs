@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use arrow_schema::{FieldRef, SchemaRef};
 use bytes::Bytes;
-use conveyor_model::{Epoch, Error, Kind, Result, nested};
+use conveyor_model::{Epoch, Error, Result, nested};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder,
@@ -204,7 +204,7 @@ pub(crate) fn batches(
 }
 
 fn damaged(place: &str, why: &str) -> Error {
-    Error::new(Kind::Corrupt, codes::DEAD_LETTERS_DAMAGED, format!("a dead-letter file {why}"))
+    Error::corrupt(codes::DEAD_LETTERS_DAMAGED, format!("a dead-letter file {why}"))
         .in_split(place)
         .help("restore it from a backup, or move it out of the folder to continue without it")
 }

@@ -4,13 +4,14 @@ use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 
 use arrow::array::{
-    Array, ArrayRef, AsArray, Float32Array, Float64Array, Int64Array, RecordBatch, RecordBatchOptions,
-    StringBuilder, StructArray,
+    Array, ArrayRef, AsArray, Float32Array, Float64Array, Int64Array, RecordBatch, StringBuilder, StructArray,
 };
 use arrow::compute::cast;
 use arrow::json::writer::{Encoder, EncoderFactory, EncoderOptions, NullableEncoder, make_encoder};
-use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
-use conveyor_model::{Error, Kind, Result, nested};
+use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema, SchemaRef};
+use conveyor_model::batch::record_batch;
+use conveyor_model::types::per_second;
+use conveyor_model::{Error, Result, nested};
 
 use super::json_types;
 use super::schema::{ROW_JSON, ROW_SCHEMA};
@@ -74,18 +75,12 @@ impl EncoderFactory for Exact {
 /// The range of a temporal type that is written as text: years 1 to 9999, or within one day.
 fn usual(kind: &DataType) -> Option<Range<i64>> {
     const DAYS: Range<i64> = -719_162..2_932_897;
-    let per_second = |unit: &TimeUnit| match unit {
-        TimeUnit::Second => 1,
-        TimeUnit::Millisecond => 1_000,
-        TimeUnit::Microsecond => 1_000_000,
-        TimeUnit::Nanosecond => 1_000_000_000,
-    };
     let days = |per_day: i64| DAYS.start.saturating_mul(per_day)..DAYS.end.saturating_mul(per_day);
     Some(match kind {
         DataType::Date32 => DAYS,
         DataType::Date64 => days(86_400_000),
-        DataType::Timestamp(unit, _) => days(86_400 * per_second(unit)),
-        DataType::Time32(unit) | DataType::Time64(unit) => 0..86_400 * per_second(unit),
+        DataType::Timestamp(unit, _) => days(86_400 * per_second(*unit)),
+        DataType::Time32(unit) | DataType::Time64(unit) => 0..86_400 * per_second(*unit),
         DataType::Duration(_) => 0..0,
         _ => return None,
     })
@@ -176,12 +171,11 @@ pub fn retype(letters: &RecordBatch) -> Result<Option<RecordBatch>> {
     let columns = typed.iter().flat_map(|typed| typed.columns()).zip(schema.fields());
     let columns = columns.map(|(column, field)| json_types::read(column, field.data_type()));
     let columns = columns.collect::<Result<Vec<_>, _>>().map_err(unreadable)?;
-    let options = RecordBatchOptions::new().with_row_count(Some(rows));
-    RecordBatch::try_new_with_options(schema, columns, &options).map(Some).map_err(unreadable)
+    record_batch(schema, columns, rows).map(Some).map_err(unreadable)
 }
 
 fn damaged(why: &str) -> Error {
-    Error::new(Kind::Corrupt, codes::DEAD_LETTER_DAMAGED, why)
+    Error::corrupt(codes::DEAD_LETTER_DAMAGED, why)
         .help("the file was changed by something other than conveyor")
 }
 

@@ -164,9 +164,7 @@ fn intervals(column: &ArrayRef) -> Result<ArrayRef> {
 }
 
 /// The inverse of [`written`]: values in the type that they had.
-///
-/// # Errors
-/// If they were not written from this type.
+/// Fails if they were not written from this type.
 pub(super) fn read(column: &ArrayRef, kind: &DataType) -> Result<ArrayRef> {
     if column.data_type() == kind {
         return Ok(column.clone());

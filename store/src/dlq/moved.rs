@@ -14,9 +14,6 @@ use crate::paths;
 
 impl DeadLetterReader {
     /// Also reads an earlier location, if it still has dead letters of `writer`. Returns whether it has.
-    ///
-    /// # Errors
-    /// If it cannot be listed.
     pub async fn add_location(&mut self, place: &Place, writer: &PipelineId) -> Result<bool> {
         let earlier = objects::open_existing(place)?;
         if earlier.list(&paths::dlq_pipeline(writer)).await?.is_empty() {

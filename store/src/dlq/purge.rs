@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use arrow::array::RecordBatch;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::compact::{self, OriginalFile, folder_of};
@@ -105,14 +105,10 @@ impl DeadLetterReader {
             // Another process may complete it at the same moment.
             let Some(bytes) = self.objects.get(&key).await? else { continue };
             let intent = serde_json::from_slice(&bytes).map(Some).map_err(|e| {
-                Error::new(
-                    Kind::Corrupt,
-                    codes::PURGE_DAMAGED,
-                    "the record of a purge in progress cannot be read",
-                )
-                .because(e)
-                .in_split(format!("{}/{key}", self.objects.location()))
-                .help("delete it and purge again")
+                Error::corrupt(codes::PURGE_DAMAGED, "the record of a purge in progress cannot be read")
+                    .because(e)
+                    .in_split(format!("{}/{key}", self.objects.location()))
+                    .help("delete it and purge again")
             });
             if let Some(intent) = self.or_else(intent, None)? {
                 self.apply_purge(&key, &intent).await?;

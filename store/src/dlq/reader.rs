@@ -106,17 +106,11 @@ pub struct DeadLetterReader {
 
 impl DeadLetterReader {
     /// Opens a directory or an object-store URL.
-    ///
-    /// # Errors
-    /// As [`crate::Store::open`].
     pub fn open(place: impl Into<Place>) -> Result<Self> {
         Ok(Self::with_objects(objects::open(&place.into())?))
     }
 
     /// Opens a location to read from: a directory that does not exist has no dead letters, and is not created.
-    ///
-    /// # Errors
-    /// As [`crate::Store::open`].
     pub fn open_existing(place: impl Into<Place>) -> Result<Self> {
         Ok(Self::with_objects(objects::open_existing(&place.into())?))
     }
@@ -145,9 +139,6 @@ impl DeadLetterReader {
 
     /// Lists the published files of one pipeline or all, sorted by key. First completes any purges and
     /// compactions interrupted by a crash.
-    ///
-    /// # Errors
-    /// If the store is unavailable.
     pub async fn files(&self, pipeline: Option<&PipelineId>) -> Result<Vec<DeadLetterFile>> {
         let prefix = pipeline.map(paths::dlq_pipeline).unwrap_or_default();
         if self.locations.len() == 1 {
@@ -205,7 +196,7 @@ impl DeadLetterReader {
     }
 
     pub(super) fn gone(&self, file: &DeadLetterFile) -> Error {
-        Error::new(Kind::Runtime, codes::DEAD_LETTERS_GONE, "a dead-letter file no longer exists")
+        Error::runtime(codes::DEAD_LETTERS_GONE, "a dead-letter file no longer exists")
             .in_split(format!("{}/{}", self.objects.location(), file.key))
             .help("it was purged meanwhile: run the command again")
     }
@@ -223,18 +214,12 @@ impl DeadLetterReader {
     }
 
     /// Counts by pipeline, step, code and life.
-    ///
-    /// # Errors
-    /// As [`DeadLetterReader::read`].
     pub async fn summary(&self, pipeline: Option<&PipelineId>) -> Result<Vec<Summary>> {
         let files = self.files(pipeline).await?;
         self.summary_of(files).await
     }
 
     /// Like `summary`, for the given files.
-    ///
-    /// # Errors
-    /// As [`DeadLetterReader::read`].
     pub async fn summary_of(&self, files: Vec<DeadLetterFile>) -> Result<Vec<Summary>> {
         const ONLY: &[&str] = &[OPERATOR_NAME, CODE, FAILED_AT];
         let read = in_order(files, |file| async move {

@@ -23,9 +23,6 @@ pub struct Replayed {
 
 impl Replayed {
     /// Whether a dead letter with `tried` attempts has failed since its last replay, and so may be replayed.
-    ///
-    /// # Errors
-    /// As [`LetterNumbers::get`].
     pub fn is_open(&self, id: &LetterKey, tried: i64) -> Result<bool> {
         Ok(tried > i64::from(self.times.get(id)?))
     }
@@ -46,9 +43,6 @@ pub struct Claimed {
 
 impl Claimed {
     /// The replay that has claimed a dead letter.
-    ///
-    /// # Errors
-    /// As [`LetterNumbers::get`].
     pub fn by(&self, id: &LetterKey) -> Result<Option<&str>> {
         Ok(self.letters.get(id)?.checked_sub(1).map(|at| self.replays[at as usize].as_str()))
     }
@@ -63,9 +57,6 @@ impl Claimed {
 /// an earlier one. Rows that the pipeline reread in another era are different dead letters.
 impl DeadLetterReader {
     /// Claims these dead letters of `pipeline` for `replay`. Idempotent.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub async fn claim(
         &self,
         pipeline: &PipelineId,
@@ -93,9 +84,6 @@ impl DeadLetterReader {
     }
 
     /// The names of the replays that have a claim, each with the era of its dead letters.
-    ///
-    /// # Errors
-    /// If the store is unavailable.
     pub async fn claims(&self, pipeline: &PipelineId) -> Result<Vec<(String, Era)>> {
         let folder = paths::replaying(pipeline, "");
         let claims = self.objects.list(&folder).await?.into_iter().filter_map(|(key, _)| {
@@ -129,9 +117,6 @@ impl DeadLetterReader {
     }
 
     /// Releases a replay's claim.
-    ///
-    /// # Errors
-    /// If the store is unavailable.
     pub async fn withdraw(&self, pipeline: &PipelineId, replay: &str) -> Result<()> {
         for (key, _) in self.objects.list(&paths::replaying(pipeline, "")).await? {
             if paths::parse_replay_record(&key).is_some_and(|(of, _)| of == replay) {
@@ -142,9 +127,6 @@ impl DeadLetterReader {
     }
 
     /// Records that `replay` has finished with these dead letters of `pipeline`. Idempotent.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub async fn record_replayed(
         &self,
         pipeline: &PipelineId,

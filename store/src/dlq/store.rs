@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use conveyor_model::dead_letter::{DeadLetterContext, DeadLetterQueue, DeadLetters};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Plan;
-use conveyor_model::{Clock, Epoch, Error, Incarnation, Kind, Life, PipelineId, Result, RowRef};
+use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, PipelineId, Result, RowRef};
 use conveyor_objects::{Place, StoreOptions};
 use futures::{StreamExt, TryStreamExt};
 
@@ -55,9 +55,6 @@ pub struct DeadLetterStore {
 
 impl DeadLetterStore {
     /// Opens a directory (created if it does not exist) or an object-store URL.
-    ///
-    /// # Errors
-    /// As [`crate::Store::open`].
     pub fn new(place: impl Into<Place>, clock: Arc<dyn Clock>) -> Result<Self> {
         Ok(Self {
             objects: objects::open(&place.into())?,
@@ -166,7 +163,7 @@ async fn publish(objects: &dyn Objects, epoch: Epoch, file: &StagedRef) -> Resul
 
 fn lost(objects: &dyn Objects, epoch: Epoch, file: &StagedRef, why: &str) -> Error {
     let message = format!("a file with {} dead letters of the committed epoch {epoch} {why}", file.rows);
-    Error::new(Kind::Corrupt, codes::DEAD_LETTERS_LOST, message)
+    Error::corrupt(codes::DEAD_LETTERS_LOST, message)
         .in_split(format!("{}/{}", objects.location(), file.staged))
         .help(format!("restore it from a backup under this name or as {}", file.publish))
 }

@@ -138,9 +138,6 @@ impl DeadLetterReader {
 
     /// Counts the dead letters in some files of a pipeline and of its replays. Those whose rows were read
     /// again after a reset are neither open nor replayed.
-    ///
-    /// # Errors
-    /// As [`DeadLetterReader::standing`].
     pub async fn tally(
         &self,
         pipeline: &PipelineId,

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use conveyor_model::dead_letter::{DeadLetterContext, DeadLetters, DeadRows};
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::{Clock, Epoch, Error, Kind, Result, nested};
+use conveyor_model::{Clock, Epoch, Error, Result, nested};
 
 use super::file;
 use super::group::{Group, GroupKey};
@@ -115,8 +115,7 @@ impl Writer {
             let old = self.staged[at].key.clone();
             let place = format!("{}/{old}", self.objects.location());
             let bytes = self.objects.get(&old).await?.ok_or_else(|| {
-                Error::new(Kind::Corrupt, codes::DEAD_LETTERS_LOST, "a staged dead-letter file is gone")
-                    .in_split(&place)
+                Error::corrupt(codes::DEAD_LETTERS_LOST, "a staged dead-letter file is gone").in_split(&place)
             })?;
             let life = self.context.life.clone();
             let encoded = blocking::run(move || {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use conveyor_objects::files::{self, ASIDE, make_folder, none_if_absent};
 
 use super::{Created, Objects};
@@ -141,7 +141,7 @@ fn place(root: &Path) -> io::Result<(u64, u64)> {
 }
 
 fn gone(root: &Path) -> Error {
-    Error::new(Kind::Unavailable, codes::STORE_GONE, "the store's directory is gone, or another one is in its place")
+    Error::unavailable(codes::STORE_GONE, "the store's directory is gone, or another one is in its place")
         .in_split(root.display())
         .help("mount or move it back; nothing is committed until then. If it was moved on purpose, restart the process")
 }
@@ -191,7 +191,7 @@ fn walk(root: &Path, folder: &Path, found: &mut Vec<(String, u64)>) -> io::Resul
 fn failure(what: &str, path: &Path, cause: io::Error) -> Error {
     let error = match cause.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            Error::new(Kind::Exhausted, codes::DISK_FULL, format!("could not {what}"))
+            Error::exhausted(codes::DISK_FULL, format!("could not {what}"))
                 .help("free some space: nothing that was committed is lost")
         }
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem | ErrorKind::NotADirectory => {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use conveyor_objects::Place;
 
 use crate::codes;
@@ -69,15 +69,12 @@ fn local_path(location: &str) -> Option<&Path> {
 
 /// Writes an object, create-if-absent. Identical existing content counts as success, so a lost response is
 /// harmless.
-///
-/// # Errors
-/// `Fenced` if an object of this name has different content.
+/// Fails with `Fenced` if an object of this name has different content.
 pub(crate) async fn create_same(objects: &dyn Objects, key: &str, bytes: Bytes) -> Result<()> {
     match objects.create(key, bytes.clone()).await? {
         Created::New => Ok(()),
         Created::Exists if objects.get(key).await?.is_some_and(|there| there == bytes) => Ok(()),
-        Created::Exists => Err(Error::new(
-            Kind::Fenced,
+        Created::Exists => Err(Error::fenced(
             codes::OBJECT_EXISTS,
             "another process has written this object with different content",
         )

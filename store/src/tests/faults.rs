@@ -33,7 +33,7 @@ impl Crashing {
     }
 
     async fn act<T>(&self, effect: impl Future<Output = Result<T>>) -> Result<T> {
-        let dead = || Error::new(Kind::Unavailable, "dead", "the process died here");
+        let dead = || Error::unavailable("dead", "the process died here");
         match self.left.fetch_sub(1, Ordering::Relaxed) {
             n if n > 0 => effect.await,
             0 if self.after => effect.await.and(Err(dead())),

@@ -43,9 +43,7 @@ pub(super) struct Output {
 
 impl Accepted {
     /// Checks whether the plan can take over. Changes nothing.
-    ///
-    /// # Errors
-    /// If another log owns the store, state would be lost without consent, or a target would refuse a reset.
+    /// Fails if another log owns the store, state would be lost without consent, or a target would refuse a reset.
     pub(super) async fn check(node: &Node, registry: &Registry, plan: Plan, args: &RunArgs) -> Result<Self> {
         let id = plan.pipeline.clone();
         let (state, old) = node.known(&plan, args.reset).await?;
@@ -133,12 +131,8 @@ impl Accepted {
             {
                 continue;
             }
-            let sink = |plan: &Plan| {
-                plan.nodes.iter().find(|n| n.name == node).and_then(|n| match &n.output {
-                    NodeOutput::Sink(sink) => Some(sink.clone()),
-                    NodeOutput::Edges => None,
-                })
-            };
+            let sink =
+                |plan: &Plan| plan.nodes.iter().find(|n| n.name == node).and_then(|n| n.sink().cloned());
             let Some(now) = sink(&self.plan) else { continue };
             let same = sink(before).is_some_and(|old| targets.registry.same_target(&now, &old));
             let written = manifest.totals.get(&node).map_or(0, |counters| counters.rows_out);
@@ -160,9 +154,7 @@ impl Accepted {
     }
 
     /// Registers the plan, and discards committed progress if a reset was requested.
-    ///
-    /// # Errors
-    /// If the log refuses it.
+    /// Fails if the log refuses it.
     pub(super) async fn register(self, node: &Node, quiet: bool) -> Result<(Plan, u64, Vec<Output>)> {
         if !quiet {
             self.warnings.iter().for_each(talk);

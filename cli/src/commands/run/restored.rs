@@ -12,9 +12,7 @@ use crate::output::talk;
 
 /// Advances the log to the store's newest epoch of a pipeline. Does nothing if the log already has that epoch
 /// and no other process has started the pipeline.
-///
-/// # Errors
-/// If the store is unavailable, or the newest epoch is corrupt.
+/// Fails if the store is unavailable, or the newest epoch is corrupt.
 pub(super) async fn bring_up(node: &Node, id: &PipelineId) -> Result<()> {
     let known = node.log.read(id).await?;
     let mut state = known.clone().unwrap_or_default();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use conveyor_compile::targets::Targets;
 use conveyor_model::log::PipelineState;
 use conveyor_model::manifest::{Manifest, Manifests as _};
-use conveyor_model::plan::{NodeOutput, Plan};
+use conveyor_model::plan::Plan;
 use conveyor_model::{Epoch, Error, Result};
 
 use crate::codes;
@@ -34,12 +34,7 @@ pub(super) async fn find(
 ) -> Vec<String> {
     let published = published(node, committed, state.is_settled()).await;
     let same = |name: &str| {
-        let sink = |plan: &Plan| {
-            plan.nodes.iter().find(|n| n.name == name).and_then(|n| match &n.output {
-                NodeOutput::Sink(sink) => Some(sink.clone()),
-                NodeOutput::Edges => None,
-            })
-        };
+        let sink = |plan: &Plan| plan.nodes.iter().find(|n| n.name == name).and_then(|n| n.sink().cloned());
         sink(before).zip(sink(now)).is_some_and(|(before, now)| targets.registry.same_target(&now, &before))
     };
     let mut said = Vec::new();

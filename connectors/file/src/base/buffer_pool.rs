@@ -18,9 +18,6 @@ pub(crate) struct BufferPool(Mutex<Vec<Vec<u8>>>);
 
 impl BufferPool {
     /// Reads a range of a file, or the part of it that exists.
-    ///
-    /// # Errors
-    /// On an I/O error.
     pub(crate) fn read(self: &Arc<Self>, file: &File, range: Range<u64>) -> io::Result<Bytes> {
         let mut buffer = self.take(usize::try_from(range.end - range.start).unwrap_or(usize::MAX));
         let mut length = 0;

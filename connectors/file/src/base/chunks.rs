@@ -7,7 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use conveyor_model::{Error, Result};
 use object_store::{GetOptions, GetRange, GetResult, GetResultPayload};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::spawn_blocking;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::buffer_pool::BufferPool;
 use super::listing::{SourceFile, vanished};
@@ -96,14 +97,8 @@ pub(crate) fn stopped(error: tokio::task::JoinError) -> Error {
 
 /// A prefetch in progress, cancelled on drop.
 struct Prefetch {
-    task: JoinHandle<Result<Bytes>>,
+    task: AbortOnDropHandle<Result<Bytes>>,
     range: Range<u64>,
-}
-
-impl Drop for Prefetch {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
 }
 
 /// The chunks of a file from a position on.
@@ -152,9 +147,6 @@ impl Chunks {
     }
 
     /// The next chunk; `None` at the end.
-    ///
-    /// # Errors
-    /// As [`get`].
     pub(crate) async fn next(&mut self) -> Result<Option<Chunk>> {
         if let Some(bytes) = self.whole.take().filter(|bytes| !bytes.is_empty()) {
             (self.next, self.started) = (self.end, true);
@@ -185,9 +177,6 @@ impl Chunks {
     }
 
     /// Reads a range without affecting the read position.
-    ///
-    /// # Errors
-    /// As [`get`].
     pub(crate) async fn peek(&self, range: Range<u64>) -> Result<Bytes> {
         get(&self.file, range, self.grows).await
     }
@@ -204,7 +193,8 @@ impl Chunks {
         let range = from..to.min(self.end);
         let (file, grows, asked) = (self.file.clone(), self.grows, range.clone());
         let spares = self.spares.clone();
-        let task = tokio::spawn(async move { get_into(&file, asked, grows, &spares).await });
+        let task =
+            AbortOnDropHandle::new(tokio::spawn(async move { get_into(&file, asked, grows, &spares).await }));
         Some(Prefetch { task, range })
     }
 }

@@ -277,9 +277,7 @@ pub(crate) enum FileFormat {
 
 impl SourceConfig {
     /// The patterns to list.
-    ///
-    /// # Errors
-    /// `BadInput` if there are none.
+    /// Fails with `BadInput` if there are none.
     pub(crate) fn patterns(&self) -> Result<Vec<String>> {
         let all = [&self.path.0[..], &self.paths.0].concat();
         if all.iter().all(String::is_empty) {
@@ -295,9 +293,6 @@ impl SourceConfig {
     }
 
     /// The locations of the files.
-    ///
-    /// # Errors
-    /// As [`locate`].
     pub(crate) fn locations(&self, secrets: &dyn Secrets) -> Result<Vec<Location>> {
         self.patterns()?.iter().map(|pattern| locate(pattern, &self.store, secrets)).collect()
     }
@@ -315,9 +310,7 @@ impl SourceConfig {
     }
 
     /// A copy with these text format settings.
-    ///
-    /// # Errors
-    /// `BadInput` if a setting has an invalid value.
+    /// Fails with `BadInput` if a setting has an invalid value.
     pub(crate) fn written(&self, text: BTreeMap<String, Value>) -> Result<Self> {
         let text = Self::from_config(&Value::Object(text.into_iter().collect()))?.text;
         Ok(Self { text, found: Vec::new(), ..self.clone() })
@@ -346,9 +339,7 @@ impl SourceConfig {
     }
 
     /// The format of the file with this name.
-    ///
-    /// # Errors
-    /// `BadInput` if neither the settings nor the name determine the format, or they conflict.
+    /// Fails with `BadInput` if neither the settings nor the name determine the format, or they conflict.
     pub(crate) fn format_of(&self, name: &str) -> Result<FileFormat> {
         let format = self.format.or(by_name(name).0).or_else(|| by_name(unrotated(name)).0);
         let format = format.ok_or_else(|| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use conveyor_formats::guard::corrupt;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 
 use super::blocking::{Blocking, ChunkRead, Emitter};
 use super::chunks::Chunks;
@@ -213,8 +213,7 @@ impl Total {
 }
 
 fn bomb(url: &str, size: u64, total: u64) -> Error {
-    Error::new(
-        Kind::BadInput,
+    Error::bad_input(
         codes::DECOMPRESSION_LIMIT,
         format!(
             "{size} compressed bytes expanded to more than {total}: the file may be a decompression bomb"

@@ -21,9 +21,7 @@ pub(crate) struct FileColumns {
 
 impl FileColumns {
     /// The columns to add to those of the data.
-    ///
-    /// # Errors
-    /// `BadInput` if a name is empty or taken.
+    /// Fails with `BadInput` if a name is empty or taken.
     pub(crate) fn fields(&self, data: &Schema) -> Result<Vec<Field>> {
         let time = DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()));
         let mut fields: Vec<Field> = Vec::new();

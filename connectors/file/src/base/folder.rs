@@ -87,9 +87,6 @@ impl Stamp {
     }
 
     /// The stamp of `path`; `None` if it does not exist.
-    ///
-    /// # Errors
-    /// On an I/O error.
     pub(crate) fn now(path: &FsPath) -> io::Result<Option<Self>> {
         Ok(present(fs::metadata(path))?.map(|data| Self::of(&data)))
     }
@@ -139,9 +136,6 @@ impl Entry {
     }
 
     /// The file at `path`; `None` if there is none.
-    ///
-    /// # Errors
-    /// On an I/O error.
     pub(crate) fn now(path: &FsPath) -> io::Result<Option<Self>> {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let link = present(fs::symlink_metadata(path))?.is_some_and(|data| data.is_symlink());

@@ -55,9 +55,7 @@ fn invalid(why: &str, help: &str) -> Result<()> {
 
 impl Framing {
     /// Checks the settings against each other.
-    ///
-    /// # Errors
-    /// `BadInput` if they conflict, or would skip data.
+    /// Fails with `BadInput` if they conflict, or would skip data.
     pub(crate) fn check(&self, follow: bool) -> Result<()> {
         if self.comment.as_ref().is_some_and(|prefix| prefix.is_empty() || prefix.contains('\n')) {
             return invalid("`comment` is empty or has a line break", "write it in quotes: `comment: '#'`");
@@ -81,9 +79,7 @@ impl Framing {
     }
 
     /// Checks the settings against a file's format; `None` stands for one that is not read line by line.
-    ///
-    /// # Errors
-    /// `BadInput` if they do not apply to it.
+    /// Fails with `BadInput` if they do not apply to it.
     pub(crate) fn check_format(&self, format: Option<&TextFormat>) -> Result<()> {
         if self.joins() && format != Some(&TextFormat::Lines) {
             return invalid("`recordStart` applies only to plain lines", "set `format: lines`, or remove it");
@@ -140,9 +136,6 @@ impl Framing {
     }
 
     /// A decoder that skips comments and joins lines.
-    ///
-    /// # Errors
-    /// As [`TextFormat::decoder`].
     pub(crate) fn decoder(
         &self,
         format: &TextFormat,

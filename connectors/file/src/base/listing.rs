@@ -70,9 +70,7 @@ impl SourceFile {
     }
 
     /// Reads the file's current metadata.
-    ///
-    /// # Errors
-    /// `file-vanished` if it is gone.
+    /// Fails with `file-vanished` if it is gone.
     pub(crate) async fn now(&self) -> Result<SourceFile> {
         match self.store.objects.head(&self.path).await {
             Ok(meta) => Ok(SourceFile::listed(&self.store, meta)),
@@ -87,9 +85,6 @@ impl SourceFile {
     }
 
     /// The file's format, from its original name, and its compression, from its current name.
-    ///
-    /// # Errors
-    /// As [`SourceConfig::format_of`].
     pub(crate) fn format(&self, config: &SourceConfig) -> Result<FileFormat> {
         let place = self.place();
         Ok(match config.format_of(&self.url)? {
@@ -125,9 +120,7 @@ pub(crate) fn vanished(url: &str) -> Error {
 }
 
 /// All files that a location matches, in path order. A folder means all files below it.
-///
-/// # Errors
-/// `BadInput` for a malformed glob, or a plain path that does not exist.
+/// Fails with `BadInput` for a malformed glob, or a plain path that does not exist.
 pub(crate) async fn list(location: &Location) -> Result<Vec<SourceFile>> {
     let store = &location.store;
     if store.local {
@@ -167,9 +160,6 @@ pub(crate) async fn list(location: &Location) -> Result<Vec<SourceFile>> {
 }
 
 /// Like [`list`] on a local disk, with the entries that cannot be listed.
-///
-/// # Errors
-/// As [`list`].
 pub(crate) async fn list_local(location: &Location) -> Result<(Vec<SourceFile>, Unreadable)> {
     let (store, shape) = (location.store.clone(), Matcher::new(&location.path)?);
     let base = Path::parse(&shape.base).map_err(|e| unusable(&shape.base, e))?;
@@ -230,9 +220,7 @@ pub(crate) fn is_pattern(part: &str) -> bool {
 }
 
 /// Parses a glob.
-///
-/// # Errors
-/// `BadInput` if it is malformed.
+/// Fails with `BadInput` if it is malformed.
 pub(crate) fn pattern(text: &str) -> Result<Pattern> {
     Pattern::new(text).map_err(|e| {
         Error::bad_input(codes::WILDCARD_INVALID, format!("`{text}` is not a well-formed wildcard"))

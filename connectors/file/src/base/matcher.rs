@@ -28,9 +28,7 @@ pub(crate) struct Matcher {
 
 impl Matcher {
     /// Parses a location's path. A path without wildcards is treated as a folder.
-    ///
-    /// # Errors
-    /// `BadInput` for a malformed glob.
+    /// Fails with `BadInput` for a malformed glob.
     pub(crate) fn new(path: &str) -> Result<Self> {
         let mut parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
         let literal = parts.iter().take_while(|part| !is_pattern(part)).count();

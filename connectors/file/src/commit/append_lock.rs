@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use conveyor_model::dead_letter::REPLAY;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 
 use crate::codes;
 use crate::write::layout::Layout;
@@ -18,9 +18,7 @@ const LOOK: Duration = Duration::from_millis(100);
 const LOOKS: u32 = 600;
 
 /// Waits for the lock on a file. Returns false if `owner` already held it, from a process that was stopped.
-///
-/// # Errors
-/// `Unavailable` if another sink does not release the lock.
+/// Fails with `Unavailable` if another sink does not release the lock.
 pub(crate) async fn take(target: &Target, file: &str, owner: &str) -> Result<bool> {
     let turn = Layout::turn(file);
     let mut holder = String::new();
@@ -41,18 +39,13 @@ pub(crate) async fn take(target: &Target, file: &str, owner: &str) -> Result<boo
         }
         false => "start its pipeline again, so that it finishes",
     };
-    Err(Error::new(Kind::Unavailable, codes::TARGET_BUSY, message).in_split(target.display(file)).help(
-        format!(
-            "{again}, then this one: no row is lost. If it will never run again, delete {}",
-            target.display(&turn)
-        ),
-    ))
+    Err(Error::unavailable(codes::TARGET_BUSY, message).in_split(target.display(file)).help(format!(
+        "{again}, then this one: no row is lost. If it will never run again, delete {}",
+        target.display(&turn)
+    )))
 }
 
 /// Releases the lock if `owner` holds it.
-///
-/// # Errors
-/// When the target cannot be written.
 pub(crate) async fn end(target: &Target, file: &str, owner: &str) -> Result<()> {
     let turn = Layout::turn(file);
     match holder(target, &turn).await? {
@@ -71,6 +64,7 @@ async fn holder(target: &Target, turn: &str) -> Result<Option<String>> {
 
 #[cfg(test)]
 mod tests {
+    use conveyor_model::Kind;
     use std::sync::Arc;
 
     use conveyor_objects::EnvSecrets;

@@ -69,9 +69,6 @@ fn batches(part: PartReader, encoding: &Encoding) -> std::result::Result<Batches
 }
 
 /// The columns of a columnar file as the sink would get them.
-///
-/// # Errors
-/// When it cannot be read.
 pub(crate) async fn columns(target: &Target, plan: &SinkPlan, name: &str) -> Result<Schema> {
     columns_of(target::file(target, name).await?, plan).await
 }
@@ -123,9 +120,7 @@ fn encode(
 }
 
 /// Atomically writes the rows of `parts`, about `size` bytes, to the object `to`.
-///
-/// # Errors
-/// When a part cannot be read or the target cannot be written.
+/// Fails if a part cannot be read or the target cannot be written.
 pub(crate) async fn merge_parts(
     target: &Target,
     plan: &SinkPlan,

@@ -6,7 +6,7 @@ use conveyor_formats::TextFormat;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::SinkContext;
-use conveyor_model::{Epoch, Error, Incarnation, Kind, Result, nested};
+use conveyor_model::{Epoch, Error, Incarnation, Result, nested};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -163,16 +163,13 @@ impl Ledger {
     }
 
     fn taken(&self, message: String) -> Error {
-        Error::new(Kind::Fenced, codes::TARGET_TAKEN, message).help(format!(
+        Error::fenced(codes::TARGET_TAKEN, message).help(format!(
             "run the pipeline with the data directory that wrote there. To write all rows again, {}",
             self.start_over()
         ))
     }
 
     /// Epochs that have an entry, ascending.
-    ///
-    /// # Errors
-    /// When the target cannot be listed.
     pub(crate) async fn epochs(&self) -> Result<Vec<Epoch>> {
         let names = self.target.names(&self.layout.manifests()).await?;
         let numbers = names.iter().filter_map(|n| n.strip_suffix(".json")?.parse().ok());
@@ -182,17 +179,12 @@ impl Ledger {
     }
 
     /// The entry of an epoch.
-    ///
-    /// # Errors
-    /// `Corrupt` if it cannot be read.
+    /// Fails with `Corrupt` if it cannot be read.
     pub(crate) async fn entry(&self, epoch: Epoch) -> Result<Entry> {
         self.entry_at(&self.layout.manifest(epoch)).await
     }
 
     /// Reads an entry by name, possibly from a replay's ledger.
-    ///
-    /// # Errors
-    /// As for [`Ledger::entry`].
     pub(crate) async fn entry_at(&self, name: &str) -> Result<Entry> {
         let entry: Entry = self.read(name).await?;
         match entry.format {
@@ -204,23 +196,18 @@ impl Ledger {
     }
 
     /// Reads a document stored next to the ledger.
-    ///
-    /// # Errors
-    /// `Corrupt` if it cannot be read, `file-not-found` if there is none.
+    /// Fails with `Corrupt` if it cannot be read, `file-not-found` if there is none.
     pub(crate) async fn read<T: serde::de::DeserializeOwned + Send>(&self, name: &str) -> Result<T> {
         let bytes = self.target.read(name).await?;
         nested::from_json(&bytes).map_err(|e| self.unreadable(name).because(e))
     }
 
     fn unreadable(&self, name: &str) -> Error {
-        Error::new(Kind::Corrupt, codes::LEDGER_UNREADABLE, "an entry of the target's ledger cannot be read")
+        Error::corrupt(codes::LEDGER_UNREADABLE, "an entry of the target's ledger cannot be read")
             .in_split(self.target.display(name))
     }
 
     /// Whether an entry's parts belong in the file that this sink produces.
-    ///
-    /// # Errors
-    /// When the target cannot be read.
     pub(crate) async fn is_part(&mut self, entry: &Entry) -> Result<bool> {
         if entry.makes.is_some() {
             return Ok(entry.makes == self.makes);
@@ -237,9 +224,7 @@ impl Ledger {
     }
 
     /// Claims the target for a start of the pipeline, or confirms an existing claim.
-    ///
-    /// # Errors
-    /// `Fenced` if it belongs to another life, or a copy of this one has started since.
+    /// Fails with `Fenced` if it belongs to another life, or a copy of this one has started since.
     pub(crate) async fn claim(&mut self, by: &Holder) -> Result<()> {
         let name = self.layout.owned();
         let (pipeline, makes) = (self.context.pipeline.to_string(), self.makes.clone());
@@ -261,9 +246,6 @@ impl Ledger {
     }
 
     /// The life that has claimed the target.
-    ///
-    /// # Errors
-    /// When the target cannot be read.
     pub(crate) async fn owner(&self) -> Result<Option<String>> {
         let name = self.layout.owned();
         if !self.target.exists(&name).await? {
@@ -302,9 +284,7 @@ impl Ledger {
     }
 
     /// Writes an epoch's entry. Returns the incarnation that wrote it, which may be another one.
-    ///
-    /// # Errors
-    /// When the target cannot be written; `Fenced` if a different epoch with this number was committed.
+    /// Fails if the target cannot be written; `Fenced` if a different epoch with this number was committed.
     pub(crate) async fn write(
         &self,
         epoch: Epoch,
@@ -341,9 +321,7 @@ impl Ledger {
     }
 
     /// Checks that this epoch's entry is ours (copies of a data directory reuse numbers). Returns its writer.
-    ///
-    /// # Errors
-    /// `Fenced` if it names other files.
+    /// Fails with `Fenced` if it names other files.
     pub(crate) async fn check_same(&self, epoch: Epoch, staged: &[StagedRef]) -> Result<Incarnation> {
         let there = self.entry(epoch).await?;
         let files = |names: &mut dyn Iterator<Item = &String>| {

@@ -193,9 +193,7 @@ impl Rows<'_> {
 }
 
 /// The file's own schema.
-///
-/// # Errors
-/// `file-corrupt` if the header cannot be read.
+/// Fails with `file-corrupt` if the header cannot be read.
 pub(crate) async fn schema(file: &Arc<SourceFile>, limits: Limits) -> Result<Schema> {
     match start(file, BlockRange { from: u64::MAX, batch_rows: 1, limits }).next().await {
         Some(Ok(Item::Schema(schema))) => Ok(schema),

@@ -69,9 +69,6 @@ pub(crate) struct Found {
 }
 
 /// All files that the settings match, without duplicates.
-///
-/// # Errors
-/// If listing fails.
 async fn files(config: &SourceConfig, secrets: &dyn Secrets, mode: Mode) -> Result<Vec<Arc<SourceFile>>> {
     let mut files: Vec<SourceFile> = Vec::new();
     for pattern in config.patterns()? {
@@ -88,9 +85,7 @@ async fn files(config: &SourceConfig, secrets: &dyn Secrets, mode: Mode) -> Resu
 }
 
 /// Samples the files that the settings match.
-///
-/// # Errors
-/// `BadInput` if there are none, one is not in its format, or the declared columns do not fit.
+/// Fails with `BadInput` if there are none, one is not in its format, or the declared columns do not fit.
 pub(crate) async fn look(
     settings: &Value,
     config: SourceConfig,

@@ -246,9 +246,7 @@ pub(crate) fn twins(url: &str) -> Vec<u64> {
 
 /// The length and sum of a whole file, decompressed if it is text. `None` if it has no sum, is not in its format, or
 /// is uncompressed and has none of the given `lengths`.
-///
-/// # Errors
-/// When the file cannot be reached, or changes meanwhile.
+/// Fails if the file cannot be reached, or changes meanwhile.
 pub(crate) async fn measure(
     file: &Arc<SourceFile>,
     config: &SourceConfig,
@@ -278,9 +276,7 @@ pub(crate) async fn measure(
 
 /// Whether a file contains what was read from another: all of it if that was finished, otherwise the prefix
 /// read. False if this cannot be determined.
-///
-/// # Errors
-/// When the file cannot be read. A file that changes during the check counts as different.
+/// Fails if the file cannot be read. A file that changes during the check counts as different.
 pub(crate) async fn holds(
     file: &Arc<SourceFile>,
     config: &SourceConfig,

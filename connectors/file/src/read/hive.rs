@@ -5,9 +5,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{
-    ArrayRef, BinaryArray, RecordBatch, RecordBatchOptions, StringViewArray, UInt32Array, new_null_array,
-};
+use arrow::array::{ArrayRef, BinaryArray, RecordBatch, StringViewArray, UInt32Array, new_null_array};
 use arrow::compute::{cast, take};
 use arrow::datatypes::{FieldRef, Schema, SchemaRef};
 use async_trait::async_trait;
@@ -16,6 +14,7 @@ use conveyor_data_files::partition::NULL;
 use conveyor_formats::convert::typed;
 use conveyor_formats::predicate::evaluate;
 use conveyor_formats::read::{Piece, ReadRequest};
+use conveyor_model::batch::record_batch;
 use conveyor_model::origin::RowIds;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::source::{Reread, Rereader};
@@ -90,9 +89,7 @@ pub(crate) struct PartitionedRequest {
 }
 
 /// Splits a request into file and partition columns; `None` if the schema has no partition column.
-///
-/// # Errors
-/// `partition-value` if a folder's value does not fit its column's type.
+/// Fails with `partition-value` if a folder's value does not fit its column's type.
 pub(crate) fn part(wanted: &Arc<ReadRequest>, held: &Held, url: &str) -> Result<Option<PartitionedRequest>> {
     let mut values = Vec::new();
     for (name, value) in held {
@@ -196,9 +193,6 @@ impl PartitionedRequest {
 
 impl<R> HiveReader<R> {
     /// Sets the modification time for the following rows.
-    ///
-    /// # Errors
-    /// As [`part`].
     pub(crate) fn set_modified(&mut self, time: Option<&str>) -> Result<()> {
         let Some(at) = self.modified else { return Ok(()) };
         let PartitionedRequest { values, url, conditions, pruned, .. } = &mut self.request;
@@ -219,9 +213,8 @@ impl<R> HiveReader<R> {
                 }),
             }
         });
-        let options = RecordBatchOptions::new().with_row_count(Some(rows));
         let columns = columns.collect::<Result<Vec<_>>>()?;
-        RecordBatch::try_new_with_options(self.schema.clone(), columns, &options).map_err(unbuilt)
+        record_batch(self.schema.clone(), columns, rows).map_err(unbuilt)
     }
 }
 

@@ -108,9 +108,6 @@ impl SignatureWindow {
 pub(crate) const GONE: [&str; 2] = [codes::FILE_CHANGED, codes::FILE_VANISHED];
 
 /// Whether a file begins with what was read up to `at`, judged by its [`Signature`].
-///
-/// # Errors
-/// When the file cannot be read.
 pub(crate) async fn begins(file: &SourceFile, at: &Progress) -> Result<bool> {
     if file.size < at.next {
         return Ok(false);
@@ -138,9 +135,6 @@ pub(crate) struct Prefix {
 }
 
 /// Reads the first `most` decompressed bytes of a file, or all that it has.
-///
-/// # Errors
-/// When they cannot be read.
 pub(crate) async fn prefix(file: &SourceFile, how: Compression, limits: Limits, most: u64) -> Result<Prefix> {
     let size = if how == Compression::None { file.size.min(most.saturating_add(1)) } else { file.size };
     let mut text = decompress(&Arc::new(SourceFile { size, ..file.clone() }), how, limits);

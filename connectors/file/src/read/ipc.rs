@@ -18,7 +18,7 @@ use conveyor_formats::ipc::decompressed;
 use conveyor_formats::read::ReadRequest;
 use conveyor_model::nested::MAX_LEVELS;
 use conveyor_model::origin::RowIds;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 
 use super::parquet::{group, not_a};
 use super::split::Split;
@@ -130,8 +130,7 @@ fn check_declared(url: &str, block: &Block, bytes: &[u8]) -> Result<()> {
     let total = decompressed(&message, body, MAX_BATCH)
         .ok_or_else(|| corrupt(url, "a compressed buffer does not match its header"))?;
     if total > MAX_BATCH {
-        return Err(Error::new(
-            Kind::BadInput,
+        return Err(Error::bad_input(
             codes::DECOMPRESSION_LIMIT,
             format!("one record batch claims to hold {total} bytes; the limit is {MAX_BATCH}"),
         )
@@ -142,9 +141,7 @@ fn check_declared(url: &str, block: &Block, bytes: &[u8]) -> Result<()> {
 }
 
 /// The file's own schema.
-///
-/// # Errors
-/// `file-corrupt` if the footer cannot be read.
+/// Fails with `file-corrupt` if the footer cannot be read.
 pub(crate) async fn schema(file: &Arc<SourceFile>) -> Result<Schema> {
     if ipc_stream::is_stream(file).await? {
         return ipc_stream::schema(file).await;
@@ -153,9 +150,6 @@ pub(crate) async fn schema(file: &Arc<SourceFile>) -> Result<Schema> {
 }
 
 /// Divides a file into splits of whole record batches, about `range_bytes` each.
-///
-/// # Errors
-/// As [`schema`].
 pub(crate) async fn splits(file: &Arc<SourceFile>, range_bytes: u64) -> Result<Vec<Split>> {
     if ipc_stream::is_stream(file).await? {
         return Ok(vec![Split::whole(file)]);
@@ -182,9 +176,7 @@ pub(crate) struct IpcReader {
 
 impl IpcReader {
     /// Opens a split at a position (0 means its start).
-    ///
-    /// # Errors
-    /// `file-corrupt` if the footer or a dictionary cannot be read.
+    /// Fails with `file-corrupt` if the footer or a dictionary cannot be read.
     pub(crate) async fn open(split: &Split, wanted: &Arc<ReadRequest>, from: u64) -> Result<Self> {
         let file = split.file.clone();
         let footer = footer(&file).await?;

@@ -91,9 +91,7 @@ fn start(file: &Arc<SourceFile>) -> Blocking<Item> {
 }
 
 /// The stream's schema.
-///
-/// # Errors
-/// `file-corrupt` if its first message cannot be read.
+/// Fails with `file-corrupt` if its first message cannot be read.
 pub(crate) async fn schema(file: &Arc<SourceFile>) -> Result<Schema> {
     match start(file).next().await {
         Some(Ok(Item::Schema(schema))) => Ok(schema),

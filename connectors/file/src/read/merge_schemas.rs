@@ -130,9 +130,7 @@ impl MergedSchema {
     }
 
     /// All columns with declared types applied. If `adds`, declared columns not seen are appended.
-    ///
-    /// # Errors
-    /// `column-unknown` for a declared column that no file has.
+    /// Fails with `column-unknown` for a declared column that no file has.
     pub(crate) fn declared(&mut self, declared: &[FieldRef], adds: bool) -> Result<SchemaRef> {
         for field in declared {
             let exact = self.places.get(field.name()).copied();

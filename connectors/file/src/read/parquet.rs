@@ -131,9 +131,7 @@ async fn footer(file: &Arc<SourceFile>, options: ArrowReaderOptions) -> Result<A
 }
 
 /// The file's own schema.
-///
-/// # Errors
-/// `file-corrupt` if the footer cannot be read.
+/// Fails with `file-corrupt` if the footer cannot be read.
 pub(crate) async fn schema(file: &Arc<SourceFile>) -> Result<Schema> {
     let found = footer(file, ArrowReaderOptions::new()).await?;
     let found = typed(&found, ArrowReaderOptions::new())
@@ -142,9 +140,6 @@ pub(crate) async fn schema(file: &Arc<SourceFile>) -> Result<Schema> {
 }
 
 /// Divides a file into splits of whole row groups, about `range_bytes` each.
-///
-/// # Errors
-/// As [`schema`].
 pub(crate) async fn splits(file: &Arc<SourceFile>, range_bytes: u64) -> Result<Vec<Split>> {
     let metadata = footer(file, ArrowReaderOptions::new()).await?;
     let sizes =
@@ -168,9 +163,7 @@ pub(crate) fn group(sizes: impl Iterator<Item = u64>, least: u64) -> (Vec<u64>, 
 }
 
 /// The footer with the types in which the columns are decoded.
-///
-/// # Errors
-/// If the library has no type for a column.
+/// Fails if the library has no type for a column.
 pub(crate) fn typed(
     found: &ArrowReaderMetadata,
     options: ArrowReaderOptions,
@@ -214,9 +207,7 @@ pub(crate) fn batch_rows<'a>(
 
 impl ParquetReader {
     /// Opens a split at row `from` of the file (or at its start).
-    ///
-    /// # Errors
-    /// `file-corrupt` if the footer cannot be read.
+    /// Fails with `file-corrupt` if the footer cannot be read.
     pub(crate) async fn open(split: &Split, wanted: &Arc<ReadRequest>, from: u64) -> Result<Self> {
         let file = &split.file;
         let policy =

@@ -45,9 +45,6 @@ fn further(id: &str, state: &SplitState) -> (bool, u64) {
 }
 
 /// Whether a split's file exists although it was not listed.
-///
-/// # Errors
-/// When the store cannot be queried.
 pub(crate) async fn is_there(url: &str, options: &StoreOptions, secrets: &dyn Secrets) -> Result<bool> {
     let location = locate(url, options, secrets)?;
     let store = location.store;
@@ -66,9 +63,7 @@ pub(crate) async fn is_there(url: &str, options: &StoreOptions, secrets: &dyn Se
 
 /// The splits of a partly read file. The pieces that were `begun` keep their boundaries, and the gaps are split
 /// by the current settings. The pieces of an `ordered` file are read in order by one subtask.
-///
-/// # Errors
-/// When a columnar footer cannot be read, or a file started in pieces can no longer be read that way.
+/// Fails if a columnar footer cannot be read, or a file started in pieces can no longer be read that way.
 pub(crate) async fn splits(
     file: &Arc<SourceFile>,
     config: &SourceConfig,

@@ -46,9 +46,7 @@ pub(crate) struct ReadOptions {
 }
 
 /// Determines how to read a file. `columns` are the expected columns.
-///
-/// # Errors
-/// `BadInput` if the text is ambiguous, or is not text.
+/// Fails with `BadInput` if the text is ambiguous, or is not text.
 pub(crate) async fn read_options(
     file: &Arc<SourceFile>,
     config: &SourceConfig,
@@ -77,9 +75,6 @@ pub(crate) async fn read_options(
 }
 
 /// The format of a file as it is read.
-///
-/// # Errors
-/// As [`read_options`].
 pub(crate) async fn format_of(file: &Arc<SourceFile>, config: &SourceConfig) -> Result<FileFormat> {
     read_options(file, config, &[]).await.map(|reading| reading.format)
 }
@@ -110,9 +105,6 @@ fn has_late_header(format: &TextFormat, start: &[u8], config: &SourceConfig) -> 
 }
 
 /// Looks at the start of a text file, at `most` bytes of it if that is more than its shape takes.
-///
-/// # Errors
-/// As [`read_options`].
 pub(crate) async fn sniff(
     file: &Arc<SourceFile>,
     config: &SourceConfig,
@@ -284,9 +276,7 @@ impl Dialect {
     }
 
     /// Resolves the dialect again with settings detected from other files.
-    ///
-    /// # Errors
-    /// If the settings conflict.
+    /// Fails if the settings conflict.
     pub(crate) fn beside(self, file: &Arc<SourceFile>, config: &SourceConfig) -> Result<Self> {
         merge_settings(file, config, &self.own, self.told)
     }

@@ -127,18 +127,12 @@ impl Progress {
     }
 
     /// Reads a restored position.
-    ///
-    /// # Errors
-    /// `Corrupt` if this connector did not write it.
+    /// Fails with `Corrupt` if this connector did not write it.
     pub(crate) fn read(split: &str, state: &SplitState) -> Result<Self> {
         serde_json::from_value(state.position.0.clone()).map_err(|e| {
-            Error::new(
-                conveyor_model::Kind::Corrupt,
-                codes::POSITION_UNREADABLE,
-                "a restored position cannot be read",
-            )
-            .in_split(split)
-            .because(e)
+            Error::corrupt(codes::POSITION_UNREADABLE, "a restored position cannot be read")
+                .in_split(split)
+                .because(e)
         })
     }
 

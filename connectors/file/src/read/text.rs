@@ -69,9 +69,6 @@ pub(crate) struct TextReader {
 
 impl TextReader {
     /// Opens a split; `from` is a restored position.
-    ///
-    /// # Errors
-    /// As [`TextFormat::decoder`].
     pub(crate) fn open(
         split: &Split,
         config: &SourceConfig,

@@ -99,9 +99,7 @@ impl Record {
 
 impl LogSource {
     /// Opens a subtask and locates the logs read earlier, even if they have been rotated since.
-    ///
-    /// # Errors
-    /// `BadInput` if the files cannot be listed, or one was partly read in ranges.
+    /// Fails with `BadInput` if the files cannot be listed, or one was partly read in ranges.
     pub(crate) async fn open(
         config: SourceConfig,
         context: SourceContext,

@@ -42,9 +42,7 @@ pub(super) struct Local {
 
 impl Local {
     /// Creates the watcher without scanning.
-    ///
-    /// # Errors
-    /// `BadInput` for a malformed glob.
+    /// Fails with `BadInput` for a malformed glob.
     pub(super) fn new(location: &Location, before: &[Local], watched: bool) -> Result<Self> {
         let shape = Arc::new(Matcher::new(&location.path)?);
         let notes = if watched { EventListener::begin(&on_disk(&shape.base)) } else { None };
@@ -71,9 +69,7 @@ impl Local {
     }
 
     /// Scans what may have changed, or everything if `all`. Always checks the `young` files.
-    ///
-    /// # Errors
-    /// When a folder cannot be read. Changes found until then remain valid.
+    /// Fails if a folder cannot be read. Changes found until then remain valid.
     pub(super) fn look(
         &mut self,
         all: bool,

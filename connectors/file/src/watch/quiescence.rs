@@ -35,9 +35,7 @@ impl Quiescence {
     }
 
     /// Whether a new file has been unchanged long enough to read. Never for an empty, unwritten one.
-    ///
-    /// # Errors
-    /// If the file cannot be read, or its format is unknown.
+    /// Fails if the file cannot be read, or its format is unknown.
     pub(crate) async fn is_quiescent(
         &mut self,
         file: &Arc<SourceFile>,

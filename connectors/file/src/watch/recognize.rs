@@ -282,9 +282,6 @@ async fn same_content(
 }
 
 /// Whether a file has what was read of a record that has no fingerprint of its whole content.
-///
-/// # Errors
-/// When the file cannot be read.
 pub(super) async fn continues(
     record: &Record,
     file: &Arc<SourceFile>,

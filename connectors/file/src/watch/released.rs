@@ -15,7 +15,7 @@ use arrow::temporal_conversions::timestamp_us_to_datetime;
 use conveyor_model::hash::{fnv1a, splitmix64};
 use conveyor_model::secret::Secrets;
 use conveyor_model::source::RECORDS_POSITION;
-use conveyor_model::{Error, Kind, Position, Positions, Result, SplitState};
+use conveyor_model::{Error, Position, Positions, Result, SplitState};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -79,15 +79,13 @@ pub(super) struct Summaries(BTreeMap<Vec<String>, Vec<Summary>>);
 
 impl Summaries {
     /// Takes them out of restored positions.
-    ///
-    /// # Errors
-    /// `Corrupt` if one cannot be read.
+    /// Fails with `Corrupt` if one cannot be read.
     pub(super) fn take(positions: &mut Positions) -> Result<Self> {
         let mut all = BTreeMap::<Vec<String>, Vec<Summary>>::new();
         for (id, state) in positions.iter().filter(|(id, _)| id.starts_with(ID)) {
             let summary = Summary::deserialize(&state.position.0).map_err(|e| {
                 let why = "what is remembered of read files cannot be read";
-                Error::new(Kind::Corrupt, codes::POSITION_UNREADABLE, why).in_split(id).because(e)
+                Error::corrupt(codes::POSITION_UNREADABLE, why).in_split(id).because(e)
             })?;
             let summary = Summary { event_time_us: state.event_time_max_us, ..summary };
             all.entry(summary.paths.clone()).or_default().push(summary);
@@ -97,9 +95,7 @@ impl Summaries {
     }
 
     /// Adds a position for each file that the summaries stand for.
-    ///
-    /// # Errors
-    /// `files-unclear` if that cannot be proven and the settings have no answer.
+    /// Fails with `files-unclear` if that cannot be proven and the settings have no answer.
     pub(super) async fn migrate(
         self,
         scanner: &Scanner,

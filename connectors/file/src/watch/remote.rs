@@ -40,9 +40,7 @@ pub(super) struct Remote {
 
 impl Remote {
     /// Creates the watcher without listing.
-    ///
-    /// # Errors
-    /// `BadInput` for a malformed glob.
+    /// Fails with `BadInput` for a malformed glob.
     pub(super) fn new(locations: Vec<Location>) -> Result<Self> {
         let places = locations.into_iter().map(|location| {
             let shape = Matcher::new(&location.path)?;
@@ -59,9 +57,6 @@ impl Remote {
 
     /// Lists what may be new, and periodically everything. `absent` allows a location not to exist yet.
     /// The `undecided` objects are reported again until a full listing replaces them.
-    ///
-    /// # Errors
-    /// When listing fails.
     pub(super) async fn look(
         &mut self,
         now_us: impl Fn() -> u64 + Send,

@@ -8,7 +8,7 @@ use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::source::{RECORDS_POSITION, SavedRecords, SourceContext};
-use conveyor_model::{Error, Kind, Positions, Result};
+use conveyor_model::{Error, Positions, Result};
 use serde::Deserialize as _;
 
 use super::Found;
@@ -154,9 +154,7 @@ impl Restored {
 
 impl Scanner {
     /// Lists everything, and queues what is left to read.
-    ///
-    /// # Errors
-    /// When files cannot be listed, a file that was read has changed, or one that was partly read is gone.
+    /// Fails if files cannot be listed, a file that was read has changed, or one that was partly read is gone.
     pub(super) async fn start(
         &mut self,
         positions: Positions,
@@ -337,6 +335,5 @@ pub(super) fn exists(url: &str) -> bool {
 }
 
 fn unreadable(split: &str) -> Error {
-    Error::new(Kind::Corrupt, codes::POSITION_UNREADABLE, "a restored position cannot be read")
-        .in_split(split)
+    Error::corrupt(codes::POSITION_UNREADABLE, "a restored position cannot be read").in_split(split)
 }

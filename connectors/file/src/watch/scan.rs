@@ -50,9 +50,7 @@ pub(super) struct Scanner {
 
 impl Scanner {
     /// Creates the scanner without scanning.
-    ///
-    /// # Errors
-    /// `BadInput` for a path that cannot be used.
+    /// Fails with `BadInput` for a path that cannot be used.
     pub(super) fn new(
         context: &SourceContext,
         config: &SourceConfig,

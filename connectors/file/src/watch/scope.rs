@@ -66,9 +66,7 @@ fn url_of(at: &Location, path: &str) -> Option<Arc<str>> {
 
 impl Scope {
     /// The scope of these settings.
-    ///
-    /// # Errors
-    /// `BadInput` for a path that cannot be used.
+    /// Fails with `BadInput` for a path that cannot be used.
     pub(crate) fn new(config: &SourceConfig, secrets: &dyn Secrets) -> Result<Self> {
         let places = config.patterns()?.into_iter().zip(config.locations(secrets)?).map(|(pattern, at)| {
             let tail = tail(&pattern).filter(|_| at.store.local);

@@ -80,9 +80,7 @@ pub(crate) struct FileSource {
 
 impl FileSource {
     /// Opens a subtask. Without `saved`, every file is listed in the positions.
-    ///
-    /// # Errors
-    /// `BadInput` if nothing matches, or a file that was read has changed.
+    /// Fails with `BadInput` if nothing matches, or a file that was read has changed.
     pub(crate) async fn open(
         config: SourceConfig,
         mut context: SourceContext,
@@ -403,9 +401,6 @@ impl Source for FileSource {
 }
 
 /// The read request for a source's files; `grows` means that they may grow.
-///
-/// # Errors
-/// As [`project`].
 pub(crate) fn wanted(context: &SourceContext, grows: bool) -> Result<Arc<ReadRequest>> {
     Ok(Arc::new(ReadRequest {
         full_schema: context.full_schema.clone(),
@@ -418,9 +413,7 @@ pub(crate) fn wanted(context: &SourceContext, grows: bool) -> Result<Arc<ReadReq
 }
 
 /// The columns of a projection, in its order.
-///
-/// # Errors
-/// `BadInput` for a column that the schema does not have.
+/// Fails with `BadInput` for a column that the schema does not have.
 pub(crate) fn project(full: &SchemaRef, columns: &[String]) -> Result<SchemaRef> {
     let places = conveyor_formats::places(full);
     let fields = columns.iter().map(|name| match places.get(name.as_str()) {

@@ -1,6 +1,6 @@
 //! Checksums of output that is not visible yet. They are part of its name, which earlier releases treat as opaque.
 
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use flate2::Crc;
 
 use super::target::Target;
@@ -17,9 +17,7 @@ pub(super) fn named(name: &str, sum: u32) -> String {
 }
 
 /// Compares an object with the checksum in its name, if it has one and still exists.
-///
-/// # Errors
-/// `Corrupt` if they differ.
+/// Fails with `Corrupt` if they differ.
 pub(crate) async fn verify(target: &Target, name: &str) -> Result<()> {
     let stated = name.rsplit_once(MARK).filter(|(_, rest)| !rest.contains('/'));
     let Some(stated) = stated.and_then(|(_, rest)| u32::from_str_radix(rest.get(..8)?, 16).ok()) else {
@@ -29,7 +27,7 @@ pub(crate) async fn verify(target: &Target, name: &str) -> Result<()> {
         Ok(found) if found == stated => Ok(()),
         Ok(_) => {
             let why = "committed output has changed since it was written: its checksum does not match";
-            Err(Error::new(Kind::Corrupt, codes::STAGED_OBJECT_DAMAGED, why)
+            Err(Error::corrupt(codes::STAGED_OBJECT_DAMAGED, why)
                 .in_split(target.display(name))
                 .help("restore it from a backup, or reset the pipeline to write its output again"))
         }

@@ -20,9 +20,7 @@ use crate::base::decompress::{Compression, Packing};
 const TABLE_BYTES: usize = 64 << 10;
 
 /// The encoder of one file. `header` is false for the parts of one CSV file, which get neither names nor a byte order mark.
-///
-/// # Errors
-/// `BadInput` if the format cannot hold a column's type.
+/// Fails with `BadInput` if the format cannot hold a column's type.
 pub(crate) fn encoder(plan: &SinkPlan, header: bool) -> Result<Box<dyn Encoder>> {
     let schema = &plan.file_schema;
     match &plan.encoding {
@@ -45,9 +43,6 @@ pub(crate) fn idle_bytes(plan: &SinkPlan) -> usize {
 }
 
 /// An encoder used only to find the rows that the sink's real encoders would reject.
-///
-/// # Errors
-/// As [`encoder`].
 pub(crate) fn validator(plan: &SinkPlan) -> Result<Box<dyn Encoder>> {
     let form = match &plan.encoding {
         Encoding::Text(format, _) => return format.encoder(&plan.file_schema),
@@ -67,10 +62,6 @@ impl Encoder for Validator {
 
     fn finish(&mut self, _out: &mut Vec<u8>) -> Result<()> {
         Ok(())
-    }
-
-    fn buffered(&self) -> usize {
-        0
     }
 }
 
@@ -103,9 +94,6 @@ fn text(
 }
 
 /// The prefix of a file assembled from parts: the byte order mark and header of CSV, if it has them.
-///
-/// # Errors
-/// As [`encoder`].
 pub(crate) fn head(plan: &SinkPlan) -> Result<Vec<u8>> {
     let mut head = Vec::new();
     if let Encoding::Text(TextFormat::Csv(csv), _) = &plan.encoding

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
@@ -14,9 +14,7 @@ use crate::codes;
 const AT_ONCE: usize = 16;
 
 /// Gives staged objects their final names, durably.
-///
-/// # Errors
-/// `Corrupt` if an object is neither staged nor published.
+/// Fails with `Corrupt` if an object is neither staged nor published.
 pub(crate) async fn publish(target: &Target, staged: &[StagedRef]) -> Result<()> {
     let folders: BTreeSet<&str> = staged
         .iter()
@@ -48,8 +46,7 @@ async fn publish_one(target: &Target, object: &StagedRef) -> Result<()> {
     if !target.rename(&object.staged, &object.publish, object.bytes).await?
         && !is_published(target, &object.publish).await?
     {
-        return Err(Error::new(
-            Kind::Corrupt,
+        return Err(Error::corrupt(
             codes::STAGED_OBJECT_LOST,
             format!("a committed object of {} rows is neither staged nor published", object.rows),
         )

@@ -27,9 +27,7 @@ pub(crate) enum PartReader {
 }
 
 /// Opens an object to read its rows.
-///
-/// # Errors
-/// When it is missing or unreadable.
+/// Fails if it is missing or unreadable.
 pub(crate) async fn part(target: &Target, name: &str) -> Result<PartReader> {
     match target {
         Target::Local(root) => aside(root.join(name), |path| File::open(path)).await.map(PartReader::File),
@@ -41,9 +39,7 @@ pub(crate) async fn part(target: &Target, name: &str) -> Result<PartReader> {
 }
 
 /// An object as sources see it.
-///
-/// # Errors
-/// When it is missing.
+/// Fails if it is missing.
 pub(crate) async fn file(target: &Target, name: &str) -> Result<SourceFile> {
     use object_store::ObjectStoreExt as _;
 

@@ -34,9 +34,6 @@ impl Response {
     }
 
     /// Its records, as JSON unless the settings, headers or URL indicate another format.
-    ///
-    /// # Errors
-    /// As for [`Bodies::records`].
     pub(crate) fn records(&self, bodies: &Bodies) -> Result<Records> {
         let format = bodies.format(&self.headers).or_else(|| Format::named(self.url.path()));
         bodies

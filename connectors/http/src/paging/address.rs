@@ -22,8 +22,6 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// # Errors
-    /// As for [`Access::store`].
     pub(crate) fn of(access: &Access, body: Option<String>) -> Result<Self> {
         Ok(Self { url: access.store(access.url.clone())?, body })
     }
@@ -34,9 +32,7 @@ impl Address {
     }
 
     /// Sets a query parameter, or a place in the body, to a JSON value. A string in the body stays a string.
-    ///
-    /// # Errors
-    /// `BadInput` if the body cannot have that place.
+    /// Fails with `BadInput` if the body cannot have that place.
     pub(crate) fn with(&self, access: &Access, param: &str, value: &str) -> Result<Self> {
         let text = json::text(value.as_bytes()).unwrap_or_default();
         let Some(body) = self.body_with(param) else {
@@ -74,8 +70,7 @@ impl Continuation {
         self.names().next()
     }
 
-    /// # Errors
-    /// `BadInput` if several are set, or the header's name is invalid.
+    /// Fails with `BadInput` if several are set, or the header's name is invalid.
     pub(crate) fn check(&self) -> Result<()> {
         if self.names().count() > 1 {
             return Err(invalid("`next`, `nextField` and `nextHeader` cannot be combined").help("keep one"));

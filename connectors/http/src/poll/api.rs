@@ -31,9 +31,7 @@ pub(super) struct Fetched {
 
 impl Api {
     /// Fetches the page that is due in this state.
-    ///
-    /// # Errors
-    /// If the page cannot be fetched or used, or the cursor would pass records that were not read.
+    /// Fails if the page cannot be fetched or used, or the cursor would pass records that were not read.
     pub(super) async fn fetch(self: Arc<Self>, mut state: State) -> Result<Fetched> {
         let (page, reached) = match state.next.take() {
             Some(next) => next,
@@ -128,9 +126,7 @@ impl Api {
 
 impl Config {
     /// What remains of a doubt about the last page, given that the cursor moves from `cursor` to `reached`.
-    ///
-    /// # Errors
-    /// `BadInput` if no later poll could read the records that are left.
+    /// Fails with `BadInput` if no later poll could read the records that are left.
     pub(super) fn settle(
         &self,
         doubt: Option<Doubt>,

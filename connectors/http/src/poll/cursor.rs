@@ -13,7 +13,7 @@ use std::mem::discriminant;
 use arrow::compute::kernels::cast_utils::{parse_decimal, string_to_timestamp_nanos};
 use arrow::datatypes::Decimal128Type;
 use conveyor_model::hash::fnv1a;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::incremental::{Incremental, MOST_AHEAD};
@@ -36,8 +36,7 @@ enum Rank {
 }
 
 impl Incremental {
-    /// # Errors
-    /// `BadInput` if the settings do not fit the lines of the first page.
+    /// Fails with `BadInput` if the settings do not fit the lines of the first page.
     pub(super) fn check(&self, lines: &[u8]) -> Result<()> {
         let first = json::records(lines).find_map(|record| self.value_of(record));
         if first.is_none() && json::records(lines).next().is_some() {
@@ -213,9 +212,7 @@ impl Cursor {
     }
 
     /// The lines that are new to this cursor, in any order. Records them in `reached`, initially its copy.
-    ///
-    /// # Errors
-    /// `Exhausted` if too many records have to be remembered.
+    /// Fails with `Exhausted` if too many records have to be remembered.
     pub(super) fn new_lines(
         &self,
         settings: &Incremental,
@@ -265,7 +262,7 @@ impl Cursor {
                 "more than {MOST_HASHES} records have the same value in `{}`, or none",
                 settings.column
             );
-            return Err(Error::new(Kind::Exhausted, codes::HTTP_CURSOR, what)
+            return Err(Error::exhausted(codes::HTTP_CURSOR, what)
                 .help("choose a finer `incremental.column`, such as a serial number"));
         }
         Ok(new)

@@ -52,8 +52,7 @@ impl Incremental {
         self.token.name().is_some()
     }
 
-    /// # Errors
-    /// `BadInput` if the settings do not fit each other.
+    /// Fails with `BadInput` if the settings do not fit each other.
     pub(super) fn validate(&self, has_paging: bool) -> Result<()> {
         self.token.check()?;
         let looks_back = self.look_back.is_some();
@@ -95,9 +94,7 @@ impl Incremental {
     }
 
     /// `lookBack` in billionths of a numeric column.
-    ///
-    /// # Errors
-    /// `BadInput` if the unit is not known.
+    /// Fails with `BadInput` if the unit is not known.
     pub(super) fn numeric_span(&self) -> Result<u128> {
         let Some(span) = self.look_back else { return Ok(0) };
         let unit = self.unit.ok_or_else(|| {
@@ -113,9 +110,7 @@ impl Incremental {
     }
 
     /// Puts the cursor into a request.
-    ///
-    /// # Errors
-    /// `BadInput` if it does not fit its place.
+    /// Fails with `BadInput` if it does not fit its place.
     pub(super) fn place(&self, access: &Access, address: Address, cursor: &str) -> Result<Address> {
         let Some(param) = &self.param else { return Ok(address) };
         let Some(template) = &self.template else {

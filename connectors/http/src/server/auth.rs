@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_model::secret::{SecretRef, Secrets as _};
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use conveyor_objects::EnvSecrets;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HeaderValue};
@@ -51,9 +51,7 @@ pub(super) fn authenticate(config: &Config, headers: &HeaderMap) -> Result<()> {
 }
 
 /// Reads a password or a signing secret.
-///
-/// # Errors
-/// `BadInput` if it cannot be read, or is empty: any client could use that.
+/// Fails with `BadInput` if it cannot be read, or is empty: any client could use that.
 pub(super) fn secret(reference: &SecretRef) -> Result<Vec<u8>> {
     Some(EnvSecrets.resolve(reference)?).filter(|secret| !secret.is_empty()).ok_or_else(|| {
         invalid("a secret of `signature` or `basicAuth` is empty").help("give its variable or file a value")
@@ -64,7 +62,7 @@ pub(super) fn secret(reference: &SecretRef) -> Result<Vec<u8>> {
 pub(super) fn for_request<T>(read: Result<T>) -> Result<T> {
     read.map_err(|error| {
         tracing::warn!(%error, "requests are refused until the secret can be read");
-        Error::new(Kind::Unavailable, codes::HTTP_NO_TOKEN, "the server cannot read its own secret")
+        Error::unavailable(codes::HTTP_NO_TOKEN, "the server cannot read its own secret")
             .help("its log says why")
     })
 }

@@ -40,8 +40,7 @@ impl Config {
         declared.iter().cloned().chain(missing).collect()
     }
 
-    /// # Errors
-    /// `BadInput` if a column would hold a credential, or is named twice.
+    /// Fails with `BadInput` if a column would hold a credential, or is named twice.
     pub(super) fn check_request_columns(&self) -> Result<()> {
         let own = [self.token_header.as_deref(), self.signature.as_ref().map(|signature| signature.header())];
         for (header, column) in &self.header_columns {
@@ -64,8 +63,7 @@ impl Config {
         Ok(())
     }
 
-    /// # Errors
-    /// `BadInput` if a body of this type cannot be read.
+    /// Fails with `BadInput` if a body of this type cannot be read.
     pub(super) fn content(&self, headers: &HeaderMap, columns: &Columns) -> Result<Content> {
         let is_form = form::is_form(headers);
         let help = match self.bodies.format(headers) {
@@ -86,9 +84,7 @@ impl Config {
     }
 
     /// A decompressed body as it is parsed: text in UTF-8, and a form as JSON.
-    ///
-    /// # Errors
-    /// `BadInput` if it cannot be converted.
+    /// Fails with `BadInput` if it cannot be converted.
     pub(super) fn document(
         &self,
         content: Content,
@@ -109,9 +105,7 @@ impl Config {
     }
 
     /// The rows of a [`Config::document`].
-    ///
-    /// # Errors
-    /// `BadInput` for a problem with the whole body.
+    /// Fails with `BadInput` for a problem with the whole body.
     pub(super) fn rows(
         &self,
         (format, document): (Format, Bytes),

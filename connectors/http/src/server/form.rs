@@ -20,9 +20,7 @@ pub(super) fn is_form(headers: &HeaderMap) -> bool {
 }
 
 /// The form as an object. A repeated field becomes a list, and an empty one null unless its column is text.
-///
-/// # Errors
-/// `BadInput` if it is not a form of text, or has too many fields.
+/// Fails with `BadInput` if it is not a form of text, or has too many fields.
 pub(super) fn to_json(headers: &HeaderMap, body: &[u8], columns: &[FieldRef]) -> Result<Value> {
     // `curl -d` declares a form unless it is told otherwise.
     if matches!(body.trim_ascii_start().first(), Some(b'{' | b'[')) {

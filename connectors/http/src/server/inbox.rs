@@ -7,7 +7,7 @@ use std::collections::{HashMap, VecDeque};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 
 use crate::codes;
 
@@ -64,15 +64,13 @@ impl<T> Inbox<T> {
     }
 
     /// Whether a request is worth decoding: there is space, or it needs none.
-    ///
-    /// # Errors
-    /// `Unavailable` if not.
+    /// Fails with `Unavailable` if not.
     pub(super) fn admits(&self, key: Option<&Key>) -> Result<()> {
         let pending = self.read + self.queue.len() as u64 - self.committed;
         if key.is_some_and(|key| self.known.contains_key(key)) {
             Ok(())
         } else if self.closed {
-            Err(Error::new(Kind::Unavailable, codes::HTTP_DRAINING, "the pipeline is being drained")
+            Err(Error::unavailable(codes::HTTP_DRAINING, "the pipeline is being drained")
                 .help("send the request again when it runs"))
         } else if self.bytes >= self.room.max(1) || pending >= MOST_PENDING {
             Err(full())
@@ -165,7 +163,7 @@ impl<T> Inbox<T> {
 
 /// The error for a request when the queue is full.
 pub(super) fn full() -> Error {
-    Error::new(Kind::Unavailable, codes::HTTP_FULL, "rows arrive faster than the pipeline can process them")
+    Error::unavailable(codes::HTTP_FULL, "rows arrive faster than the pipeline can process them")
         .help("send the request again after `Retry-After`")
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_connector_sdk::tls::{Tls, key_mismatch, provider};
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use futures::FutureExt as _;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -47,15 +47,13 @@ pub(super) fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
 
 /// The error for an address that cannot be bound.
 pub(super) fn unbound(address: SocketAddr, cause: std::io::Error) -> Error {
-    Error::new(Kind::Unavailable, codes::HTTP_LISTEN, format!("cannot listen on {address}"))
+    Error::unavailable(codes::HTTP_LISTEN, format!("cannot listen on {address}"))
         .because(cause)
         .help("set `listen` to an address of this machine and a port that no other process uses; sources on one port need their own `path` and the same `tls`")
 }
 
 /// Builds the TLS acceptor from the current certificate files.
-///
-/// # Errors
-/// `BadInput` if one cannot be used.
+/// Fails with `BadInput` if one cannot be used.
 pub(super) fn acceptor(tls: &Tls) -> Result<TlsAcceptor> {
     let (chain, key) = tls.identity()?.ok_or_else(|| invalid("a server's `tls` needs `cert` and `key`"))?;
     let clients = match tls.ca_cert {

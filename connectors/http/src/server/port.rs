@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conveyor_model::listen::PortClaim;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, EXPECT, HeaderValue};
@@ -87,12 +87,8 @@ impl Port {
         let found = sources.iter().find(|(_, one)| one.config.path.as_ref().is_none_or(|own| own == path));
         match (found, &sources[..]) {
             (None, all) if all.is_empty() || self.paths.lock().iter().any(|known| known == path) => {
-                Err(Error::new(
-                    Kind::Unavailable,
-                    codes::HTTP_NOT_RUNNING,
-                    "the pipeline of this path is not running",
-                )
-                .help("send the request again after `Retry-After`"))
+                Err(Error::unavailable(codes::HTTP_NOT_RUNNING, "the pipeline of this path is not running")
+                    .help("send the request again after `Retry-After`"))
             }
             // A single source refuses other paths itself, and counts them.
             (Some((_, service)), _) | (None, [(_, service)]) => Ok(service.clone()),
@@ -111,9 +107,7 @@ pub(super) struct Route {
 
 impl Route {
     /// Adds a source to its port, and opens that if necessary. `others` are its earlier [`Route::other_paths`].
-    ///
-    /// # Errors
-    /// `Unavailable` if the address is not local, or stays in use by a process or a source that cannot share it.
+    /// Fails with `Unavailable` if the address is not local, or stays in use by a process or a source that cannot share it.
     pub(super) async fn join(
         claim: PortClaim,
         tls: Option<TlsAcceptor>,

@@ -147,8 +147,7 @@ impl Service {
         let (mut paid_until, now, second) = (self.paid_until.lock(), Instant::now(), Duration::from_secs(1));
         let next = now.max(*paid_until) + second / rate.max(1);
         if next > now + second {
-            return Err(Error::new(
-                Kind::Unavailable,
+            return Err(Error::unavailable(
                 codes::HTTP_RATE,
                 format!("more than {rate} requests per second are arriving"),
             )
@@ -180,8 +179,7 @@ impl Service {
         let patience = self.config.commit_timeout;
         match timeout(patience, committed.wait_for(|committed| *committed >= number)).await {
             Ok(Ok(_)) => Ok(receipt),
-            _ => Err(Error::new(
-                Kind::Unavailable,
+            _ => Err(Error::unavailable(
                 codes::HTTP_NOT_CONFIRMED,
                 "the rows were accepted, but their commit is not confirmed",
             )

@@ -82,8 +82,7 @@ struct Layout<'a> {
 }
 
 impl Signature {
-    /// # Errors
-    /// `BadInput` if the settings are incomplete, or one would be ignored.
+    /// Fails with `BadInput` if the settings are incomplete, or one would be ignored.
     pub(super) fn check(&self) -> Result<()> {
         let (layout, is_generic) = (self.layout(), self.scheme == Scheme::Hmac);
         let texts = [&self.header, &self.prefix, &self.timestamp_header, &self.signed];
@@ -128,9 +127,7 @@ impl Signature {
     }
 
     /// The checks that need no body. `now` is in Unix seconds.
-    ///
-    /// # Errors
-    /// `BadInput` if there is no signature, or its timestamp is not within the tolerance.
+    /// Fails with `BadInput` if there is no signature, or its timestamp is not within the tolerance.
     pub(super) fn admit(&self, headers: &HeaderMap, now: i64) -> Result<()> {
         let layout = self.layout();
         if items(headers, layout.header, layout.prefix).next().is_none() {

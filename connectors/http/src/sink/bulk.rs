@@ -53,9 +53,7 @@ impl Bulk {
     }
 
     /// The line before a row, with its line break.
-    ///
-    /// # Errors
-    /// If the row's values make no id or index.
+    /// Fails if the row's values make no id or index.
     pub(super) fn action_line(
         &self,
         key: &[String],

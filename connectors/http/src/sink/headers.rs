@@ -25,9 +25,7 @@ pub(super) struct RowHeaders(Vec<(HeaderName, String)>);
 
 impl RowHeaders {
     /// Removes those that name a column from `all`.
-    ///
-    /// # Errors
-    /// `BadInput` if a row must not decide one of them.
+    /// Fails with `BadInput` if a row must not decide one of them.
     pub(super) fn take(all: &mut BTreeMap<String, String>, schema: &SchemaRef) -> Result<Self> {
         let (own, fixed): (BTreeMap<_, _>, _) = std::mem::take(all)
             .into_iter()
@@ -49,9 +47,7 @@ impl RowHeaders {
     }
 
     /// A row's values, in the order of [`Self::names`].
-    ///
-    /// # Errors
-    /// If a value cannot be sent.
+    /// Fails if a value cannot be sent.
     pub(super) fn values(&self, batch: &RecordBatch, row: usize) -> Result<Vec<HeaderValue>, RowError> {
         let fill = |(name, text): &(HeaderName, String)| {
             let set = if text.rfind('{') == Some(0) && text.ends_with('}') { ALONE } else { WITHIN };

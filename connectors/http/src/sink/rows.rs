@@ -37,9 +37,7 @@ pub(super) struct Row<'a> {
 }
 
 /// Assigns a batch's rows to lanes, each sent in order. `lines` is the NDJSON of all rows not `refused`.
-///
-/// # Errors
-/// `BadInput` if a key column is not there.
+/// Fails with `BadInput` if a key column is not there.
 pub(super) fn lanes<'a>(
     config: &Config,
     sink: &str,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use conveyor_connector_sdk::staged::{Entry, FORMAT};
-use conveyor_model::{Clock, Epoch, Error, Kind, Result};
+use conveyor_model::{Clock, Epoch, Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::history::{History, Status};
@@ -200,14 +200,10 @@ impl Ledger {
 
     fn decode(&self, value: &[u8]) -> Result<LedgerRecord> {
         LedgerRecord::parse(value).map_err(|e| {
-            Error::new(
-                Kind::Corrupt,
-                codes::KAFKA_LEDGER_DAMAGED,
-                "the sink's record in the ledger cannot be read",
-            )
-            .in_split(self.place())
-            .because(e)
-            .help("write its last good value again; no other program may use this key")
+            Error::corrupt(codes::KAFKA_LEDGER_DAMAGED, "the sink's record in the ledger cannot be read")
+                .in_split(self.place())
+                .because(e)
+                .help("write its last good value again; no other program may use this key")
         })
     }
 }
@@ -263,7 +259,7 @@ impl Reader {
     fn incomplete(&self) -> Error {
         self.ledger.client.ask_another();
         let why = format!("Kafka cannot read the ledger `{}` to its end now", self.ledger.topic);
-        Error::new(Kind::Unavailable, codes::KAFKA_NOT_READY, why)
+        Error::unavailable(codes::KAFKA_NOT_READY, why)
             .help("if this persists, check that all brokers reach the controller")
     }
 

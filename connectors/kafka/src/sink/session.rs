@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conveyor_model::{Clock, Epoch, Error, Kind, Result};
+use conveyor_model::{Clock, Epoch, Error, Result};
 
 use super::history::{Partitions, Phase, Status};
 use super::ledger::{Ledger, LedgerRecord, Reader};
@@ -241,14 +241,14 @@ impl Log {
 
     fn still_open(&self, open: &[OpenPartition]) -> Error {
         let why = format!("a transaction that may be the sink's is still open in {}", self.names(open));
-        Error::new(Kind::Unavailable, codes::KAFKA_TRANSACTION_OPEN, why).help(
+        Error::unavailable(codes::KAFKA_TRANSACTION_OPEN, why).help(
             "if other producers write transactions there, grant the sink Read on the topic; otherwise see `kafka-transactions.sh find-hanging`",
         )
     }
 
     fn in_doubt(&self, cause: &str, open: &[OpenPartition]) -> Error {
         let why = "the sink's last transaction is in doubt: to continue could lose or duplicate its rows";
-        Error::new(Kind::Corrupt, codes::KAFKA_TRANSACTION_IN_DOUBT, why)
+        Error::corrupt(codes::KAFKA_TRANSACTION_IN_DOUBT, why)
             .in_split(self.reader.ledger.place())
             .because(format!("{cause}; see {}", self.names(open)))
             .help("docs/systems/kafka.md says how to resolve it, under \"Hanging transactions\"")

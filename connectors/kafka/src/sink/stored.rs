@@ -7,7 +7,7 @@ use arrow::array::{
 };
 use arrow::datatypes::Int32Type;
 use bytes::Bytes;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 
 use crate::codes;
 use crate::wire::PartitionBatch;
@@ -34,8 +34,7 @@ pub(super) fn rows(all: &[PartitionBatch]) -> Result<RecordBatch> {
 
 pub(super) fn batches(all: &[RecordBatch]) -> Result<Vec<PartitionBatch>> {
     all.iter().map(read).collect::<Option<Vec<_>>>().map(|all| all.concat()).ok_or_else(|| {
-        Error::new(
-            Kind::Corrupt,
+        Error::corrupt(
             codes::STAGED_ROWS,
             "staged rows are not in a record batch format that this release supports",
         )

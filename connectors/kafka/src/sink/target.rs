@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 
 use super::config::SinkConfig;
 use super::copies::Originals;
@@ -76,8 +76,7 @@ impl Target {
             for record in packed.batch.records()? {
                 packer.push(record?.content(), named.then_some(packed.partition.into()), &mut out).map_err(
                     |why| {
-                        Error::new(
-                            Kind::Unavailable,
+                        Error::unavailable(
                             codes::KAFKA_TOPIC_CHANGED,
                             "the topic now rejects a row that was already accepted for it",
                         )

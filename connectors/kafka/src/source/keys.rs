@@ -3,13 +3,14 @@
 use arrow::array::{ArrayRef, new_null_array};
 use arrow::datatypes::SchemaRef;
 use conveyor_model::Result;
+use conveyor_model::batch::record_batch;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::sink::Refused;
 
 use super::extras::Extra;
 use crate::codes;
 use crate::wire::batch::Record;
-use conveyor_codecs::{Decoded, SchemaReader, batch, framed, internal};
+use conveyor_codecs::{Decoded, SchemaReader, framed, internal};
 
 pub(super) struct Keys {
     /// The key column alone.
@@ -46,7 +47,7 @@ impl Keys {
             nulls.append(&mut plain);
         }
         let mut add = |column: ArrayRef, from: Vec<usize>| {
-            batch(&self.schema, vec![column], from.len())
+            record_batch(self.schema.clone(), vec![column], from.len())
                 .map(|rows| decoded.add(rows, from))
                 .map_err(internal)
         };

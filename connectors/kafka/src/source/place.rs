@@ -1,6 +1,6 @@
 //! Splits and their positions, as epochs store them.
 
-use conveyor_model::{Error, Kind, Position, Result, SplitState, level};
+use conveyor_model::{Error, Position, Result, SplitState, level};
 use serde::{Deserialize, Serialize};
 
 use crate::codes;
@@ -26,8 +26,7 @@ pub(super) struct Place {
 impl Place {
     pub(super) fn of(split: &str, state: &SplitState) -> Result<Self> {
         Self::deserialize(&state.position.0).map_err(|e| {
-            Error::new(
-                Kind::Corrupt,
+            Error::corrupt(
                 codes::KAFKA_POSITION,
                 "a saved position is not in an offset format that this release supports",
             )

@@ -9,6 +9,7 @@ use arrow::datatypes::{Schema, SchemaRef};
 use conveyor_formats::RejectedRecord;
 use conveyor_formats::read::Piece;
 use conveyor_model::Result;
+use conveyor_model::batch::record_batch;
 use conveyor_model::origin::RowIds;
 use conveyor_model::source::SourceContext;
 
@@ -22,7 +23,7 @@ use crate::config::Format;
 use crate::wire::batch::Record;
 use conveyor_codecs::debezium::EventReader;
 use conveyor_codecs::registry::Registry;
-use conveyor_codecs::{Decoded, JsonReader, Part, SchemaReader, batch, internal};
+use conveyor_codecs::{Decoded, JsonReader, Part, SchemaReader, internal};
 
 enum Values {
     Raw,
@@ -130,7 +131,7 @@ impl Rows {
             bad.extend(lost.map(|(row, error)| (from[row], error)));
             columns.push(column);
         }
-        let mut rows = batch(&self.schema, columns, kept.len()).map_err(internal)?;
+        let mut rows = record_batch(self.schema.clone(), columns, kept.len()).map_err(internal)?;
         bad.sort_by_key(|(at, _)| *at);
         // An event can have two rows, and is rejected as a whole.
         let are_events = matches!(self.values, Values::Events(_));
@@ -175,7 +176,7 @@ impl Rows {
 
     fn nulls(&self, rows: usize) -> Result<RecordBatch> {
         let columns = self.of_values.fields().iter().map(|field| new_null_array(field.data_type(), rows));
-        batch(&self.of_values, columns.collect(), rows).map_err(internal)
+        record_batch(self.of_values.clone(), columns.collect(), rows).map_err(internal)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Record batches (format 2), read without copying and written in place.
 
 use bytes::{Buf as _, Bytes};
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use krafka::__private::util::crc32c;
 use serde::{Deserialize, Serialize};
 
@@ -362,7 +362,7 @@ fn set<const N: usize>(batch: &mut [u8], at: usize, value: [u8; N]) {
 }
 
 fn damaged(offset: i64, why: &str) -> Error {
-    Error::new(Kind::Corrupt, codes::KAFKA_BATCH, format!("a record batch cannot be read: {why}"))
+    Error::corrupt(codes::KAFKA_BATCH, format!("a record batch cannot be read: {why}"))
         .at_position(format_args!("offset {offset}"))
         .help("let another replica lead the partition, or delete the records up to there and set `onDataLoss: continue`")
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use krafka::KrafkaError;
 use krafka::error::ErrorCode;
 
@@ -20,12 +20,8 @@ pub(crate) fn is_producer_ended(error: &Error) -> bool {
 
 /// The error for a topic that has disappeared.
 pub(crate) fn topic_unavailable(topic: &str) -> Error {
-    Error::new(
-        Kind::Unavailable,
-        codes::KAFKA_TOPIC_AWAY,
-        format!("the topic `{topic}` does not currently exist"),
-    )
-    .help("if it was deleted, create it again")
+    Error::unavailable(codes::KAFKA_TOPIC_AWAY, format!("the topic `{topic}` does not currently exist"))
+        .help("if it was deleted, create it again")
 }
 
 /// The error for a failed connection. Credentials that `worked` before may have expired, and may be renewed.
@@ -34,12 +30,12 @@ pub(super) fn broken(address: &str, error: KrafkaError, worked: bool) -> Error {
     match error {
         // Amazon MSK limits the rate of IAM logins, and tells that only in this text.
         _ if cause.contains("Too many connects") => {
-            Error::new(Kind::Unavailable, codes::KAFKA_LOGIN_THROTTLED, format!("the broker {address} takes no more logins now"))
+            Error::unavailable(codes::KAFKA_LOGIN_THROTTLED, format!("the broker {address} takes no more logins now"))
                 .because(cause)
                 .help("if this persists, lower `parallelism` or use larger brokers")
         }
         KrafkaError::Auth { .. } | KrafkaError::Config { .. } if worked => {
-            Error::new(Kind::Unavailable, codes::KAFKA_LOGIN_EXPIRED, format!("the login at the broker {address} no longer works"))
+            Error::unavailable(codes::KAFKA_LOGIN_EXPIRED, format!("the login at the broker {address} no longer works"))
                 .because(cause)
                 .help("renew the secret or the certificate; their files are read again at each attempt")
         }
@@ -55,7 +51,7 @@ pub(super) fn broken(address: &str, error: KrafkaError, worked: bool) -> Error {
                 .because(cause)
                 .help("check the mechanism and credentials under `sasl`, and the certificates under `tls`")
         }
-        _ => Error::new(Kind::Unavailable, codes::KAFKA_UNREACHABLE, format!("the broker {address} does not answer"))
+        _ => Error::unavailable(codes::KAFKA_UNREACHABLE, format!("the broker {address} does not answer"))
             .because(cause)
             .help("check that it is running, that `brokers` and its `advertised.listeners` can be reached from here, \
              and whether it requires `tls` or `sasl`"),
@@ -69,7 +65,7 @@ fn is_tls_alert(cause: &str) -> bool {
 
 /// The error for a response that lacks the requested item.
 pub(super) fn not_ready(action: impl Display) -> Error {
-    Error::new(Kind::Unavailable, codes::KAFKA_NOT_READY, format!("Kafka cannot {action} now"))
+    Error::unavailable(codes::KAFKA_NOT_READY, format!("Kafka cannot {action} now"))
         .help("if this persists, check the brokers: leaders, in-sync replicas, disk space")
 }
 
@@ -91,11 +87,11 @@ pub(super) fn check(answer: ErrorCode, action: impl Display) -> Result<()> {
         | E::TransactionCoordinatorFenced
         | E::UnknownProducerId
         | E::OutOfOrderSequenceNumber => {
-            Error::new(Kind::Unavailable, codes::KAFKA_PRODUCER_ENDED, format!("Kafka has ended the producer that was to {action}"))
+            Error::unavailable(codes::KAFKA_PRODUCER_ENDED, format!("Kafka has ended the producer that was to {action}"))
                 .help("a new one is started; if this repeats, raise `transaction.timeout.ms` under `properties`")
         }
         E::MessageTooLarge | E::RecordListTooLarge | E::InvalidRecord | E::InvalidTimestamp => {
-            Error::new(Kind::Unavailable, codes::KAFKA_RECORDS_REFUSED, format!("the topic's settings do not allow the sink to {action}"))
+            Error::unavailable(codes::KAFKA_RECORDS_REFUSED, format!("the topic's settings do not allow the sink to {action}"))
                 .help("the rows are kept: check the topic's `max.message.bytes`, `cleanup.policy` and limits on timestamps")
         }
         E::InvalidTransactionTimeout => Error::bad_input(codes::KAFKA_REFUSED, "the brokers do not allow transactions that long")

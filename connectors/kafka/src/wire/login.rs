@@ -26,11 +26,9 @@ impl Logins {
         let (mut auth, mut token, mut tls) = (AuthConfig::plaintext(), None, settings.tls.clone());
         if let Some(sasl) = &settings.sasl {
             let expired = |error: Error| match worked && error.kind() != Kind::Unavailable {
-                true => {
-                    Error::new(Kind::Unavailable, codes::KAFKA_LOGIN_EXPIRED, "the login cannot be renewed")
-                        .because(error.to_string())
-                        .help("renew the secret; its file is read again at each attempt")
-                }
+                true => Error::unavailable(codes::KAFKA_LOGIN_EXPIRED, "the login cannot be renewed")
+                    .because(error.to_string())
+                    .help("renew the secret; its file is read again at each attempt"),
                 false => error,
             };
             token = self.token(sasl).await.map_err(expired)?;

@@ -288,8 +288,7 @@ impl Producer {
         self.topics.insert(topic.clone(), found);
         leader.ok_or_else(|| {
             let why = format!("the topic `{topic}` no longer has a partition {partition}");
-            Error::new(conveyor_model::Kind::Unavailable, codes::KAFKA_PARTITION_AWAY, why)
-                .help("add partitions to it")
+            Error::unavailable(codes::KAFKA_PARTITION_AWAY, why).help("add partitions to it")
         })
     }
 

@@ -11,7 +11,7 @@ pub(super) mod unique;
 use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::hash::fnv1a;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 
 pub(super) use self::describe::{Described, Packer};
 use self::listing::{LABELS, Listed};
@@ -39,7 +39,7 @@ pub(super) struct Many {
 
 /// Ends a session whose catalog is outdated.
 pub(super) fn altered() -> Error {
-    Error::new(Kind::Unavailable, codes::POSTGRES_TABLE_ALTERED, "a table was altered while it was read")
+    Error::unavailable(codes::POSTGRES_TABLE_ALTERED, "a table was altered while it was read")
 }
 
 impl Many {

@@ -9,8 +9,8 @@ use conveyor_model::{Clock, Error, Result};
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
 
-use crate::connection::AbortOnDrop;
 use crate::fault::{Fault, malformed, unreachable};
 use crate::server::{Login, Server, Stream};
 use crate::session::{FIXED_STYLE, known, with_common};
@@ -117,8 +117,8 @@ impl Replication {
         self,
         confirmed: watch::Receiver<u64>,
         clock: Arc<dyn Clock>,
-    ) -> (Incoming, AbortOnDrop) {
-        (self.incoming, AbortOnDrop(tokio::spawn(report(self.outgoing, confirmed, clock))))
+    ) -> (Incoming, AbortOnDropHandle<()>) {
+        (self.incoming, AbortOnDropHandle::new(tokio::spawn(report(self.outgoing, confirmed, clock))))
     }
 
     async fn send(&mut self, write: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> Result<()> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_model::hash::fnv1a;
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use serde::Deserialize;
 
 use super::replication::{IN_USE, Replication, lsn_text, parse_lsn};
@@ -58,8 +58,7 @@ impl Session<'_> {
             .help("name another one in `slot`"));
         }
         if let Some(process) = found.as_ref().and_then(|slot| slot.active_pid) {
-            return Err(Error::new(
-                Kind::Unavailable,
+            return Err(Error::unavailable(
                 codes::POSTGRES_SLOT_IN_USE,
                 format!("the server process {process} is reading the slot `{name}`"),
             )
@@ -148,7 +147,7 @@ impl Session<'_> {
                     lsn_text(slot.confirmed),
                     lsn_text(lsn)
                 );
-                Error::new(Kind::Fenced, codes::POSTGRES_SLOT_AHEAD, message).help(
+                Error::fenced(codes::POSTGRES_SLOT_AHEAD, message).help(
                     "another reader has used it, or this data directory is an old copy: use the newest one, or \
                      empty the targets and start a new snapshot with `--reset`",
                 )

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, StringViewArray};
 use conveyor_connector_sdk::tables::CREATE;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use tokio_postgres::SimpleQueryRow;
 
 use super::many::{Described, Many, Packer, unique};
@@ -207,7 +207,7 @@ impl Snapshot {
 
 fn altered(table: &Table) -> Error {
     let message = format!("the table `{}` was altered while its snapshot began", table.name);
-    Error::new(Kind::Unavailable, codes::POSTGRES_TABLE_ALTERED, message)
+    Error::unavailable(codes::POSTGRES_TABLE_ALTERED, message)
 }
 
 /// Sends a `create` for each separate table whose targets have an older definition. Returns whether there is one.

@@ -11,7 +11,7 @@ use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::{Committer, Refused, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Error, Kind, Result};
+use conveyor_model::{Epoch, Error, Result};
 
 use super::direct::Direct;
 use super::key_range::KeyRange;
@@ -101,7 +101,7 @@ impl Publisher {
 
     fn lost_epochs(&self) -> Error {
         let message = "the database has lost epochs that were written to it: it was restored, or a standby has taken over";
-        Error::new(Kind::Corrupt, codes::POSTGRES_LEDGER_BEHIND, message).in_split(&self.settings.server.place).help(format!(
+        Error::corrupt(codes::POSTGRES_LEDGER_BEHIND, message).in_split(&self.settings.server.place).help(format!(
             "write all rows again with `--reset`; to continue without the lost ones, {} and start the pipeline again",
             self.ledger.release()
         ))

@@ -9,7 +9,7 @@ use conveyor_connector_sdk::backlog::PolledBacklog;
 use conveyor_model::dead_letter::Rejected;
 use conveyor_model::origin::RowIds;
 use conveyor_model::source::{SourceContext, SourceRows};
-use conveyor_model::{Batch, Error, Kind, Origin, Position, Result, RowRef};
+use conveyor_model::{Batch, Error, Origin, Position, Result, RowRef};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -37,8 +37,7 @@ impl<T: DeserializeOwned + Default> Stored<T> {
     pub(super) fn of(position: Option<&Position>) -> Result<Self> {
         let Some(Position(stored)) = position else { return Ok(Self::default()) };
         Self::deserialize(stored).ok().filter(|stored| stored.format == FORMAT).ok_or_else(|| {
-            Error::new(
-                Kind::Corrupt,
+            Error::corrupt(
                 codes::POSTGRES_POSITION,
                 "the saved position has a format that this release does not support",
             )
@@ -172,6 +171,7 @@ impl Feed {
 
 #[cfg(test)]
 mod tests {
+    use conveyor_model::Kind;
     use serde_json::json;
 
     use super::*;

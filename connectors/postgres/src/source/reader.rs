@@ -14,10 +14,10 @@ use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Position, Positions, Result, SplitState, level};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::Settings;
 use super::feed::{Event, Feed, Stored};
-use crate::connection::AbortOnDrop;
 use crate::rows::project;
 use crate::server::{Outage, Server};
 use crate::{changes, codes, query};
@@ -35,7 +35,7 @@ pub(super) struct Reader {
     state: Option<SplitState>,
     /// The LSN up to which everything is committed.
     confirmed: watch::Sender<u64>,
-    task: Option<(AbortOnDrop, mpsc::Receiver<Event>)>,
+    task: Option<(AbortOnDropHandle<()>, mpsc::Receiver<Event>)>,
     backlog: PolledBacklog,
     warned: Arc<Mutex<BTreeSet<String>>>,
     outage: Outage,
@@ -86,7 +86,7 @@ impl Reader {
         Ok(Some(progress))
     }
 
-    fn start(&self) -> (AbortOnDrop, mpsc::Receiver<Event>) {
+    fn start(&self) -> (AbortOnDropHandle<()>, mpsc::Receiver<Event>) {
         let (events, receiver) = mpsc::channel(1);
         let mut feed = Feed {
             server: self.server.clone(),
@@ -109,7 +109,7 @@ impl Reader {
             let ended = read_from(from, &settings, &mut feed, confirmed).await;
             feed.tell(Event::Ended(ended)).await;
         });
-        (AbortOnDrop(task), receiver)
+        (AbortOnDropHandle::new(task), receiver)
     }
 }
 

@@ -49,7 +49,7 @@ impl Staging for Kept {
     async fn get(&self, staged: &StagedRef) -> Result<Vec<RecordBatch>> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let rows = staged.staged.parse::<usize>().ok().and_then(|at| all.get(at)).cloned();
-        rows.ok_or_else(|| Error::new(Kind::Corrupt, "staged-rows", "there are no such staged rows"))
+        rows.ok_or_else(|| Error::corrupt("staged-rows", "there are no such staged rows"))
     }
 }
 

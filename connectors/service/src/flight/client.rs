@@ -8,7 +8,7 @@ use arrow_flight::flight_service_client::FlightServiceClient;
 use arrow_flight::{Action, FlightData};
 use bytes::Bytes;
 use conveyor_model::dead_letter::RowError;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use futures::Stream;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -255,8 +255,7 @@ pub(super) async fn exchange(
             }
             if !done {
                 return Err(Failure::Raised(
-                    Error::new(
-                        Kind::Runtime,
+                    Error::runtime(
                         codes::SERVICE_ANSWER_INCOMPLETE,
                         "the service's answer ended without `done`",
                     )

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use arrow::array::{RecordBatch, RecordBatchOptions};
+use arrow::array::RecordBatch;
 use arrow::compute::cast;
 use arrow::datatypes::{FieldRef, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use arrow::ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteContext, IpcWriteOptions};
 use arrow_flight::{FlightData, FlightDescriptor};
+use conveyor_model::Error;
+use conveyor_model::batch::record_batch;
 use conveyor_model::types::without_views;
-use conveyor_model::{Error, Kind};
 use prost::Message as _;
 
 use crate::codes;
@@ -45,9 +46,7 @@ impl Encoder {
     }
 
     /// Appends the messages for these rows.
-    ///
-    /// # Errors
-    /// `Raised` if a single row is over the limit.
+    /// Fails with `Raised` if a single row is over the limit.
     pub(crate) fn encode(
         &mut self,
         rows: &RecordBatch,
@@ -59,10 +58,8 @@ impl Encoder {
             .zip(self.schema.fields())
             .map(|(column, field)| cast(column, field.data_type()));
         let columns = columns.collect::<Result<Vec<_>, _>>().map_err(not_encoded)?;
-        let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-        let mut pending = vec![
-            RecordBatch::try_new_with_options(self.schema.clone(), columns, &options).map_err(not_encoded)?,
-        ];
+        let mut pending =
+            vec![record_batch(self.schema.clone(), columns, rows.num_rows()).map_err(not_encoded)?];
         while let Some(rows) = pending.pop() {
             let (dictionaries, message) = IpcDataGenerator::default()
                 .encode(&rows, &mut self.dictionaries, &self.options, &mut IpcWriteContext::default())
@@ -80,7 +77,7 @@ impl Encoder {
                     self.limit
                 );
                 return Err(Failure::Raised(
-                    Error::new(Kind::Exhausted, codes::SERVICE_ROW_TOO_LARGE, message)
+                    Error::exhausted(codes::SERVICE_ROW_TOO_LARGE, message)
                         .help("raise the service's limit and the `maxMessageBytes` of its description"),
                 ));
             }

@@ -65,9 +65,7 @@ pub(super) enum Resumption {
 
 impl Resumption {
     /// The part of a chunk that follows `place`; `None` while the call only repeats.
-    ///
-    /// # Errors
-    /// If it has started over with other rows, so that the new ones cannot be told from the old.
+    /// Fails if it has started over with other rows, so that the new ones cannot be told from the old.
     pub(super) fn new_part(&mut self, place: &Place, mut chunk: Chunk) -> Result<Option<Chunk>> {
         if let Self::Unknown(asked) = self
             && !chunk.is_empty()

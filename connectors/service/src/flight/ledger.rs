@@ -12,7 +12,7 @@ use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::{Committer, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Error, Incarnation, Kind, Result};
+use conveyor_model::{Epoch, Error, Incarnation, Result};
 use tokio::sync::mpsc;
 
 use super::client::{Client, action_of, ask, exchange};
@@ -57,7 +57,7 @@ impl LedgerCommitter {
         let entry: Entry = serde_json::from_str(&ledger.owner).map_err(|e| {
             let message =
                 format!("the ledger of {} has an owner that Conveyor did not write", self.client.service);
-            Error::new(Kind::Corrupt, codes::SERVICE_LEDGER, message)
+            Error::corrupt(codes::SERVICE_LEDGER, message)
                 .because(e)
                 .help("the service must return `owner` as it got it")
         })?;
@@ -79,7 +79,7 @@ impl LedgerCommitter {
                 "{} has committed epoch {epoch}, but its ledger does not say so",
                 self.client.service
             );
-            return Err(Error::new(Kind::Corrupt, codes::SERVICE_LEDGER, message)
+            return Err(Error::corrupt(codes::SERVICE_LEDGER, message)
                 .help("store the ledger in the same transaction as the rows, where all instances read it"));
         }
         Ok(())

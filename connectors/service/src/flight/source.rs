@@ -14,7 +14,7 @@ use conveyor_model::origin::RowIds;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{Read, Source, SourceContext, SourceRows};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Batch, Epoch, Error, Kind, Origin, Position, Positions, Result, RowRef, SplitState};
+use conveyor_model::{Batch, Epoch, Error, Origin, Position, Positions, Result, RowRef, SplitState};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, SelectAll};
 use futures::{FutureExt as _, StreamExt as _};
@@ -39,14 +39,10 @@ const FIRST_REJECTED: u64 = 1_000_000_000_000_000;
 impl Place {
     fn of(split: &str, state: &SplitState) -> Result<Self> {
         let mut place = Self::deserialize(&state.position.0).map_err(|e| {
-            Error::new(
-                Kind::Corrupt,
-                codes::POSITION_UNREADABLE,
-                "the saved position is not that of a Flight service",
-            )
-            .in_split(split)
-            .because(e)
-            .help("give the source another name to read it from the beginning")
+            Error::corrupt(codes::POSITION_UNREADABLE, "the saved position is not that of a Flight service")
+                .in_split(split)
+                .because(e)
+                .help("give the source another name to read it from the beginning")
         })?;
         place.done = state.done;
         place.ended |= state.done;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use conveyor_model::telemetry::SpanContext;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -122,8 +122,7 @@ impl Lease {
                 let exit = self.pool.shared.supervisor.exit_report(&self.instance.address).await;
                 let message = format!("{target} went away during a call");
                 Failure::Lost(
-                    Error::new(Kind::Unavailable, codes::SERVICE_CRASHED, message)
-                        .because(exit.unwrap_or(said)),
+                    Error::unavailable(codes::SERVICE_CRASHED, message).because(exit.unwrap_or(said)),
                 )
             }
             Code::Unimplemented => Error::bad_input(
@@ -152,7 +151,7 @@ impl Lease {
     fn late(&self) -> Failure {
         let message = format!("{} has not answered within {:?}", self.settings().target, self.timeout);
         Failure::Lost(
-            Error::new(Kind::Unavailable, codes::SERVICE_TIMEOUT, message)
+            Error::unavailable(codes::SERVICE_TIMEOUT, message)
                 .help("raise `timeout`, or lower `maxBatchRows` or `maxInFlight`"),
         )
     }

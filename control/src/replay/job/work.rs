@@ -16,7 +16,7 @@ use conveyor_model::log::{Command, Committed, Outcome};
 use conveyor_model::manifest::{Manifest, ManifestRef, Manifests};
 use conveyor_model::plan::{NodeInput, Plan};
 use conveyor_model::state::{ReplayState, StateRef};
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use conveyor_store::DeadLetterReader;
 use conveyor_store::dlq::{Era, LetterKey, schema};
 use tokio_util::sync::CancellationToken;
@@ -285,7 +285,7 @@ impl Replay<'_> {
         let why = "another replay has claimed some of these dead letters meanwhile; nothing was replayed";
         let finish =
             rival.map(|rival| format!(". If the other replay was interrupted, {}", how_to_finish(rival)));
-        Err(Error::new(Kind::Fenced, codes::REPLAY_OVERLAPS, why)
+        Err(Error::fenced(codes::REPLAY_OVERLAPS, why)
             .help(format!("replay again to process the rest{}", finish.unwrap_or_default())))
     }
 

@@ -38,7 +38,7 @@ impl Context {
     pub(crate) async fn admin_secret(&self, cluster: &Cluster) -> Result<Value> {
         self.kube.get(Kind::SECRET, &cluster.namespace, &cluster.child("admin")).await?.ok_or_else(|| {
             let why = format!("the cluster {cluster} has no credentials yet");
-            Error::new(conveyor_model::Kind::Unavailable, codes::CLUSTER_STARTING, why)
+            Error::unavailable(codes::CLUSTER_STARTING, why)
                 .help("if this lasts, see the conditions of its EtlRouterCluster")
         })
     }

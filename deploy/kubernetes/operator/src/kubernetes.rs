@@ -234,7 +234,7 @@ impl Kubernetes {
             let what = format!("{method} {}", path.split('?').next().unwrap_or_default());
             let failed = || {
                 let why = format!("the Kubernetes API did not answer {what}");
-                Error::new(conveyor_model::Kind::Unavailable, codes::KUBERNETES_UNREACHABLE, why)
+                Error::unavailable(codes::KUBERNETES_UNREACHABLE, why)
             };
             let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
             let request = Request::builder().method(method).uri(&path).header(CONTENT_TYPE, media).body(body);

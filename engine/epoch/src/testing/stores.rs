@@ -8,7 +8,7 @@ use conveyor_model::life::Holder;
 use conveyor_model::log::{Command, Committed, Log, Outcome, Phase, PipelineState, Refusal};
 use conveyor_model::manifest::{Manifest, ManifestRef, Manifests};
 use conveyor_model::state::{StateRef, StateStore};
-use conveyor_model::{Epoch, Error, Incarnation, Kind, PipelineId, Result, TaskId};
+use conveyor_model::{Epoch, Error, Incarnation, PipelineId, Result, TaskId};
 use parking_lot::Mutex;
 
 /// One pipeline's log, observably as strict as the real one.
@@ -132,7 +132,7 @@ impl MemoryStore {
         let mut down = self.down.lock();
         if *down > 0 {
             *down -= 1;
-            return Err(Error::new(Kind::Unavailable, "store-down", "the store is down"));
+            return Err(Error::unavailable("store-down", "the store is down"));
         }
         Ok(())
     }
@@ -149,7 +149,7 @@ impl Manifests for MemoryStore {
 
     async fn read(&self, _pipeline: &PipelineId, reference: &ManifestRef) -> Result<Manifest> {
         let found = self.manifests.lock().get(&reference.key).cloned();
-        found.ok_or_else(|| Error::new(Kind::Corrupt, "manifest-gone", "there is no such manifest"))
+        found.ok_or_else(|| Error::corrupt("manifest-gone", "there is no such manifest"))
     }
 
     async fn holder(&self, _pipeline: &PipelineId) -> Result<Option<Holder>> {
@@ -190,6 +190,6 @@ impl StateStore for MemoryStore {
 
     async fn get(&self, reference: &StateRef) -> Result<Bytes> {
         let found = self.state.lock().get(&reference.key).cloned();
-        found.ok_or_else(|| Error::new(Kind::Corrupt, "state-gone", "there is no such state"))
+        found.ok_or_else(|| Error::corrupt("state-gone", "there is no such state"))
     }
 }

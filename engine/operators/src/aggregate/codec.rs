@@ -6,7 +6,7 @@ use arrow::datatypes::DataType;
 use arrow_row::{RowConverter, Rows, SortField};
 use conveyor_expr::AggregateCall;
 use conveyor_model::floats::canonical;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 
 use crate::codes;
 use crate::layout::kernel;
@@ -92,6 +92,6 @@ pub(super) fn bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 /// The error for state that a reader refused.
 pub(super) fn unreadable() -> Error {
-    Error::new(Kind::Corrupt, codes::STATE_DAMAGED, "the saved state of an aggregate cannot be decoded")
+    Error::corrupt(codes::STATE_DAMAGED, "the saved state of an aggregate cannot be decoded")
         .help("restore the pipeline's store from a backup, or reset the pipeline")
 }

@@ -15,12 +15,12 @@ use super::chunk::Chunk;
 use super::later_runs::Earlier;
 use super::side::Side;
 use crate::failed::Failed;
-use crate::filter::only_true;
 use crate::layout::{column_index, conform, kernel, no_such_column};
 use crate::operator::Emitter;
 use crate::selected::Selected;
 use crate::window::identity;
 use crate::{compile_error, plan_error};
+use conveyor_model::batch::only_true;
 
 /// Most rows of one part of the output.
 pub(super) const PART_ROWS: usize = 8192;

@@ -50,9 +50,6 @@ pub(super) struct ByKey {
 
 impl ByKey {
     /// Creates an empty cache. `table` has the table's columns and no rows.
-    ///
-    /// # Errors
-    /// As for [`Index::build`].
     pub(super) fn new(
         keyed: Keyed,
         lookup: &LookupStep,
@@ -92,9 +89,7 @@ impl ByKey {
     }
 
     /// Queries the keys that are not cached. `keys` has the common types.
-    ///
-    /// # Errors
-    /// If the keys have other types.
+    /// Fails if the keys have other types.
     pub(super) fn fetch(&mut self, keys: &[ArrayRef]) -> Result<Option<Fetch>> {
         // Even if the query took longer than `refresh`, its results serve the batch that it was made for.
         if self.fetched.is_some() {
@@ -147,9 +142,6 @@ impl ByKey {
     }
 
     /// The rows of the current batch whose key has failed. Such keys are not cached, since the cause may pass.
-    ///
-    /// # Errors
-    /// As for `fetch`.
     pub(super) fn take_failed(&mut self, keys: &[ArrayRef]) -> Result<Vec<(usize, RowError)>> {
         let failed =
             self.fetched.take().map(|failed| std::mem::take(&mut *failed.lock())).unwrap_or_default();

@@ -11,7 +11,7 @@ use arrow::buffer::NullBuffer;
 use arrow::datatypes::{DataType, Int64Type};
 use arrow_row::{RowConverter, SortField};
 use conveyor_model::step::LookupStep;
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use hashbrown::HashMap;
 
 use super::super::layout::kernel;
@@ -60,7 +60,7 @@ impl Index {
     ) -> Result<Self> {
         if table.num_rows() >= MISS as usize {
             let message = format!("table `{}` has more than {MISS} rows", lookup.table);
-            return Err(Error::new(Kind::Exhausted, codes::LOOKUP_TOO_LARGE, message));
+            return Err(Error::exhausted(codes::LOOKUP_TOO_LARGE, message));
         }
         let named = |name: &String| {
             table.column_by_name(name).cloned().ok_or_else(|| {
@@ -100,9 +100,7 @@ impl Index {
     }
 
     /// The table's row for each key, or [`MISS`]. The keys have the common types.
-    ///
-    /// # Errors
-    /// If they have not.
+    /// Fails if they have not.
     pub(super) fn probe(&self, keys: &[ArrayRef]) -> Result<Vec<u32>> {
         let mut found = match &self.map {
             Map::Dense { min, rows } => {

@@ -49,9 +49,7 @@ impl KeyTypes {
 
     /// Key columns in the common types. What does not fit becomes null, and null matches nothing: an integer that the
     /// other side's type cannot hold is equal to none of its values.
-    ///
-    /// # Errors
-    /// If a column has another type than planned.
+    /// Fails if a column has another type than planned.
     pub(super) fn fit(&self, columns: &[ArrayRef]) -> Result<Vec<ArrayRef>> {
         columns.iter().zip(&self.0).map(|(column, to)| fit(column, to).map_err(kernel)).collect()
     }

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, StringViewBuilder};
+use arrow::array::{Array, ArrayRef, StringViewArray, StringViewBuilder};
+use conveyor_model::dead_letter::RowError;
+
+use super::Parts;
 
 /// Text columns that are filled row by row, in any order within a row.
 pub(super) struct Columns {
@@ -16,13 +19,25 @@ impl Columns {
         Self { builders, row: vec![None; fields] }
     }
 
-    pub(super) fn set(&mut self, field: usize, value: Option<impl Into<String>>) {
-        self.row[field] = value.map(Into::into);
+    /// Fills a row from each text. Nulls and texts that fail give a row of nulls.
+    pub(super) fn parse(
+        fields: usize,
+        texts: &StringViewArray,
+        mut fill: impl FnMut(&str, &mut Self) -> Result<(), RowError>,
+    ) -> Parts {
+        let (mut columns, mut failures) = (Self::new(fields, texts.len()), Vec::new());
+        for (row, text) in texts.iter().enumerate() {
+            if let Some(Err(error)) = text.map(|text| fill(text, &mut columns)) {
+                columns.row.fill(None);
+                failures.push((row, error));
+            }
+            columns.end_row();
+        }
+        Parts { columns: columns.finish(), failures }
     }
 
-    /// Makes all fields of the current row null.
-    pub(super) fn clear_row(&mut self) {
-        self.row.fill(None);
+    pub(super) fn set(&mut self, field: usize, value: Option<impl Into<String>>) {
+        self.row[field] = value.map(Into::into);
     }
 
     /// Finishes the current row.

@@ -1,6 +1,6 @@
 //! Parses a CSV record (RFC 4180) by position. An empty field is null; a quoted one is an empty text.
 
-use arrow::array::{Array, StringViewArray};
+use arrow::array::StringViewArray;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::step::Step;
 use conveyor_model::{Error, Result};
@@ -17,9 +17,7 @@ pub(super) struct Csv {
 
 impl Csv {
     /// A reader of this many fields.
-    ///
-    /// # Errors
-    /// If the delimiter is not one ASCII character, or is the quote.
+    /// Fails if the delimiter is not one ASCII character, or is the quote.
     pub(super) fn new(step: &Step, column: &str, delimiter: char, fields: usize) -> Result<Self> {
         if !delimiter.is_ascii() || matches!(delimiter, '"' | '\r' | '\n') {
             return Err(Error::bad_input(
@@ -83,17 +81,9 @@ fn some_text(field: &str) -> Option<String> {
 
 impl Format for Csv {
     fn parse(&mut self, texts: &StringViewArray) -> Result<Parts> {
-        let mut columns = Columns::new(self.fields, texts.len());
-        let mut failures = Vec::new();
-        for row in 0..texts.len() {
-            if texts.is_valid(row)
-                && let Err(reason) = self.record(texts.value(row), &mut columns)
-            {
-                columns.clear_row();
-                failures.push((row, RowError::new(codes::PARSE_CSV, reason).column(&self.column)));
-            }
-            columns.end_row();
-        }
-        Ok(Parts { columns: columns.finish(), failures })
+        Ok(Columns::parse(self.fields, texts, |text, columns| {
+            self.record(text, columns)
+                .map_err(|why| RowError::new(codes::PARSE_CSV, why).column(&self.column))
+        }))
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use arrow::array::{Array, StringViewArray};
+use arrow::array::StringViewArray;
 use arrow::datatypes::{DataType, FieldRef};
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::step::Step;
@@ -22,9 +22,7 @@ pub(super) struct KeyValue {
 
 impl KeyValue {
     /// A reader of these fields.
-    ///
-    /// # Errors
-    /// If a separator is empty or both are the same.
+    /// Fails if a separator is empty or both are the same.
     pub(super) fn new(
         step: &Step,
         column: &str,
@@ -126,17 +124,9 @@ fn escaped(text: &str) -> Option<(char, usize)> {
 
 impl Format for KeyValue {
     fn parse(&mut self, texts: &StringViewArray) -> Result<Parts> {
-        let mut columns = Columns::new(self.fields.len(), texts.len());
-        let mut failures = Vec::new();
-        for row in 0..texts.len() {
-            if texts.is_valid(row)
-                && let Err(reason) = self.pairs(texts.value(row), &mut columns)
-            {
-                columns.clear_row();
-                failures.push((row, RowError::new(codes::PARSE_KEY_VALUE, reason).column(&self.column)));
-            }
-            columns.end_row();
-        }
-        Ok(Parts { columns: columns.finish(), failures })
+        Ok(Columns::parse(self.fields.len(), texts, |text, columns| {
+            self.pairs(text, columns)
+                .map_err(|why| RowError::new(codes::PARSE_KEY_VALUE, why).column(&self.column))
+        }))
     }
 }

@@ -21,9 +21,7 @@ pub(super) struct Pattern {
 
 impl Pattern {
     /// The pattern with a group for each field.
-    ///
-    /// # Errors
-    /// If the pattern does not compile, or a field has no group.
+    /// Fails if the pattern does not compile, or a field has no group.
     pub(super) fn new(step: &Step, column: &str, pattern: &str, fields: &[FieldRef]) -> Result<Self> {
         let pattern = Regex::new(pattern).map_err(|e| {
             Error::bad_input(codes::REGEX_SYNTAX, "the pattern is not a valid regular expression")

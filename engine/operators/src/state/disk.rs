@@ -68,9 +68,6 @@ pub(super) struct Run {
 
 impl Run {
     /// Writes the records that are kept; `None` if there are none.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub(super) fn write(
         folder: &Folder,
         from: &mut dyn Sorted,
@@ -121,9 +118,6 @@ impl Run {
     }
 
     /// Looks up a key: `None` if unknown, `Some(None)` for a tombstone.
-    ///
-    /// # Errors
-    /// If the disk cannot be read.
     pub(super) fn get(&self, hash: u64, key: &[u8]) -> Result<Option<Option<Vec<u8>>>> {
         let block = self.blocks.partition_point(|(first, _)| first.as_ref() <= key);
         if block == 0 || !self.filters[block - 1].may_contain(hash) {
@@ -145,9 +139,6 @@ pub(super) struct Reader {
 
 impl Reader {
     /// At the first record.
-    ///
-    /// # Errors
-    /// If the disk cannot be read.
     pub(super) fn new(run: Arc<Run>) -> Result<Self> {
         let bytes = run.block(0)?;
         Ok(Self { run, next: 1, bytes, at: 0 })

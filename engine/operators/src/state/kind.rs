@@ -7,7 +7,7 @@ use arrow::array::{Array, ArrayRef, AsArray, DictionaryArray, RecordBatch, Strin
 use arrow::datatypes::{Field, SchemaRef, UInt32Type};
 use arrow_row::{RowConverter, Rows, SortField};
 use bytes::Bytes;
-use conveyor_model::{Error, Kind, Result, credit};
+use conveyor_model::{Error, Result, credit};
 
 use super::varint;
 use crate::codes;
@@ -115,14 +115,11 @@ pub(super) fn read_chunk(bytes: &[u8]) -> Result<RecordBatch> {
 }
 
 pub(super) fn damaged(cause: impl std::fmt::Display) -> Error {
-    Error::new(Kind::Corrupt, codes::STATE_DAMAGED, format!("the saved state cannot be read: {cause}"))
+    Error::corrupt(codes::STATE_DAMAGED, format!("the saved state cannot be read: {cause}"))
         .help("restore the store from a backup, or rename this step to discard its state")
 }
 
 /// The same rows without the text and dictionary entries that they do not use.
-///
-/// # Errors
-/// Only if a kernel fails.
 pub(crate) fn trim(rows: &RecordBatch) -> Result<RecordBatch> {
     let columns = rows.columns().iter().map(|column| {
         trim_dictionary(column)

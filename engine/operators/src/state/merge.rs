@@ -11,9 +11,6 @@ pub(super) trait Sorted: Send {
     fn current(&self) -> Option<(&[u8], Option<&[u8]>)>;
 
     /// Advances to the next record.
-    ///
-    /// # Errors
-    /// If it cannot be read.
     fn advance(&mut self) -> Result<()>;
 }
 

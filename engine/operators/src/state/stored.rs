@@ -79,9 +79,6 @@ impl Layout {
     }
 
     /// Reads a part.
-    ///
-    /// # Errors
-    /// As for [`Snapshot::read`].
     pub(crate) fn read(&self, bytes: &[u8]) -> Result<StatePart> {
         let Snapshot { facts, rows, .. } = Snapshot::read(bytes, self.form, &self.schema)?;
         let mut batches = VecDeque::new();
@@ -304,9 +301,6 @@ pub enum Next {
 
 impl Compaction {
     /// Supplies a requested object.
-    ///
-    /// # Errors
-    /// If it cannot be read.
     pub fn feed(&mut self, input: usize, object: &[u8]) -> Result<()> {
         let part = self.compactor.layout.read(object)?;
         self.inputs.change(input, |input| input.part = Some(part));

@@ -60,9 +60,7 @@ pub(crate) struct Windows {
 
 impl Windows {
     /// Without a window, all of time is one pane. Inherited windows are panes of 1 µs.
-    ///
-    /// # Errors
-    /// `plan-mismatch` for sessions, an unknown zone or impossible lengths.
+    /// Fails with `plan-mismatch` for sessions, an unknown zone or impossible lengths.
     pub(crate) fn new(window: Option<&Window>) -> Result<Self> {
         let unusable = || {
             Error::runtime(codes::PLAN_MISMATCH, format!("this step cannot use the window {window:?}"))

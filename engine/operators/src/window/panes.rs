@@ -131,9 +131,7 @@ pub(crate) struct Panes<F: Fold> {
 
 impl<F: Fold> Panes<F> {
     /// The operator of `step`, whose state is stored under the kind and version `form`.
-    ///
-    /// # Errors
-    /// If the grouping does not fit the step's input.
+    /// Fails if the grouping does not fit the step's input.
     pub(crate) fn new(
         step: &Step,
         form: &'static str,

@@ -23,8 +23,7 @@ pub(crate) struct EventTimes {
 }
 
 impl EventTimes {
-    /// # Errors
-    /// `plan-mismatch` if `schema` lacks the column.
+    /// Fails with `plan-mismatch` if `schema` lacks the column.
     pub(crate) fn new(step: &Step, schema: &Schema, time: &TimeColumn, retention: Retention) -> Result<Self> {
         let index = schema.index_of(&time.column).map_err(|_| no_such_column(step, &time.column))?;
         Ok(Self { index, time: time.clone(), retention })
@@ -36,9 +35,7 @@ impl EventTimes {
     }
 
     /// The event times in microseconds.
-    ///
-    /// # Errors
-    /// If the column is of another type than planned.
+    /// Fails if the column is of another type than planned.
     pub(crate) fn read(&self, rows: &RecordBatch) -> Result<Int64Array> {
         let times = micros(rows.column(self.index))?;
         Ok(if self.time.is_window_end { times.unary(|end| end.saturating_sub(1)) } else { times })
@@ -47,9 +44,6 @@ impl EventTimes {
     /// Fails or drops the rows that have no time or are late, and returns the others with their times.
     ///
     /// `is_late` gets a row's time and the later of its mark and `watermark`, only if the time is before that.
-    ///
-    /// # Errors
-    /// As for [`EventTimes::read`].
     pub(crate) fn admit(
         &self,
         batch: Batch,

@@ -14,7 +14,7 @@ use arrow_schema::SchemaRef;
 use arrow_select::filter::filter_record_batch;
 use async_trait::async_trait;
 use conveyor_flight::{Committed, Directory, Filter, Filters, Flight, Ingest, Public, Put, Taps};
-use conveyor_model::{Epoch, Error, Kind, PipelineId, Result};
+use conveyor_model::{Epoch, Error, PipelineId, Result};
 use futures::{FutureExt, StreamExt};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -136,7 +136,7 @@ impl Directory for Names {
             at: at.iter().map(|a| (*a).to_owned()).collect(),
         };
         if pipeline.is_some_and(|p| p.name == "lost") {
-            return Err(Error::new(Kind::Unavailable, "cluster-unreachable", "nobody knows"));
+            return Err(Error::unavailable("cluster-unreachable", "nobody knows"));
         }
         Ok(vec![
             flight("in", true, &["grpc://a:1", "grpc://b:1", "grpc://a:1"]),

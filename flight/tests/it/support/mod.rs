@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use conveyor_flight::{Dial, FlightComponents, FlightExchange, Lane, Public, Settings, Wire};
 use conveyor_model::edge::{ChannelId, ChannelSpec, Exchange, Inlet, Meter, Outlet};
 use conveyor_model::origin::RowIds;
-use conveyor_model::{Batch, Clock, Error, Frame, Incarnation, Kind, Origin, PipelineId, Result, credit};
+use conveyor_model::{Batch, Clock, Error, Frame, Incarnation, Origin, PipelineId, Result, credit};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
@@ -28,7 +28,7 @@ pub struct Plain;
 #[async_trait]
 impl Dial for Plain {
     async fn dial(&self, peer: &str, _: Lane) -> Result<Box<dyn Wire>> {
-        let unreachable = |e| Error::new(Kind::Unavailable, "unreachable", "no connection").because(e);
+        let unreachable = |e| Error::unavailable("unreachable", "no connection").because(e);
         let stream = TcpStream::connect(peer).await.map_err(unreachable)?;
         stream.set_nodelay(true).map_err(unreachable)?;
         Ok(Box::new(stream))

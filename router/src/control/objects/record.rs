@@ -2,7 +2,7 @@
 
 use conveyor_api::objects::Waiting;
 use conveyor_model::stored::{ObjectKey, ObjectWrite, StoredObjects};
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use conveyor_planner::Document;
 use serde::{Deserialize, Serialize};
 
@@ -70,14 +70,10 @@ impl Record {
 
     fn parse(id: &PipelineId, text: &str) -> Result<Self> {
         serde_json::from_str(text).map_err(|cause| {
-            Error::new(
-                Kind::Corrupt,
-                codes::RECORD_UNREADABLE,
-                "the stored manifest of a pipeline cannot be read",
-            )
-            .in_pipeline(id)
-            .because(cause)
-            .help("use routers of the version that stored it, or a later one")
+            Error::corrupt(codes::RECORD_UNREADABLE, "the stored manifest of a pipeline cannot be read")
+                .in_pipeline(id)
+                .because(cause)
+                .help("use routers of the version that stored it, or a later one")
         })
     }
 

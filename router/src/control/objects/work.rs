@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use conveyor_api::objects::{AppliedObject, KINDS};
 use conveyor_model::connector::Registry;
 use conveyor_model::stored::{ObjectKey, StoredObjects};
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use conveyor_planner::schemas::{Draft, Version};
 use conveyor_planner::{Diagnostic, Document, ManifestText, ObjectId, Objects};
 
@@ -157,7 +157,7 @@ impl Work {
 pub(super) fn check_version(key: &ObjectKey, expect: Option<u64>, current: u64) -> Result<()> {
     let Some(expect) = expect.filter(|expect| *expect != current) else { return Ok(()) };
     let why = format!("version {expect} of {key} was expected, and it has version {current}");
-    Err(Error::new(Kind::Fenced, codes::STALE_OBJECT, why)
+    Err(Error::fenced(codes::STALE_OBJECT, why)
         .help(format!("`conveyorctl history {key}` lists its versions")))
 }
 

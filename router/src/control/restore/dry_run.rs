@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use conveyor_model::log::{Change, Command, Outcome, PipelineState, What};
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use conveyor_raft::ClusterState;
 
 use super::Choice;
@@ -30,9 +30,7 @@ pub(super) struct DryRunEntry {
 
 impl DryRun {
     /// Simulates restoring a backup into a log with these pipelines. `fit` adapts a command as the log would.
-    ///
-    /// # Errors
-    /// `cluster-not-empty` if the log has pipelines but none from this backup; `name-taken` or `name-used` if
+    /// Fails with `cluster-not-empty` if the log has pipelines but none from this backup; `name-taken` or `name-used` if
     /// another pipeline has, or had, the name of a selected one.
     pub(super) fn new(
         known: Vec<(PipelineId, PipelineState)>,
@@ -95,7 +93,7 @@ fn accepts_backup(known: &BTreeMap<PipelineId, PipelineState>, backup: &str) -> 
         None => Ok(()),
         Some((id, _)) => {
             let why = format!("the cluster already has the pipeline {id}");
-            Err(Error::new(Kind::Fenced, codes::CLUSTER_NOT_EMPTY, why).help(
+            Err(Error::fenced(codes::CLUSTER_NOT_EMPTY, why).help(
                 "a backup is restored into a new cluster, whose routers begin with empty data directories",
             ))
         }
@@ -112,12 +110,12 @@ fn names_are_free(taken: &[String], used: &[String]) -> Result<()> {
         |names: &[String]| names.iter().map(|name| format!("--except {name}")).collect::<Vec<_>>().join(" ");
     if !taken.is_empty() {
         let why = format!("the cluster now has other pipelines with these names: {}", taken.join(", "));
-        return Err(Error::new(Kind::Fenced, codes::NAME_TAKEN, why)
+        return Err(Error::fenced(codes::NAME_TAKEN, why)
             .help(format!("nothing was restored; delete them, or leave them out: {}", leave_out(taken))));
     }
     if !used.is_empty() {
         let why = format!("pipelines of these names were deleted in this cluster: {}", used.join(", "));
-        return Err(Error::new(Kind::Fenced, codes::NAME_USED, why).help(format!(
+        return Err(Error::fenced(codes::NAME_USED, why).help(format!(
             "nothing was restored; the names are free again once no router of an earlier version is a member, or \
              leave them out: {}",
             leave_out(used)

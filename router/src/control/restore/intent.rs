@@ -94,7 +94,7 @@ impl RestoreIntent {
             "other pipelines took these names while the backup was being restored: {}",
             overtaken.join(", ")
         );
-        Err(Error::new(Kind::Fenced, codes::RESTORE_OVERTAKEN, why).help(
+        Err(Error::fenced(codes::RESTORE_OVERTAKEN, why).help(
             "all other pipelines are restored; delete the pipelines with these names and restore them with \
              --only, or leave them as they are",
         ))
@@ -119,9 +119,6 @@ async fn propose_with_retry(
 }
 
 /// Completes restores that other routers left unfinished.
-///
-/// # Errors
-/// If the store is unavailable.
 pub(crate) async fn finish_pending(log: &dyn Log, store: &Store) -> Result<()> {
     for (name, bytes) in store.open_restores().await? {
         let done = match RestoreIntent::read(&bytes) {
@@ -140,7 +137,7 @@ pub(crate) async fn finish_pending(log: &dyn Log, store: &Store) -> Result<()> {
 }
 
 fn unreadable() -> Error {
-    Error::new(Kind::Corrupt, codes::RESTORE_UNREADABLE, "the record of what to restore cannot be read")
+    Error::corrupt(codes::RESTORE_UNREADABLE, "the record of what to restore cannot be read")
         .help("restore the backup again: what is already restored stays as it is")
 }
 

@@ -1,7 +1,7 @@
 //! Restores a backup's stored objects. Every step may be repeated.
 
 use conveyor_model::stored::{ObjectWrite, StoredObjects};
-use conveyor_model::{Error, Kind, PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 
 use super::Choice;
 use crate::codes;
@@ -66,9 +66,7 @@ fn next_write(stored: &StoredObjects, saved: &SavedObject) -> Result<Option<Obje
             None if there.contains(last) || newest.text == last.text => return Ok(None),
             None => {
                 let why = format!("the cluster now has another {}", saved.key);
-                return Err(
-                    Error::new(Kind::Fenced, codes::NAME_TAKEN, why).help("delete it, and restore again")
-                );
+                return Err(Error::fenced(codes::NAME_TAKEN, why).help("delete it, and restore again"));
             }
         },
     };

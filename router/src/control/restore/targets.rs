@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use conveyor_model::log::{PipelineState, RESTORED_AHEAD};
 use conveyor_model::manifest::Manifests as _;
-use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result};
+use conveyor_model::{Error, Incarnation, PipelineId, Result};
 use futures::{StreamExt as _, stream};
 use tokio::time::timeout;
 
@@ -111,7 +111,7 @@ impl Control {
             let why = format!(
                 "the target's ledger is at epoch {epoch}, but the backup and the store are at {newest}"
             );
-            let error = Error::new(Kind::Fenced, codes::LEDGER_AHEAD, why).at(sink).help(
+            let error = Error::fenced(codes::LEDGER_AHEAD, why).at(sink).help(
                 "rows would be written twice: the store is older than the target, so restore a newer copy of it; \
                  or move the target away together with its ledger",
             );
@@ -129,6 +129,6 @@ impl Control {
 
 fn timed_out() -> Error {
     let why = format!("its plan, its last epoch and its targets were not read within {ONE_WITHIN:?}");
-    Error::new(Kind::Unavailable, codes::TARGET_SILENT, why)
+    Error::unavailable(codes::TARGET_SILENT, why)
         .help("nothing was restored; check that they are reachable, or leave the pipeline out with --except")
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -122,7 +122,7 @@ impl Restores {
         match last.request == *request {
             true => Ok((!over || !last.told).then(|| last.status.clone())),
             false if over => Ok(None),
-            false => Err(Error::new(Kind::Fenced, codes::RESTORE_BUSY, "another restore is in progress")
+            false => Err(Error::fenced(codes::RESTORE_BUSY, "another restore is in progress")
                 .help("wait until it finishes; GET /v1/cluster/restore shows its progress")),
         }
     }
@@ -141,9 +141,7 @@ impl Restores {
 impl Control {
     /// Like [`Control::restore`], but waits only for a limited time. The restore continues afterwards;
     /// repeating the same request resumes waiting and returns the result.
-    ///
-    /// # Errors
-    /// `restore-busy` if a different restore is running.
+    /// Fails with `restore-busy` if a different restore is running.
     pub(crate) async fn restore_within(
         &self,
         within: Duration,

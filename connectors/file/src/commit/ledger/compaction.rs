@@ -45,9 +45,7 @@ impl Name {
 
 impl Ledger {
     /// All entries up to an epoch, or all, in the order of their epochs.
-    ///
-    /// # Errors
-    /// `Corrupt` if one cannot be read.
+    /// Fails with `Corrupt` if one cannot be read.
     pub(crate) async fn entries(&self, until: Option<Epoch>) -> Result<Vec<Entry>> {
         let wanted = |epoch: Epoch| until.is_none_or(|until| epoch <= until);
         // Listing in this order sees a concurrently compacted entry at least once.
@@ -98,9 +96,7 @@ impl Ledger {
     }
 
     /// Compacts old entries if there are many. Called by the current writer after writing an entry.
-    ///
-    /// # Errors
-    /// When the target cannot be read or written. The ledger stays intact.
+    /// Fails if the target cannot be read or written. The ledger stays intact.
     pub(crate) async fn compact_if_due(&mut self) -> Result<()> {
         let files = match self.files {
             Some(files) => files + 1,

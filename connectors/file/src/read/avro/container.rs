@@ -165,9 +165,7 @@ impl<R: BufRead> Container<R> {
     }
 
     /// The next block; `None` at the end of the file.
-    ///
-    /// # Errors
-    /// `file-corrupt` if the block is truncated.
+    /// Fails with `file-corrupt` if the block is truncated.
     pub(super) fn block(&mut self) -> Result<Option<Block>> {
         let ended = self.from.fill_buf().map(<[u8]>::is_empty);
         if ended.map_err(|e| self.damaged("the rest of the Avro file cannot be read").because(e))? {
@@ -185,9 +183,7 @@ impl<R: BufRead> Container<R> {
     }
 
     /// The encoded records of a block.
-    ///
-    /// # Errors
-    /// `file-corrupt` if it cannot be decompressed, `decompression-limit` if it is too large.
+    /// Fails with `file-corrupt` if it cannot be decompressed, `decompression-limit` if it is too large.
     pub(super) fn records(&mut self, block: Block) -> Result<Vec<u8>> {
         let broken = |why: String| {
             corrupt(&self.url, "a block of the Avro file cannot be decompressed")

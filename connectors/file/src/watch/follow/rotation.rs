@@ -33,9 +33,7 @@ fn key(metadata: &Metadata, url: &str) -> u64 {
 
 impl LogSource {
     /// Lists and matches the files, and queues those that have more to read.
-    ///
-    /// # Errors
-    /// When a location cannot be listed or reached.
+    /// Fails if a location cannot be listed or reached.
     pub(super) async fn scan(&mut self) -> Result<()> {
         self.scanner.expire();
         self.scanner.denied.clear();

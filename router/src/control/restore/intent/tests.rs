@@ -19,7 +19,7 @@ impl Log for Moody {
         let mut state = self.0.lock();
         state.1 += 1;
         if state.1.is_multiple_of(2) {
-            return Err(Error::new(Kind::Unavailable, "no-leader", "nobody leads"));
+            return Err(Error::unavailable("no-leader", "nobody leads"));
         }
         Ok(state.0.apply(&command))
     }

@@ -176,7 +176,7 @@ fn masked_resource(url: &str) -> String {
 
 /// Name and lines of the documents, for snippets.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Files(pub(crate) Arc<Vec<crate::Document>>);
+pub(crate) struct Files(pub(crate) Arc<Vec<Document>>);
 
 impl Files {
     fn line(&self, at: &At) -> Option<&str> {
@@ -189,7 +189,7 @@ impl Files {
         let (begin, _) = line.char_indices().nth(at.column.checked_sub(1)?)?;
         let written = [text.to_owned(), format!("\"{text}\""), format!("'{}'", text.replace('\'', "''"))];
         let old = written.iter().find(|old| line[begin..].starts_with(old.as_str()))?;
-        let whole = format!("{}{}{}", &line[..begin], crate::yaml::quoted(new), &line[begin + old.len()..]);
+        let whole = format!("{}{}{}", &line[..begin], crate::text::quoted(new), &line[begin + old.len()..]);
         Some(whole.trim().to_owned())
     }
 
@@ -354,6 +354,15 @@ pub(crate) fn did_you_mean<'a>(
     }
     let all: Vec<_> = known.into_iter().take(21).map(|k| format!("`{k}`")).collect();
     (!all.is_empty() && all.len() <= 20).then(|| format!("known: {}", all.join(", ")))
+}
+
+/// A manifest file, which may hold many YAML documents.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Document {
+    /// Shown in diagnostics; `-` for standard input.
+    pub name: String,
+    /// The YAML.
+    pub text: String,
 }
 
 #[cfg(test)]

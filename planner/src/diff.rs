@@ -346,18 +346,12 @@ fn compare(path: &str, a: Option<&Json>, b: Option<&Json>, out: &mut Vec<FieldCh
 }
 
 pub(crate) fn sources(plan: &Plan) -> BTreeMap<&str, &SourcePlan> {
-    let sources = plan.nodes.iter().filter_map(|n| match &n.input {
-        NodeInput::Source(source) => Some((source.name.as_str(), &**source)),
-        NodeInput::Edges => None,
-    });
+    let sources = plan.sources().map(|(_, source)| (source.name.as_str(), source));
     sources.collect()
 }
 
 fn sinks(plan: &Plan) -> BTreeMap<&str, (&Node, &SinkPlan)> {
-    let sinks = plan.nodes.iter().filter_map(|n| match &n.output {
-        NodeOutput::Sink(sink) => Some((sink.name.as_str(), (n, &**sink))),
-        NodeOutput::Edges => None,
-    });
+    let sinks = plan.sinks().map(|(n, sink)| (sink.name.as_str(), (n, sink)));
     sinks.collect()
 }
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use conveyor_model::PipelineId;
 
 use crate::diagnostic::At;
+use crate::graph::schemas::references;
 use crate::objects::{ObjectId, Objects};
-use crate::schemas::binding::references;
 
 /// A YAML document of a manifest file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,11 +34,11 @@ impl Objects {
     pub fn type_of(&self, id: &ObjectId) -> Option<String> {
         let key = (id.namespace.clone(), id.name.clone());
         let connector = match id.kind {
-            "Source" => &self.sources.get(&key)?.connector,
-            "Lookup" => &self.lookups.get(&key)?.connector,
-            "Sink" => &self.sinks.get(&key)?.connector,
+            "Source" => &self.shared.sources.get(&key)?.connector,
+            "Lookup" => &self.shared.lookups.get(&key)?.connector,
+            "Sink" => &self.shared.sinks.get(&key)?.connector,
             _ => {
-                let transform = self.transforms.get(&key)?;
+                let transform = self.shared.transforms.get(&key)?;
                 let remote = transform.steps.first().filter(|_| transform.is_remote);
                 return Some(remote.map_or("steps", |step| step.kind).to_owned());
             }
@@ -56,7 +56,7 @@ impl Objects {
         let objects = self.all().into_iter().filter_map(|id| Some((id.clone(), self.place(&id)?)));
         let schema =
             |name: &String| ObjectId { kind: "Schema", namespace: "default".to_owned(), name: name.clone() };
-        let schemas = self.drafts.iter().map(|(name, draft)| (schema(name), &draft.at));
+        let schemas = self.shared.drafts.iter().map(|(name, draft)| (schema(name), &draft.at));
         objects.chain(schemas).filter_map(text).collect()
     }
 
@@ -74,7 +74,8 @@ impl Objects {
         let of = |(id, graph): (&PipelineId, &crate::graph::Graph)| {
             let own = ObjectId { kind: "Pipeline", namespace: id.namespace.clone(), name: id.name.clone() };
             let objects = graph.used.iter().chain([&own]).filter_map(|id| self.place(id));
-            let schemas = references(graph).filter_map(|schema| Some(&self.drafts.get(&schema.name)?.at));
+            let schemas =
+                references(graph).filter_map(|schema| Some(&self.shared.drafts.get(&schema.name)?.at));
             let places: BTreeSet<_> =
                 objects.chain(schemas).chain(self.values_place(id)).filter_map(place).collect();
             (id.clone(), places.into_iter().map(part).collect())

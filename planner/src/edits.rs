@@ -9,7 +9,6 @@ use conveyor_model::step::Step;
 use serde_json::Value as Json;
 
 use crate::compile::changes::GUARD;
-use crate::compile::dlq_sink;
 use crate::explain::describe;
 use crate::types::type_name;
 
@@ -113,7 +112,7 @@ fn sinks(old: &Plan, new: &Plan, registry: &Registry) -> Vec<String> {
             NodeOutput::Sink(sink) => {
                 let when = plan
                     .inputs(node.id)
-                    .filter(|edge| !dlq_sink::is_edge(edge))
+                    .filter(|edge| !edge.carries_dead_letters())
                     .map(|edge| edge.when.clone())
                     .collect();
                 Some((sink.name.clone(), (when, sink.as_ref().clone())))

@@ -227,7 +227,7 @@ fn dead_letters(plan: &Plan) -> String {
     }
     let place =
         plan.dlq.path.as_ref().map_or("next to the state of the pipeline".into(), |p| format!("to {p}"));
-    let sink = plan.edges.iter().find(|edge| crate::compile::dlq_sink::is_edge(edge));
+    let sink = plan.edges.iter().find(|edge| edge.carries_dead_letters());
     let also = sink.map_or_else(String::new, |edge| format!(", and to the sink {}", plan.node(edge.to).name));
     let percent = plan.dlq.max_ratio * 100.0;
     format!(

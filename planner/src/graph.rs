@@ -5,6 +5,7 @@ mod extra_stages;
 mod order;
 mod otherwise;
 mod references;
+pub(crate) mod schemas;
 mod transforms;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,10 +15,10 @@ use conveyor_model::plan::{Delivery, DlqPlan, Mode, Retry, Wishes};
 
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics, Located, did_you_mean};
-use crate::manifest::check::is_name;
+use crate::graph::schemas::{Bound, bind};
 use crate::manifest::defs::{LookupDef, Named, PipelineDef, SinkDef, SourceDef, StepDef};
-use crate::objects::{ObjectId, Objects};
-use crate::schemas::binding::{Bound, bind};
+use crate::manifest::defs::{ObjectId, Shared, is_tap};
+use crate::names::is_name;
 use crate::steps::merge::MERGE;
 use crate::steps::{Definition, Link};
 
@@ -116,7 +117,7 @@ struct Pending {
 
 struct Resolver<'a> {
     namespace: &'a str,
-    objects: &'a Objects,
+    objects: &'a Shared,
     diags: &'a mut Diagnostics,
     pending: Vec<Pending>,
     /// Maps a full name (scope and name) to its definition.
@@ -128,7 +129,7 @@ struct Resolver<'a> {
     used: BTreeSet<ObjectId>,
 }
 
-pub(crate) fn resolve(def: &PipelineDef, objects: &Objects, diags: &mut Diagnostics) -> Graph {
+pub(crate) fn resolve(def: &PipelineDef, objects: &Shared, diags: &mut Diagnostics) -> Graph {
     let before = diags.errors();
     let mut r = Resolver {
         namespace: &def.namespace,
@@ -152,7 +153,7 @@ pub(crate) fn resolve(def: &PipelineDef, objects: &Objects, diags: &mut Diagnost
     sources.extend(r.effects(def));
     let (lookups, used) = (std::mem::take(&mut r.lookups), std::mem::take(&mut r.used));
     let (steps, mut sinks) = r.finish(sinks);
-    let own = sinks.iter().take_while(|sink| !crate::pipeline_tests::is_tap(&sink.def)).count();
+    let own = sinks.iter().take_while(|sink| !is_tap(&sink.def)).count();
     otherwise::expand(&mut sinks[..own], &steps, diags);
     let mut graph = Graph {
         enabled: def.enabled,

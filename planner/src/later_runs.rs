@@ -2,7 +2,7 @@
 
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
-use conveyor_model::plan::{Mode, Node, NodeInput, NodeOutput, Plan, Port, SourcePlan};
+use conveyor_model::plan::{Mode, Node, NodeOutput, Plan, Port, SourcePlan};
 use conveyor_model::runs::{CODE, LaterRuns, Role, Roles, SETTING};
 use conveyor_model::step::{Op, Step};
 use conveyor_model::transform::RemoteStep;
@@ -201,8 +201,5 @@ fn loses_a_column(old: &Plan, node: &Node, new: &Plan) -> bool {
 }
 
 fn source<'p>(plan: &'p Plan, name: &str) -> Option<&'p SourcePlan> {
-    match &plan.nodes.iter().find(|node| node.name == name)?.input {
-        NodeInput::Source(source) => Some(source),
-        NodeInput::Edges => None,
-    }
+    plan.nodes.iter().find(|node| node.name == name)?.source()
 }

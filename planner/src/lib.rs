@@ -26,7 +26,7 @@ mod manifest;
 mod names;
 mod objects;
 mod outline;
-pub mod params;
+mod parameters;
 mod picture;
 mod pinned_types;
 pub mod pipeline_tests;
@@ -44,15 +44,15 @@ mod yaml;
 
 pub use compile::services::{Answers, Question, questions};
 pub use compile::{Catalog, Compiled, Options, compile, compile_with};
-pub use diagnostic::{Diagnostic, Severity, masked as mask_urls};
+pub use diagnostic::{Diagnostic, Document, Severity, masked as mask_urls};
 pub use diff::{Action, FieldChange, ObjectChange, ObjectKind, PlanDiff, StateChange, StateVerdict, diff};
 pub use documents::ManifestText;
 pub use edits::edits;
 pub use explain::{explain, summarize};
 pub use json_schema::json_schema;
 pub use manifest::accesses::Access;
-pub use manifest::check::is_name;
-pub use objects::{Discoveries, Document, ObjectId, Objects, Parsed, parse, parse_partial};
+pub use names::is_name;
+pub use objects::{Discoveries, ObjectId, Objects, Parsed, parse, parse_partial};
 pub use outline::Outline;
 pub use picture::{GraphFormat, graph};
 pub use pinned_types::{keep, keep_order, without_input};
@@ -60,3 +60,9 @@ pub use place::{Allowed, Placement, Site, Unplaced, place, place_among, place_gr
 pub use plan_format::{Newer, newer, unsupported};
 pub use reference::{Page, reference};
 pub use settings::{Setting, settings};
+
+/// Parameters: `spec.params` declares them, `${params.NAME}` uses them, and `spec.values` or a document of the kind Values gives their values.
+pub mod params {
+    pub use crate::objects::params::parse_tests;
+    pub use crate::parameters::{Instance, bind, values_document};
+}

@@ -149,7 +149,7 @@ impl Lineage {
             let mut right = Rows::default();
             for edge in plan.inputs(node.id).filter(|edge| edge.port() != Port::Partial) {
                 let side = if edge.port() == Port::Right { &mut right } else { &mut rows };
-                side.union(if dlq_sink::is_edge(edge) {
+                side.union(if edge.carries_dead_letters() {
                     dead_letters(plan, &edge.schema)?
                 } else {
                     let sent = &nodes[edge.from.0 as usize];

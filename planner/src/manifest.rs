@@ -5,6 +5,7 @@ pub(crate) mod check;
 pub(crate) mod defs;
 mod other_tools;
 mod pairs;
+pub(crate) mod params;
 pub(crate) mod read;
 pub(crate) mod resource;
 pub(crate) mod schemas;

@@ -1,5 +1,7 @@
 //! Parses documents into objects, validates them, and resolves each pipeline's names.
 
+pub(crate) mod params;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -10,28 +12,19 @@ use conveyor_model::lookup::LookupRequest;
 use conveyor_model::source::DiscoverRequest;
 
 use crate::codes;
-use crate::diagnostic::{At, Diagnostic, Diagnostics, Files, Located, did_you_mean};
+use crate::diagnostic::{At, Diagnostic, Diagnostics, Document, Files, Located, did_you_mean};
+use crate::graph::schemas::{bind, references};
 use crate::graph::{Graph, resolve};
 use crate::literals::check_variables;
 use crate::manifest::accesses::Accesses;
 use crate::manifest::check::Checker;
 pub use crate::manifest::defs::ObjectId;
-use crate::manifest::defs::{LookupDef, PipelineDef, SinkDef, SourceDef, TransformDef};
+use crate::manifest::defs::{LookupDef, PipelineDef, Shared, SinkDef, SourceDef, TransformDef, Unchecked};
 use crate::manifest::tables::{self, API_VERSION, API_VERSIONS, KINDS};
 use crate::manifest::{read, resource, steps};
-use crate::params::{self, Bound};
-use crate::pipeline_tests::{self, Unchecked};
-use crate::schemas::binding::Drafts;
-use crate::yaml::{Node, shown};
-
-/// A manifest file, which may hold many YAML documents.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Document {
-    /// Shown in diagnostics; `-` for standard input.
-    pub name: String,
-    /// The YAML.
-    pub text: String,
-}
+use crate::parameters::{self, Bound};
+use crate::schemas::{Draft, Version};
+use crate::yaml::{Node, read_roots, shown};
 
 /// The parsed objects and their diagnostics.
 #[derive(Debug)]
@@ -58,17 +51,11 @@ pub struct Discoveries {
     pub lookups: Vec<(String, LookupRequest)>,
 }
 
-pub(crate) type Named<T> = BTreeMap<(String, String), T>;
-
 /// The objects of all documents.
 #[derive(Debug, Default)]
 pub struct Objects {
     pub(crate) files: Files,
-    pub(crate) sources: Named<SourceDef>,
-    pub(crate) sinks: Named<SinkDef>,
-    pub(crate) lookups: Named<LookupDef>,
-    pub(crate) transforms: Named<TransformDef>,
-    pub(crate) drafts: Drafts,
+    pub(crate) shared: Shared,
     pub(crate) accesses: Accesses,
     pub(crate) graphs: BTreeMap<PipelineId, Graph>,
     /// The pipelines before their names were resolved.
@@ -86,6 +73,21 @@ struct Meta {
 }
 
 impl Objects {
+    /// The documents of the kind Schema, by name. They are not among [`Objects::all`].
+    pub fn schemas(&self) -> Vec<Draft> {
+        self.shared.drafts.values().map(|draft| draft.value.clone()).collect()
+    }
+
+    /// Resolves references against a cluster's versions, oldest first. Until then only the documents count.
+    pub fn use_registered(&mut self, registered: &[Version]) {
+        self.graphs.values_mut().for_each(|graph| bind(graph, &self.shared.drafts, Some(registered)));
+    }
+
+    /// The names of the schemas that pipelines refer to.
+    pub fn schema_names(&self) -> BTreeSet<String> {
+        self.graphs.values().flat_map(references).map(|reference| reference.name.clone()).collect()
+    }
+
     /// Every object, in a fixed order.
     pub fn all(&self) -> Vec<ObjectId> {
         self.ids.keys().cloned().collect()
@@ -194,22 +196,6 @@ fn parse_as(documents: &[Document], registry: &Registry, partial: bool) -> Parse
     read_objects(roots, None, diags, registry, partial)
 }
 
-/// The YAML documents of all files, and their syntax errors.
-pub(crate) fn read_roots(documents: &[Document]) -> (Vec<Node>, Diagnostics) {
-    // Windows editors add a byte order mark.
-    let bare = |d: &Document| Document {
-        name: d.name.clone(),
-        text: d.text.strip_prefix('\u{feff}').unwrap_or(&d.text).to_owned(),
-    };
-    let documents: Vec<_> = documents.iter().map(bare).collect();
-    let files = Files(Arc::new(documents.clone()));
-    let (mut roots, mut diags) = (Vec::new(), Diagnostics::new(files));
-    for (file, document) in documents.iter().enumerate() {
-        roots.extend(crate::yaml::parse(file, &document.text, &mut diags));
-    }
-    (roots, diags)
-}
-
 /// Reads YAML documents as objects. Parameters get the values of `test`, if there is one.
 pub(crate) fn read_objects(
     mut roots: Vec<Node>,
@@ -223,7 +209,7 @@ pub(crate) fn read_objects(
     // Skip empty documents, as between two `---`.
     roots.retain(|root| !matches!(root.value, crate::yaml::Value::Null));
     roots.retain(|root| for_kubectl.is_empty() || !resource::is_foreign(root));
-    let (filled, bound) = params::expand(&roots, test, registry, &mut diags);
+    let (filled, bound) = parameters::expand(&roots, test, registry, &mut diags);
     let objects = Objects { files: diags.files().clone(), bound, ..Objects::default() };
     let mut reader = Reader { objects, pipelines: Vec::new(), registry, diags: &mut diags };
     filled.iter().for_each(|root| reader.document(root));
@@ -231,21 +217,21 @@ pub(crate) fn read_objects(
     for def in &pipelines {
         let id = PipelineId::new(&def.namespace, &def.name.value);
         if partial {
-            let graph = resolve(def, &objects, &mut Diagnostics::new(objects.files.clone()));
+            let graph = resolve(def, &objects.shared, &mut Diagnostics::new(objects.files.clone()));
             objects.graphs.insert(id.clone(), graph);
             if !objects.missing(&id).is_empty() {
                 continue;
             }
         }
-        let graph = resolve(def, &objects, &mut diags);
+        let graph = resolve(def, &objects.shared, &mut diags);
         objects.graphs.insert(id, graph);
     }
     objects.definitions = pipelines;
     params::check_objects(&roots, &objects, &mut diags);
     // Last, so that warnings do not use up the limit on diagnostics before the errors are found.
     let without_data =
-        roots.iter().filter(|root| ![pipeline_tests::KIND, params::KIND].contains(&resource::kind(root)));
-    without_data.for_each(|root| check_variables(root, params::has_params(root), &mut diags));
+        roots.iter().filter(|root| ![tables::TEST, parameters::KIND].contains(&resource::kind(root)));
+    without_data.for_each(|root| check_variables(root, parameters::has_params(root), &mut diags));
     for root in roots.iter().filter(|root| for_kubectl.contains(&root.at.file)) {
         crate::kubectl::check(root, &mut diags);
     }
@@ -317,12 +303,12 @@ impl Reader<'_> {
                     diags: self.diags,
                     accesses: &mut self.objects.accesses,
                 };
-                cx.draft(&namespace, name, spec, &mut self.objects.drafts);
+                cx.draft(&namespace, name, spec, &mut self.objects.shared.drafts);
             }
-            (Some(pipeline_tests::KIND), Some((namespace, name, _))) => {
+            (Some(tables::TEST), Some((namespace, name, _))) => {
                 self.objects.tests.push(Unchecked { namespace, name, spec: spec.clone() });
             }
-            (Some("Schema" | pipeline_tests::KIND | params::KIND) | None, _) => {}
+            (Some("Schema" | tables::TEST | parameters::KIND) | None, _) => {}
             (Some(kind), meta) => self.add(root, kind, meta, spec),
         }
     }
@@ -360,10 +346,10 @@ impl Reader<'_> {
         self.objects.ids.insert(id, Meta { labels, at: name.at.clone() });
         let id = (namespace.clone(), name.value.clone());
         match self.spec(kind, namespace, name, spec) {
-            Read::Source(def) => drop(self.objects.sources.insert(id, def)),
-            Read::Sink(def) => drop(self.objects.sinks.insert(id, def)),
-            Read::Lookup(def) => drop(self.objects.lookups.insert(id, def)),
-            Read::Transform(def) => drop(self.objects.transforms.insert(id, def)),
+            Read::Source(def) => drop(self.objects.shared.sources.insert(id, def)),
+            Read::Sink(def) => drop(self.objects.shared.sinks.insert(id, def)),
+            Read::Lookup(def) => drop(self.objects.shared.lookups.insert(id, def)),
+            Read::Transform(def) => drop(self.objects.shared.transforms.insert(id, def)),
             Read::Pipeline(def) => self.pipelines.push(*def),
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, FieldRef, Fields, Schema};
 use conveyor_model::columns::Columns;
-use conveyor_model::plan::{Mode, NodeInput, Plan, SourcePlan};
+use conveyor_model::plan::{Mode, Plan, SourcePlan};
 use conveyor_model::source::{DiscoverRequest, Examined, SourceConnector};
 use serde_json::{Map, Value};
 
@@ -83,15 +83,9 @@ fn same_source<'a>(
     if connector.states_columns() {
         return None;
     }
-    let sources = plan.nodes.iter().filter_map(|node| match &node.input {
-        NodeInput::Source(source) => Some(source),
-        NodeInput::Edges => None,
-    });
+    let sources = plan.sources().map(|(_, source)| source);
     let mut sources = sources.filter(|s| s.name == *request.name && s.connector == connector.spec().name);
-    sources
-        .next()
-        .map(|before| &**before)
-        .filter(|before| is_same(before, request, connector.inferred_settings()))
+    sources.next().filter(|before| is_same(before, request, connector.inferred_settings()))
 }
 
 /// A source's columns, without the one that the planner adds.

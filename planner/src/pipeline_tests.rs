@@ -12,15 +12,10 @@ pub(crate) use self::read::SPEC;
 use crate::codes;
 use crate::diagnostic::{At, Diagnostic, Diagnostics, Files, Located, did_you_mean};
 use crate::graph::resolve;
-use crate::manifest::defs::{ConnectorDef, Named, PipelineDef, SinkDef};
+use crate::manifest::defs::{ConnectorDef, Named, PipelineDef, SinkDef, TAP, Unchecked};
 pub use crate::manifest::tables::GIVEN_CONNECTOR;
 use crate::objects::Objects;
-use crate::yaml::{Node, shown};
-
-/// The kind of these documents.
-pub(crate) const KIND: &str = "Test";
-/// The connector of the sinks that are added for the rows of steps. No manifest can name it.
-const TAP: &str = "#tap";
+use crate::yaml::shown;
 
 /// A Test whose names are checked. Its columns and values can only be checked against a plan.
 #[derive(Debug)]
@@ -128,14 +123,6 @@ impl Written {
     }
 }
 
-/// A Test as it was set aside.
-#[derive(Debug)]
-pub(crate) struct Unchecked {
-    pub(crate) namespace: String,
-    pub(crate) name: Located<String>,
-    pub(crate) spec: Node,
-}
-
 impl Objects {
     /// The valid Tests in the order of the manifests, and the errors of the others.
     pub fn tests(&self, registry: &Registry) -> (Vec<Test>, Vec<Diagnostic>) {
@@ -147,7 +134,7 @@ impl Objects {
     /// The pipeline of a test alone, to be compiled: with a sink for each step in `expect`, named after it, and with this many
     /// subtasks. Only a step's own `parallelism` stays if it is smaller, since a user's code may rely on it.
     pub fn for_test(&self, test: &Test, parallelism: u32) -> Objects {
-        let mut graph = resolve(&test.definition, self, &mut Diagnostics::new(self.files.clone()));
+        let mut graph = resolve(&test.definition, &self.shared, &mut Diagnostics::new(self.files.clone()));
         graph.parallelism = Some(parallelism);
         graph.sources.iter_mut().for_each(|source| source.parallelism = None);
         graph.sinks.iter_mut().for_each(|sink| sink.def.parallelism = None);
@@ -159,11 +146,6 @@ impl Objects {
         objects.graphs.insert(test.pipeline.clone(), graph);
         objects
     }
-}
-
-/// Whether a sink was added for a test. It takes no rows away from a sink with `otherwise`.
-pub(crate) fn is_tap(sink: &SinkDef) -> bool {
-    sink.connector.as_ref().is_some_and(|connector| connector.name == TAP)
 }
 
 fn tap(step: Located<String>) -> Named<SinkDef> {

@@ -55,9 +55,6 @@ pub fn place(plan: &Plan, sites: &[Site], current: Option<&Placement>) -> Result
 }
 
 /// Like [`place`], but all subtasks of a node for which `grouped` holds get the same site.
-///
-/// # Errors
-/// As [`place`].
 pub fn place_grouped(
     plan: &Plan,
     sites: &[Site],
@@ -72,9 +69,6 @@ pub fn place_grouped(
 pub type Allowed<'a> = &'a dyn Fn(&Node, &[&Site]) -> Result<BTreeSet<String>, String>;
 
 /// Like [`place_grouped`], but each node runs only where it is `allowed`.
-///
-/// # Errors
-/// As [`place`].
 pub fn place_among(
     plan: &Plan,
     sites: &[Site],

@@ -87,7 +87,7 @@ pub fn unsupported(plan: &Plan, registry: &Registry, version: u32) -> Vec<Newer>
             add("lookup", name, connector.settings_needing_upgrade(&lookup.config), third);
         }
     }
-    if plan.edges.iter().any(crate::compile::dlq_sink::is_edge) {
+    if plan.edges.iter().any(|edge| edge.carries_dead_letters()) {
         add("pipeline", &plan.pipeline.name, Vec::new(), vec!["dlq.sink".to_owned()]);
     }
     if has_json_functions(plan) {

@@ -1,6 +1,5 @@
 //! Named schemas: their immutable versions, what differs between two, and which version may follow which.
 
-pub(crate) mod binding;
 mod compare;
 #[cfg(test)]
 mod tests;
@@ -10,12 +9,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use arrow_schema::{Field, FieldRef};
-use conveyor_model::{Error, Kind, Result};
+use conveyor_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 pub use self::compare::{Change, changes, conflicts};
 use crate::codes;
-use crate::manifest::check::is_name;
+use crate::names::is_name;
 use crate::types::{parse_type, type_name};
 use crate::yaml::shown;
 
@@ -122,7 +121,7 @@ impl Draft {
                 false => format!("the next version of the schema `{name}` is {version}, not {wanted}"),
             };
             let help = format!("write `version: {version}`, or leave `version` out");
-            return Err(Error::new(Kind::Fenced, codes::SCHEMA_VERSION_DIFFERS, why).help(help));
+            return Err(Error::fenced(codes::SCHEMA_VERSION_DIFFERS, why).help(help));
         }
         let compatibility =
             self.compatibility.or(active.map(|active| active.compatibility)).unwrap_or_default();

@@ -6,10 +6,7 @@ const SQL_SHOWN: usize = 100;
 /// SQL on one line, truncated if it is long.
 pub(crate) fn short(sql: &str) -> String {
     let one_line = sql.split_whitespace().collect::<Vec<_>>().join(" ");
-    match one_line.char_indices().nth(SQL_SHOWN) {
-        Some((end, _)) => format!("{}…", &one_line[..end]),
-        None => one_line,
-    }
+    conveyor_model::text::truncated(&one_line, SQL_SHOWN)
 }
 
 pub(crate) fn list(items: impl Iterator<Item = String>) -> String {
@@ -19,4 +16,12 @@ pub(crate) fn list(items: impl Iterator<Item = String>) -> String {
 /// The manifest spelling of an enum value.
 pub(crate) fn lowercase(choice: &impl std::fmt::Debug) -> String {
     format!("{choice:?}").to_lowercase()
+}
+
+/// Quotes a text so that YAML reads it verbatim.
+pub(crate) fn quoted(text: &str) -> String {
+    match text.contains(['"', '\\']) {
+        false => format!("\"{text}\""),
+        true => format!("'{}'", text.replace('\'', "''")),
+    }
 }

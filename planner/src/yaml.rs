@@ -5,11 +5,11 @@ mod commas;
 mod fixes;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
+use std::sync::Arc;
 
 use crate::codes;
-use crate::diagnostic::{At, Diagnostics, Path};
-
-pub(crate) use fixes::quoted;
+use crate::diagnostic::{At, Diagnostics, Document, Files, Path};
+use crate::text::quoted;
 
 /// Maximum document size in bytes.
 pub(crate) const MAX_BYTES: usize = 1 << 20;
@@ -386,4 +386,20 @@ pub(crate) fn plain(text: &str) -> Value {
         Ok(value) if numeric => Value::Float(value, text.to_owned()),
         _ => Value::Text(text.to_owned()),
     }
+}
+
+/// The YAML documents of all files, and their syntax errors.
+pub(crate) fn read_roots(documents: &[Document]) -> (Vec<Node>, Diagnostics) {
+    // Windows editors add a byte order mark.
+    let bare = |d: &Document| Document {
+        name: d.name.clone(),
+        text: d.text.strip_prefix('\u{feff}').unwrap_or(&d.text).to_owned(),
+    };
+    let documents: Vec<_> = documents.iter().map(bare).collect();
+    let files = Files(Arc::new(documents.clone()));
+    let (mut roots, mut diags) = (Vec::new(), Diagnostics::new(files));
+    for (file, document) in documents.iter().enumerate() {
+        roots.extend(parse(file, &document.text, &mut diags));
+    }
+    (roots, diags)
 }

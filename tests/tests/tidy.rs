@@ -180,6 +180,10 @@ fn error_codes_are_constants() {
     let uses = [
         "bad_input(",
         "runtime(",
+        "Error::unavailable(",
+        "Error::fenced(",
+        "Error::corrupt(",
+        "Error::exhausted(",
         "Error::new(",
         "error_help(",
         "code() ==",

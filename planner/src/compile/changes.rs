@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_expr::Expr;
 use conveyor_model::changes::{CHANGE, LSN, SEQ, TABLE};
-use conveyor_model::plan::{DEAD_LETTERS, Edge, Node, NodeInput, Plan};
+use conveyor_model::plan::{Edge, Node, NodeInput, Plan};
 use conveyor_model::predicate::{Comparison, Condition, Literal};
 use conveyor_model::replica::{INSERTS_ONLY, applies_changes, unchanged_columns};
 use conveyor_model::step::{OnFail, Op, Rule};
@@ -156,7 +156,7 @@ pub(super) fn pass_unchanged(plan: &mut Plan, catalog: &Catalog) {
     let is_applied = plan.nodes.iter().any(applies);
     for at in (0..plan.nodes.len()).filter(|_| is_applied) {
         let id = plan.nodes[at].id;
-        let leaves = |edge: &Edge| edge.from == id && !edge.name.ends_with(DEAD_LETTERS);
+        let leaves = |edge: &Edge| edge.from == id && !edge.carries_dead_letters();
         let is_direct = plan.nodes[at].steps.is_empty()
             && plan.edges.iter().filter(|edge| leaves(edge)).all(|edge| {
                 let by_table = |sql: &String| {

@@ -43,8 +43,3 @@ pub(crate) fn edge(from: &Node, sink: &Node, keys: Option<Vec<String>>, window_b
         window_bytes: window_bytes.min(WINDOW_BYTES),
     }
 }
-
-/// Whether an edge carries dead letters.
-pub(crate) fn is_edge(edge: &Edge) -> bool {
-    edge.name.ends_with(DEAD_LETTERS)
-}

@@ -64,10 +64,7 @@ pub(crate) fn emit(
     }
     let Emitter { nodes, edges, .. } = e;
     let lookups = lookups(&nodes, graph, catalog);
-    for source in nodes.iter().filter_map(|n| match &n.input {
-        NodeInput::Source(source) => Some(source),
-        NodeInput::Edges => None,
-    }) {
+    for source in nodes.iter().filter_map(Node::source) {
         let (read, all) = (source.projection.len(), source.full_schema.fields().len());
         if read < all {
             notes.push(format!("{}: {read} of {all} columns are read", source.name));

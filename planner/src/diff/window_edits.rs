@@ -111,10 +111,7 @@ pub(crate) fn find<'p>(plan: &'p Plan, id: &str) -> Option<(&'p Node, &'p Step)>
 }
 
 fn source_name(node: &Node) -> Option<&str> {
-    match &node.input {
-        NodeInput::Source(source) => Some(&source.name),
-        NodeInput::Edges => None,
-    }
+    Some(&node.source()?.name)
 }
 
 pub(crate) const PORTS: [Port; 2] = [Port::Main, Port::Right];

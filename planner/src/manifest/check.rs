@@ -12,6 +12,7 @@ use super::tables::STEP;
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics, did_you_mean};
 use crate::manifest::accesses::{Access, Accesses};
+use crate::names::is_name;
 use crate::steps::windowed::period::Period;
 use crate::yaml::{Node, Value, shown};
 
@@ -94,7 +95,7 @@ impl Checker<'_> {
                         .chain(node.entries().iter().map(|e| e.key.as_str()));
                     let whole = parts.collect::<Vec<_>>().join(" AND ");
                     let help = (!whole.is_empty())
-                        .then(|| format!("write it as text: {}", shown(&crate::yaml::quoted(&whole))));
+                        .then(|| format!("write it as text: {}", shown(&crate::text::quoted(&whole))));
                     self.diags.error_help(
                         codes::WRONG_TYPE,
                         &node.at,
@@ -460,15 +461,6 @@ fn known_connectors(known: &[&'static ConnectorSpec]) -> String {
 
 fn described(node: &Node) -> String {
     node.scalar().map_or_else(|| node.kind().to_owned(), |s| format!("`{}`", shown(s)))
-}
-
-/// Whether `text` can name a namespace, a pipeline or another object: an RFC 1123 label.
-pub fn is_name(text: &str) -> bool {
-    let edge = |c: Option<char>| c.is_some_and(|c| c.is_ascii_lowercase() || c.is_ascii_digit());
-    (1..=63).contains(&text.len())
-        && edge(text.chars().next())
-        && edge(text.chars().last())
-        && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
 /// Suggests a fix for an invalid name.

@@ -1,14 +1,16 @@
 //! Object definitions as parsed from manifests: typed and with source locations, but not yet resolved.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_schema::FieldRef;
 use conveyor_model::plan::{Delivery, DlqPlan, EventTime, Mode, Retry, Wishes};
 
 use crate::diagnostic::{At, Located};
-use crate::schemas::binding::Reference;
+use crate::schemas::Draft;
 use crate::steps::Definition;
 use crate::steps::merge::MergeDef;
+use crate::yaml::Node;
 
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectorDef {
@@ -118,4 +120,45 @@ pub struct ObjectId {
     pub namespace: String,
     /// Name.
     pub name: String,
+}
+
+/// A `schemaRef`.
+#[derive(Debug, Clone)]
+pub(crate) struct Reference {
+    pub(crate) name: String,
+    /// 0 for the active one.
+    pub(crate) version: u64,
+    pub(crate) at: At,
+}
+
+/// The documents of the kind Schema, by name.
+pub(crate) type Drafts = BTreeMap<String, Located<Draft>>;
+
+/// A Test as it was set aside.
+#[derive(Debug)]
+pub(crate) struct Unchecked {
+    pub(crate) namespace: String,
+    pub(crate) name: Located<String>,
+    pub(crate) spec: Node,
+}
+
+/// The connector of the sinks that are added for the rows of steps. No manifest can name it.
+pub(crate) const TAP: &str = "#tap";
+
+/// Whether a sink was added for a test. It takes no rows away from a sink with `otherwise`.
+pub(crate) fn is_tap(sink: &SinkDef) -> bool {
+    sink.connector.as_ref().is_some_and(|connector| connector.name == TAP)
+}
+
+/// Definitions by namespace and name.
+pub(crate) type ByName<T> = BTreeMap<(String, String), T>;
+
+/// The objects that a pipeline can refer to by name.
+#[derive(Debug, Default)]
+pub(crate) struct Shared {
+    pub(crate) sources: ByName<SourceDef>,
+    pub(crate) sinks: ByName<SinkDef>,
+    pub(crate) lookups: ByName<LookupDef>,
+    pub(crate) transforms: ByName<TransformDef>,
+    pub(crate) drafts: Drafts,
 }

@@ -6,7 +6,7 @@ use super::shape::{Forms, Key, Shape, Table, key, required};
 use super::tables::TYPES;
 use crate::codes;
 use crate::diagnostic::{Located, did_you_mean};
-use crate::schemas::binding::{Drafts, Reference};
+use crate::manifest::defs::{Drafts, Reference};
 use crate::schemas::{Column, Compatibility, Draft};
 use crate::yaml::{Node, shown};
 

@@ -1,10 +1,13 @@
 //! The tables of all manifest kinds. Each step has its own in [`crate::steps`].
 
+use super::params;
 use super::schemas::SCHEMA_REF;
 use super::shape::{Forms, Key, Role, Shape, Table, key, of_store, required};
-use crate::{params, steps};
+use crate::steps;
 
 pub(crate) const API_VERSION: &str = "etl.router/v1";
+/// The kind of document that tests a pipeline.
+pub(crate) const TEST: &str = "Test";
 /// [`API_VERSION`] and its aliases.
 pub(crate) const API_VERSIONS: &[&str] = &[API_VERSION, "conveyor.router/v1", "conveyor.etl/v1"];
 /// Kinds; each also with the prefix `Etl`.

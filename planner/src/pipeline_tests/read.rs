@@ -4,17 +4,19 @@ use conveyor_model::PipelineId;
 use conveyor_model::connector::Registry;
 use serde_json::Value as Json;
 
-use super::{ExpectedLetter, Given, KIND, Row, Test, Unchecked, Written, tap};
+use super::{ExpectedLetter, Given, Row, Test, Unchecked, Written, tap};
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics, Located, did_you_mean};
+use crate::graph::schemas::references;
 use crate::graph::{Graph, resolve};
 use crate::manifest::accesses::Accesses;
 use crate::manifest::check::Checker;
 use crate::manifest::defs::PipelineDef;
+use crate::manifest::params::VALUES;
 use crate::manifest::read::{connector, key_of, text, word};
 use crate::manifest::shape::{Forms, Role, Shape, Table, key, required};
+use crate::manifest::tables::TEST;
 use crate::objects::{ObjectId, Objects};
-use crate::schemas::binding::references;
 use crate::yaml::{Entry, Node, Value, shown};
 
 const ROWS: Shape = Shape::List(&Shape::Row);
@@ -34,7 +36,7 @@ pub(crate) static SPEC: Table = Table {
     connector: None,
     fields: &[
         required("pipeline", Shape::Name, "The pipeline to test, in the same namespace."),
-        crate::params::VALUES,
+        VALUES,
         required("given", Shape::Map(&INPUT), "For each source and lookup, its rows or `{file: {path: …}}`."),
         key(
             "end",
@@ -56,7 +58,7 @@ pub(super) fn test(
     let Unchecked { namespace, name, spec } = &objects.tests[index];
     let before = diags.errors();
     let mut accesses = Accesses {
-        object: Some(ObjectId { kind: KIND, namespace: namespace.clone(), name: name.value.clone() }),
+        object: Some(ObjectId { kind: TEST, namespace: namespace.clone(), name: name.value.clone() }),
         all: Vec::new(),
     };
     let mut reader = Reader { cx: Checker { registry, diags, accesses: &mut accesses }, objects, spec };
@@ -177,7 +179,9 @@ impl<'a> Reader<'a> {
         let mut definition = definition.clone();
         for entry in self.expected().iter().filter(|entry| !sinks.clone().any(|sink| sink == entry.key)) {
             definition.sinks.push(tap(key_of(entry)));
-            if resolve(&definition, self.objects, &mut Diagnostics::new(self.objects.files.clone())).broken {
+            if resolve(&definition, &self.objects.shared, &mut Diagnostics::new(self.objects.files.clone()))
+                .broken
+            {
                 definition.sinks.pop();
                 let steps = graph.steps.iter().filter(|step| step.scope.is_empty());
                 let help =

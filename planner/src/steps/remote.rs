@@ -5,7 +5,7 @@ use serde_json::Value as Json;
 
 use super::prelude::*;
 use crate::manifest::defs::ConnectorDef;
-use crate::schemas::binding::Reference;
+use crate::manifest::defs::Reference;
 
 /// As written. It is planned from its service's answer, in `compile/typing/services.rs`.
 #[derive(Debug)]

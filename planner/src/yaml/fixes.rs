@@ -1,6 +1,7 @@
 //! Suggests corrections for common YAML beginner mistakes. A correction is offered only if it lets the parser
 //! get further.
 
+use crate::text::quoted;
 use saphyr_parser::Parser;
 
 /// How many lines before an error are searched for its cause.
@@ -193,14 +194,6 @@ fn brackets(line: &str) -> Correction {
     let missing: String = open.iter().rev().collect();
     (!missing.is_empty())
         .then(|| (format!("`{missing}` is missing at the end"), format!("{text}{missing}{tail}")))
-}
-
-/// Quotes a text so that YAML reads it verbatim.
-pub(crate) fn quoted(text: &str) -> String {
-    match text.contains(['"', '\\']) {
-        false => format!("\"{text}\""),
-        true => format!("'{}'", text.replace('\'', "''")),
-    }
 }
 
 /// Recovers a value truncated at a ` #` inside its own quotes, as in `filter: code = 'A #1'`. `line` starts

@@ -8,17 +8,17 @@ use conveyor_tests::workspace::{files, short};
 
 /// Connector names or settings that mean something else in a file: the file, the word, and its meaning there.
 const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
-    ("planner/src/params.rs", "mode", "a key of the pipeline"),
-    ("planner/src/params/fill.rs", "body", "a naming rule for all connectors, in docs/connectors.md"),
-    ("planner/src/params/fill.rs", "envelope", "a naming rule for all connectors, in docs/connectors.md"),
-    ("planner/src/params/fill.rs", "path", "a naming rule for all connectors, in docs/connectors.md"),
-    ("planner/src/params/fill.rs", "paths", "a naming rule for all connectors, in docs/connectors.md"),
-    ("planner/src/params/fill.rs", "query", "a naming rule for all connectors, in docs/connectors.md"),
-    ("planner/src/params/fill.rs", "table", "a naming rule for all connectors, in docs/connectors.md"),
-    ("planner/src/params/fill.rs", "tables", "a naming rule for all connectors, in docs/connectors.md"),
-    ("planner/src/params/fill.rs", "topic", "a naming rule for all connectors, in docs/connectors.md"),
-    ("planner/src/params/fill.rs", "topics", "a naming rule for all connectors, in docs/connectors.md"),
-    ("planner/src/params/fill.rs", "url", "a naming rule for all connectors, in docs/connectors.md"),
+    ("planner/src/parameters.rs", "mode", "a key of the pipeline"),
+    ("planner/src/parameters/fill.rs", "body", "a naming rule for all connectors, in docs/connectors.md"),
+    ("planner/src/parameters/fill.rs", "envelope", "a naming rule for all connectors, in docs/connectors.md"),
+    ("planner/src/parameters/fill.rs", "path", "a naming rule for all connectors, in docs/connectors.md"),
+    ("planner/src/parameters/fill.rs", "paths", "a naming rule for all connectors, in docs/connectors.md"),
+    ("planner/src/parameters/fill.rs", "query", "a naming rule for all connectors, in docs/connectors.md"),
+    ("planner/src/parameters/fill.rs", "table", "a naming rule for all connectors, in docs/connectors.md"),
+    ("planner/src/parameters/fill.rs", "tables", "a naming rule for all connectors, in docs/connectors.md"),
+    ("planner/src/parameters/fill.rs", "topic", "a naming rule for all connectors, in docs/connectors.md"),
+    ("planner/src/parameters/fill.rs", "topics", "a naming rule for all connectors, in docs/connectors.md"),
+    ("planner/src/parameters/fill.rs", "url", "a naming rule for all connectors, in docs/connectors.md"),
     ("planner/src/compile/dlq_sink.rs", "message", "a column of dead letters"),
     ("api/src/client.rs", "grpc", "the scheme of a URL"),
     ("api/src/client.rs", "http", "the scheme of a URL"),
@@ -233,8 +233,8 @@ const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
         "an exception: the operator has no connectors to ask",
     ),
     ("planner/src/manifest/schemas.rs", "optional", "of a column"),
-    ("planner/src/schemas/binding.rs", "flight", "an exception: it is told a schema's optional columns"),
-    ("planner/src/schemas/binding.rs", "optional", "the same"),
+    ("planner/src/graph/schemas.rs", "flight", "an exception: it is told a schema's optional columns"),
+    ("planner/src/graph/schemas.rs", "optional", "the same"),
 ];
 
 /// Names of all connectors and their settings, except object store settings, which other crates also use.

@@ -7,13 +7,12 @@ use conveyor_model::connector::Registry;
 use serde_json::Value as Json;
 
 use super::instances::NAMED_BY;
-use super::{
-    KIND, VALUES, declared, entries, has_params, id_of, in_spec, is_test, is_values, last_values, unknown,
-};
-use crate::diagnostic::{Diagnostic, Diagnostics};
+use super::{KIND, declared, entries, has_params, id_of, last_values, unknown};
+use crate::diagnostic::Diagnostic;
+use crate::diagnostic::Document;
 use crate::manifest::tables::API_VERSION;
-use crate::objects::{Document, Parsed, read_objects, read_roots};
 use crate::yaml::Node;
+use crate::yaml::read_roots;
 
 /// A mapping of names to values, as [`bind`] takes it. `name` is shown in diagnostics.
 pub fn values_document(name: &str, values: &BTreeMap<String, Json>) -> Document {
@@ -81,33 +80,4 @@ pub(super) fn values_text(id: &PipelineId, values: &BTreeMap<String, Json>) -> S
     let spec = values_document("", values).text.replace('\n', "\n  ");
     let metadata = format!("{{namespace: {}, name: {}}}", Json::from(&*id.namespace), Json::from(&*id.name));
     format!("apiVersion: {API_VERSION}\nkind: {KIND}\nmetadata: {metadata}\nspec:\n  {spec}\n")
-}
-
-/// Like [`parse`](crate::parse), for running Tests. The first result has all that does not depend on parameters; each further one has
-/// one Test, and its pipeline with that Test's values.
-pub fn parse_tests(documents: &[Document], registry: &Registry) -> Vec<Parsed> {
-    let (roots, mut diags) = read_roots(documents);
-    let with_params: BTreeSet<PipelineId> = roots.iter().filter(|root| has_params(root)).map(id_of).collect();
-    let (own, common): (Vec<_>, Vec<_>) = roots.into_iter().partition(|root| {
-        has_params(root) || (is_test(root) || is_values(root)) && with_params.contains(&id_of(root))
-    });
-    for values in common.iter().filter(|root| is_test(root)).filter_map(|test| in_spec(test, VALUES.name)) {
-        values.entries().iter().for_each(|entry| unknown(&entry.key, &entry.at, [].iter(), &mut diags));
-    }
-    let files = diags.files().clone();
-    let mut all = vec![read_objects(common.clone(), None, diags, registry, false)];
-    for test in own.iter().filter(|root| is_test(root)) {
-        let needed = common.iter().chain(own.iter().filter(|root| id_of(root) == id_of(test)));
-        let mut bare = test.clone();
-        if let Some(spec) = super::child(&mut bare, "spec") {
-            super::take(spec, |key| key == VALUES.name);
-        }
-        let roots = needed.filter(|root| !is_test(root)).cloned().chain([bare]).collect();
-        let mut parsed = read_objects(roots, Some(test), Diagnostics::new(files.clone()), registry, false);
-        if parsed.has_errors() {
-            parsed.objects.tests.clear();
-        }
-        all.push(parsed);
-    }
-    all
 }

@@ -1,7 +1,4 @@
-//! Parameters: `spec.params` declares them, `${params.NAME}` uses them, and `spec.values` or a document of the kind Values gives
-//! their values.
-//!
-//! They are filled in on the YAML tree, before a pipeline is read, so the rest of the planner sees an ordinary manifest.
+//! Fills in parameters on the YAML tree, before a pipeline is read, so the rest of the planner sees an ordinary manifest.
 
 mod fill;
 mod given;
@@ -14,98 +11,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use conveyor_model::connector::Registry;
 use conveyor_model::{PipelineId, instance};
 
-pub use self::given::{bind, parse_tests, values_document};
+pub use self::given::{bind, values_document};
 pub use self::instances::Instance;
 use self::instances::NAMED_BY;
 use self::value::Type;
+use crate::codes;
 use crate::diagnostic::{At, Diagnostics, did_you_mean};
 use crate::manifest::accesses::Accesses;
 use crate::manifest::check::Checker;
+use crate::manifest::params::{PARAM, PARAMS, TYPES, VALUES};
 use crate::manifest::read::word;
 use crate::manifest::resource::{kind, take};
-use crate::manifest::shape::{Key, Shape, Table, key};
-use crate::objects::{Objects, Parsed};
+use crate::manifest::tables::TEST;
 use crate::yaml::{Entry, Node, Value, shown};
-use crate::{codes, pipeline_tests};
 
 /// The kind of document whose spec has values for the pipeline of its name.
 pub(crate) const KIND: &str = "Values";
-
-pub(crate) const PARAMS: Key = key("params", DECLARATIONS, "Parameters, used as `${params.NAME}`.");
-pub(crate) const VALUES: Key = key("values", Shape::Map(&Shape::Sql), "Values of the pipeline's parameters.");
-
-const DECLARATIONS: Shape = Shape::Map(&Shape::Object(&PARAM));
-static PARAM: Table = Table {
-    connector: None,
-    fields: &[
-        key("type", Shape::OneOf(&Type::NAMES), "`string` by default."),
-        key("default", Shape::Sql, "Without it, a value is required."),
-        key("description", Shape::Text, "Shown if the value is missing."),
-        key(
-            "identifies",
-            Shape::Bool,
-            "Whether a job keeps separate progress for each value; usually `true`.",
-        ),
-    ],
-};
 
 /// A pipeline that has parameters.
 #[derive(Debug)]
 pub(crate) struct Bound {
     /// As in the manifest.
-    written: PipelineId,
+    pub(crate) written: PipelineId,
     /// Its instance; `None` if its parameters have errors.
     pub(crate) id: Option<PipelineId>,
     /// The document of the kind Values that applies.
-    values: Option<At>,
+    pub(crate) values: Option<At>,
     /// The parameters that lack a value.
-    missing: Vec<At>,
-    selects_rows: bool,
-    instance: Option<Instance>,
-}
-
-impl Objects {
-    /// The pipeline that a name in the manifests stands for: for a job with values, its instance. A client
-    /// that does not know the existing instances gives the usual name of that one.
-    pub fn instance(&self, written: &PipelineId) -> PipelineId {
-        let is_usual = |one: &Instance| one.id(&one.given) == *written;
-        let bound = self
-            .bound
-            .iter()
-            .find(|bound| bound.written == *written || bound.instance.as_ref().is_some_and(is_usual));
-        bound.and_then(|bound| bound.id.as_ref()).unwrap_or(written).clone()
-    }
-
-    /// Whether a parameter occurs in a source or a condition, so that other values give other rows.
-    pub fn selects_by_params(&self, id: &PipelineId) -> bool {
-        self.bound_of(id).is_some_and(|bound| bound.selects_rows)
-    }
-
-    /// Whether `id` has parameters, and `other` is another instance of the same job.
-    pub fn are_instances(&self, id: &PipelineId, other: &PipelineId) -> bool {
-        let job = id.name.split_once("--").map_or(id.name.as_str(), |(job, _)| job);
-        let is_related = other.name == job || instance::is_of(job, &other.name);
-        is_related && id != other && id.namespace == other.namespace && self.bound_of(id).is_some()
-    }
-
-    pub(crate) fn values_place(&self, id: &PipelineId) -> Option<&At> {
-        self.bound_of(id)?.values.as_ref()
-    }
-
-    fn bound_of(&self, id: &PipelineId) -> Option<&Bound> {
-        self.bound.iter().find(|bound| bound.id.as_ref() == Some(id))
-    }
-}
-
-impl Parsed {
-    /// Removes the errors about missing values of pipelines that are not `selected`.
-    pub fn require_values_of(&mut self, selected: impl Fn(&PipelineId) -> bool) {
-        let others = self.objects.bound.iter().filter(|bound| !selected(&bound.written));
-        for at in others.flat_map(|bound| &bound.missing) {
-            let place = (codes::MISSING_PARAM, &self.objects.files.0[at.file].name, at.line);
-            self.diagnostics.retain(|found| (found.code, &found.file, found.line) != place);
-        }
-    }
+    pub(crate) missing: Vec<At>,
+    pub(crate) selects_rows: bool,
+    pub(crate) instance: Option<Instance>,
 }
 
 /// A declared parameter. Values are in their canonical spelling.
@@ -129,25 +64,25 @@ fn is_pipeline(root: &Node) -> bool {
     matches!(kind(root), "Pipeline" | "EtlPipeline")
 }
 
-fn is_values(root: &Node) -> bool {
+pub(crate) fn is_values(root: &Node) -> bool {
     kind(root).trim_start_matches("Etl") == KIND
 }
 
-fn is_test(root: &Node) -> bool {
-    kind(root).trim_start_matches("Etl") == pipeline_tests::KIND
+pub(crate) fn is_test(root: &Node) -> bool {
+    kind(root).trim_start_matches("Etl") == TEST
 }
 
-fn in_spec<'a>(root: &'a Node, key: &str) -> Option<&'a Node> {
+pub(crate) fn in_spec<'a>(root: &'a Node, key: &str) -> Option<&'a Node> {
     root.get("spec")?.get(key)
 }
 
-fn child<'a>(node: &'a mut Node, key: &str) -> Option<&'a mut Node> {
+pub(crate) fn child<'a>(node: &'a mut Node, key: &str) -> Option<&'a mut Node> {
     let Value::Map(entries) = &mut node.value else { return None };
     entries.iter_mut().find(|entry| entry.key == key).map(|entry| &mut entry.node)
 }
 
 /// The namespace and name of a document; for a Test, those of its pipeline.
-fn id_of(root: &Node) -> PipelineId {
+pub(crate) fn id_of(root: &Node) -> PipelineId {
     let text = |parent, key| root.get(parent)?.get(key)?.text();
     let name = if is_test(root) { text("spec", "pipeline") } else { text("metadata", "name") };
     PipelineId::new(text("metadata", "namespace").unwrap_or("default"), name.unwrap_or_default())
@@ -227,7 +162,7 @@ fn declared(root: &Node, registry: &Registry, diags: &mut Diagnostics) -> Params
         // Unlike SQL, a default may be empty.
         let mut rest = node.clone();
         take(&mut rest, |key| key == "default");
-        if let Some(text) = node.scalar().filter(|text| !Type::NAMES.contains(text)) {
+        if let Some(text) = node.scalar().filter(|text| !TYPES.contains(text)) {
             let help = format!("write `{{default: {}}}`", shown(text));
             diags.error_help(
                 codes::WRONG_TYPE,
@@ -257,7 +192,12 @@ fn assign(params: &mut Params, entry: &Entry, diags: &mut Diagnostics) {
     }
 }
 
-fn unknown<'a>(name: &str, at: &At, known: impl Iterator<Item = &'a String>, diags: &mut Diagnostics) {
+pub(crate) fn unknown<'a>(
+    name: &str,
+    at: &At,
+    known: impl Iterator<Item = &'a String>,
+    diags: &mut Diagnostics,
+) {
     let known: BTreeSet<_> = known.map(String::as_str).collect();
     let help = did_you_mean(name, known).unwrap_or_else(|| "declare it in `spec.params`".to_owned());
     diags.error_help(codes::UNKNOWN_PARAM, at, format!("there is no parameter `{}`", shown(name)), help);
@@ -326,21 +266,7 @@ fn name_instance(
     found
 }
 
-/// Refuses references in the objects that a pipeline with parameters uses: they would be taken literally.
-pub(crate) fn check_objects(roots: &[Node], objects: &Objects, diags: &mut Diagnostics) {
-    let pipelines = objects.bound.iter().filter_map(|bound| bound.id.as_ref());
-    for used in pipelines.flat_map(|id| objects.used(id)).collect::<BTreeSet<_>>() {
-        let id = PipelineId::new(&used.namespace, &used.name);
-        let root = roots.iter().find(|root| kind(root).ends_with(used.kind) && id_of(root) == id);
-        if let Some(at) = root.and_then(|root| first_reference(root.get("spec")?)) {
-            let message =
-                format!("a {} can be shared by pipelines, so it cannot use their parameters", used.kind);
-            diags.error_help(codes::MISPLACED_PARAM, at, message, "write it inside the pipeline".to_owned());
-        }
-    }
-}
-
-fn first_reference(node: &Node) -> Option<&At> {
+pub(crate) fn first_reference(node: &Node) -> Option<&At> {
     let own = node.text().filter(|text| text.contains(fill::OPEN)).map(|_| &node.at);
     own.or_else(|| {
         node.items().iter().chain(node.entries().iter().map(|e| &e.node)).find_map(first_reference)

@@ -5,45 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use arrow_schema::Schema;
 use conveyor_model::{Columns, Error, Result};
 
-use super::{Draft, Version};
 use crate::codes;
-use crate::diagnostic::{At, Diagnostics, Located, did_you_mean};
+use crate::diagnostic::{Diagnostics, did_you_mean};
 use crate::graph::Graph;
-use crate::objects::Objects;
+use crate::manifest::defs::{Drafts, Reference};
+use crate::schemas::Version;
 use crate::types::type_name;
-
-/// A `schemaRef`.
-#[derive(Debug, Clone)]
-pub(crate) struct Reference {
-    pub(crate) name: String,
-    /// 0 for the active one.
-    pub(crate) version: u64,
-    pub(crate) at: At,
-}
-
-/// The documents of the kind Schema, by name.
-pub(crate) type Drafts = BTreeMap<String, Located<Draft>>;
 
 /// What each name and version in a pipeline's references stands for.
 #[derive(Debug, Default)]
 pub(crate) struct Bound(BTreeMap<(String, u64), Result<Version>>);
-
-impl Objects {
-    /// The documents of the kind Schema, by name. They are not among [`Objects::all`].
-    pub fn schemas(&self) -> Vec<Draft> {
-        self.drafts.values().map(|draft| draft.value.clone()).collect()
-    }
-
-    /// Resolves references against a cluster's versions, oldest first. Until then only the documents count.
-    pub fn use_registered(&mut self, registered: &[Version]) {
-        self.graphs.values_mut().for_each(|graph| bind(graph, &self.drafts, Some(registered)));
-    }
-
-    /// The names of the schemas that pipelines refer to.
-    pub fn schema_names(&self) -> BTreeSet<String> {
-        self.graphs.values().flat_map(references).map(|reference| reference.name.clone()).collect()
-    }
-}
 
 /// Resolves a pipeline's references, and declares the columns of its sources and lookups.
 pub(crate) fn bind(graph: &mut Graph, drafts: &Drafts, registered: Option<&[Version]>) {

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use conveyor_model::{PipelineId, instance};
 
 use super::given::{earlier_values, values_text};
-use crate::objects::{Document, Objects, read_roots};
+use crate::diagnostic::Document;
+use crate::yaml::read_roots;
 
 /// In a document of the kind Values: the parameters that name the instance, separated by spaces.
 pub(super) const NAMED_BY: &str = "$namedBy";
@@ -54,12 +55,5 @@ impl Instance {
         values.insert(NAMED_BY.to_owned(), Vec::from_iter(named_by.iter().cloned()).join(" ").into());
         documents
             .push(Document { name: "the instance's name".to_owned(), text: values_text(&self.job, &values) });
-    }
-}
-
-impl Objects {
-    /// The jobs that have parameters that identify an instance.
-    pub fn instances(&self) -> impl Iterator<Item = &Instance> {
-        self.bound.iter().filter_map(|bound| bound.instance.as_ref()).filter(|one| !one.values.is_empty())
     }
 }

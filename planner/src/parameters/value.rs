@@ -4,6 +4,7 @@ use chrono::{DateTime, Datelike as _, NaiveDate, Utc};
 
 use crate::codes;
 use crate::diagnostic::Diagnostics;
+use crate::manifest::params::TYPES;
 use crate::yaml::{Node, shown};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,13 +18,10 @@ pub(super) enum Type {
 }
 
 impl Type {
-    /// In the order of the variants.
-    pub(super) const NAMES: [&'static str; 6] = ["string", "int64", "float64", "bool", "date", "timestamp"];
-
     /// `String` for any other name.
     pub(super) fn named(name: &str) -> Self {
         let others = [Self::Int, Self::Float, Self::Bool, Self::Date, Self::Timestamp];
-        others.into_iter().find(|of| Self::NAMES[*of as usize] == name).unwrap_or(Self::String)
+        others.into_iter().find(|of| TYPES[*of as usize] == name).unwrap_or(Self::String)
     }
 
     pub(super) fn example(self) -> &'static str {
@@ -35,10 +33,8 @@ impl Type {
         let value = node.scalar().and_then(|text| self.canonical(text));
         if value.is_none() {
             let found = node.scalar().map_or(node.kind().to_owned(), |text| format!("`{}`", shown(text)));
-            let message = format!(
-                "the parameter `{name}` has the type {}, but got {found}",
-                Self::NAMES[self as usize]
-            );
+            let message =
+                format!("the parameter `{name}` has the type {}, but got {found}", TYPES[self as usize]);
             diags.error_help(
                 codes::BAD_PARAM,
                 &node.at,

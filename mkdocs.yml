@@ -92,7 +92,7 @@ nav:
   - Reference:
       - reference/README.md
       - Connectors: systems/*.md
-      - Connector settings: reference/connectors/*.md
+      - More connectors: reference/connectors/*.md
       - Steps: reference/steps/*.md
       - reference/objects.md
       - reference/object-stores.md

@@ -48,18 +48,7 @@ fn connectors(registry: &Registry) -> Vec<(String, Page)> {
         specs(registry, role).into_iter().for_each(|s| by_name.entry(s.name).or_default().push((word, s)));
     }
     let page = |(name, roles): (&str, Vec<(&str, &ConnectorSpec)>)| {
-        let mut text = format!("# {name}\n");
-        for (word, spec) in &roles {
-            write!(text, "\n## As a {word}\n\n{}\n", spec.doc).expect(WRITES);
-            let stored = STORE_FIELDS.iter().all(|f| spec.fields.iter().any(|own| own.name == f.name));
-            let mut rows = Rows::default();
-            let own = |f: &&FieldSpec| !stored || !STORE_FIELDS.iter().any(|shared| shared.name == f.name);
-            spec.fields.iter().filter(own).for_each(|field| rows.setting("", field));
-            text.push_str(&rows.table());
-            if stored {
-                text.push_str("\nIt also accepts the [object store settings](../object-stores.md).\n");
-            }
-        }
+        let text = format!("# {name}\n\n{}", settings(&roles));
         let words: Vec<&str> = roles.iter().map(|(word, _)| *word).collect();
         let doc = format!("{}. {}", words.join(", "), roles[0].1.doc);
         (doc, Page { name: format!("connectors/{name}"), text })
@@ -67,8 +56,43 @@ fn connectors(registry: &Registry) -> Vec<(String, Page)> {
     by_name.into_iter().map(page).collect()
 }
 
+/// What a connector does in each role, and its settings. A setting that several roles have is listed once.
+fn settings(roles: &[(&str, &ConnectorSpec)]) -> String {
+    let (mut text, mut all) = (String::new(), Vec::new());
+    let title = |words: Vec<&str>| format!("As a {}", words.join(" or "));
+    for same in roles.chunk_by(|a, b| a.1.doc == b.1.doc) {
+        writeln!(text, "- {}: {}", title(same.iter().map(|role| role.0).collect()), same[0].1.doc)
+            .expect(WRITES);
+    }
+    for (word, spec) in roles {
+        let stored = STORE_FIELDS.iter().all(|f| spec.fields.iter().any(|own| own.name == f.name));
+        let mut rows = Rows::default();
+        let own = |f: &&FieldSpec| !stored || !STORE_FIELDS.iter().any(|shared| shared.name == f.name);
+        spec.fields.iter().filter(own).for_each(|field| rows.setting("", field));
+        let link = "and the other [object store settings](../object-stores.md)";
+        rows.0.extend(stored.then(|| [STORE_FIELDS[0].name, "", "", link].map(str::to_owned)));
+        all.extend(rows.0.into_iter().map(|row| (*word, row)));
+    }
+    let mut tables: BTreeMap<_, Rows> = BTreeMap::new();
+    for (word, row) in &all {
+        let words = Vec::from_iter(all.iter().filter(|other| other.1 == *row).map(|other| other.0));
+        if words[0] == *word {
+            tables.entry((words.len(), words)).or_default().0.push(row.clone());
+        }
+    }
+    text.extend(
+        tables.into_iter().rev().map(|((_, words), rows)| format!("\n## {}\n{}", title(words), rows.table())),
+    );
+    text
+}
+
 /// The sections that follow the settings on a step's page.
 const DETAILS: &[(&str, &str)] = &[
+    ("cast", include_str!("reference/cast.txt")),
+    ("parse", include_str!("reference/parse.txt")),
+    ("mask", include_str!("reference/mask.txt")),
+    ("lookup", include_str!("reference/lookup.txt")),
+    ("dedupe", include_str!("reference/dedupe.txt")),
     ("aggregate", include_str!("reference/aggregate.txt")),
     ("top", include_str!("reference/top.txt")),
     ("join", include_str!("reference/join.txt")),

@@ -17,7 +17,16 @@ pub mod codes;
 /// Folder of the examples, one file per page: a manifest that is run, or the example's full text.
 const EXAMPLES: &str = "examples/reference";
 
-/// Generates all pages, by path below `docs/reference`.
+/// The connectors whose page is written by hand, except for its last section.
+pub const OWN_PAGES: [(&str, &str); 4] = [
+    ("file", "../systems/files.md"),
+    ("http", "../systems/http.md"),
+    ("kafka", "../systems/kafka.md"),
+    ("postgres", "../systems/postgres.md"),
+];
+const SETTINGS: &str = "\n## Settings\n";
+
+/// Generates all pages, by path relative to `docs/reference`.
 ///
 /// # Errors
 /// When an example is missing or fails.
@@ -33,9 +42,28 @@ pub fn print() -> Result<BTreeMap<String, String>> {
     }
     let list = pages.get_mut("README.md").context("a list of the pages")?;
     list.push_str("\n## Functions and errors\n\n[Functions](functions.md) of expressions, and [all error codes](errors.md) with what to do.\n");
+    for (connector, page) in OWN_PAGES {
+        merge(&mut pages, connector, page)?;
+    }
     pages.insert("functions.md".to_owned(), functions()?);
     pages.insert("errors.md".to_owned(), errors()?);
     Ok(pages)
+}
+
+/// Makes a connector's generated page the last section of its own.
+fn merge(pages: &mut BTreeMap<String, String>, connector: &str, page: &str) -> Result<()> {
+    let name = format!("connectors/{connector}.md");
+    let generated = pages.remove(&name).context("a page of each connector")?;
+    let settings = generated.split_once('\n').and_then(|(_, rest)| rest.split("\n## Example").next());
+    let settings =
+        settings.context("its settings")?.replace("\n## ", "\n### ").replace("](../", "](../reference/");
+    let own = std::fs::read_to_string(root().join("docs/reference").join(page))?;
+    let own = own.split(SETTINGS).next().unwrap_or_default();
+    let example =
+        format!("Generated from the code. See also [a short example](../../{EXAMPLES}/{connector}.yaml).");
+    pages.insert(page.to_owned(), format!("{own}{SETTINGS}\n{example}\n{settings}"));
+    pages.entry("README.md".to_owned()).and_modify(|list| *list = list.replace(&name, page));
+    Ok(())
 }
 
 /// The pages in a folder and those below it.

@@ -14,6 +14,7 @@ fn the_reference_is_what_the_code_says() {
         if folder.exists() {
             std::fs::remove_dir_all(&folder).expect("the old pages can be deleted");
         }
+        std::fs::create_dir(&folder).expect("a folder can be made");
         for (name, text) in &printed {
             let path = folder.join(name);
             std::fs::create_dir_all(path.parent().expect("a folder")).expect("a folder can be made");
@@ -22,6 +23,9 @@ fn the_reference_is_what_the_code_says() {
     }
     let mut there = BTreeMap::new();
     reference::read_pages(&folder, "", &mut there).expect("the pages can be read");
+    for (_, page) in reference::OWN_PAGES {
+        there.insert(page.to_owned(), std::fs::read_to_string(folder.join(page)).expect("a page"));
+    }
     let names = |pages: &BTreeMap<String, String>| pages.keys().cloned().collect::<Vec<_>>();
     assert_eq!(names(&there), names(&printed), "pages are missing or left over");
     let first = there.iter().zip(printed.values()).find(|((_, old), new)| old != new);

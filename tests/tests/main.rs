@@ -40,6 +40,7 @@ mod params;
 mod partitions;
 mod pipeline_tests;
 mod pods;
+mod public_types;
 mod random_steps;
 mod released;
 mod repair;

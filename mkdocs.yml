@@ -10,6 +10,7 @@ theme:
   font: false
   features: [navigation.tabs, navigation.footer, content.code.copy, search.highlight]
 
+extra_css: [site.css]
 plugins: [search]
 
 markdown_extensions:
@@ -90,7 +91,7 @@ nav:
       - repository/ARCHITECTURE.md
       - Decisions: adr/*.md
   - Reference:
-      - reference/README.md
+      - Overview: reference/README.md
       - Connectors: systems/*.md
       - More connectors: reference/connectors/*.md
       - Steps: reference/steps/*.md

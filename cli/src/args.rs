@@ -50,7 +50,7 @@ pub use self::store::{StoreSetting, place};
 pub use self::test::TestArgs;
 pub use self::test_service::TestServiceArgs;
 
-/// Moves rows between files, object stores, Kafka, PostgreSQL and HTTP: exactly once, in bounded memory, with every failing row kept.
+/// Moves rows between files, object stores, Kafka, PostgreSQL and HTTP, in bounded memory, with every failing row kept.
 #[derive(Debug, Parser)]
 #[command(name = "conveyorctl", version)]
 pub struct Args {

@@ -59,7 +59,9 @@ fn connectors(registry: &Registry) -> Vec<(String, Page)> {
 /// What a connector does in each role, and its settings. A setting that several roles have is listed once.
 fn settings(roles: &[(&str, &ConnectorSpec)]) -> String {
     let (mut text, mut all) = (String::new(), Vec::new());
-    let title = |words: Vec<&str>| format!("As a {}", words.join(" or "));
+    let title = |words: Vec<&str>| {
+        format!("As a {}", words.join(" or ").replacen(" or ", ", ", words.len().saturating_sub(2)))
+    };
     for same in roles.chunk_by(|a, b| a.1.doc == b.1.doc) {
         writeln!(text, "- {}: {}", title(same.iter().map(|role| role.0).collect()), same[0].1.doc)
             .expect(WRITES);
@@ -234,7 +236,7 @@ fn integer(min: i64, max: i64) -> String {
 fn kind_words(kind: &FieldKind) -> String {
     match kind {
         FieldKind::Text => "text".to_owned(),
-        FieldKind::Path => "path or URL".to_owned(),
+        FieldKind::Path => "path".to_owned(),
         FieldKind::Bool => one_of(&["true", "false"]),
         FieldKind::Integer { min, max } => integer(*min, *max),
         FieldKind::Number => "number".to_owned(),
@@ -269,8 +271,8 @@ fn shape_words(shape: &Shape) -> String {
         Shape::Object(table) if std::ptr::eq(*table, &tables::SINK_ALL) => "[sink](#sink)".to_owned(),
         Shape::Object(_) => "mapping".to_owned(),
         Shape::Either(Forms { scalar, list, map }) => {
-            let mut forms: Vec<_> =
-                [scalar, list, map].into_iter().flatten().map(|s| shape_words(s)).collect();
+            let all = Vec::from_iter([scalar, list, map].into_iter().flatten().map(|s| shape_words(s)));
+            let mut forms = Vec::from_iter(all.iter().flat_map(|words| words.split("; or ")));
             forms.dedup();
             forms.join("; or ")
         }

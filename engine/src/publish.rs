@@ -191,7 +191,8 @@ impl Publisher {
             if ledger > newest {
                 let ours = newest.map_or("none".to_owned(), |e| e.to_string());
                 let theirs = ledger.map_or("none".to_owned(), |e| e.to_string());
-                let error = Error::fenced(codes::LEDGER_AHEAD,
+                let error = Error::fenced(
+                    codes::LEDGER_AHEAD,
                     format!("the target's ledger is at epoch {theirs}, but this pipeline is at {ours}"),
                 )
                 .at(&target.name)

@@ -52,7 +52,8 @@ impl Dial for Edges {
         // settings or an alert, which the HTTP/2 client would report only as a closed connection.
         let mut connection = BufReader::with_capacity(1, connection);
         connection.fill_buf().await.map_err(|e| {
-            Error::unavailable(codes::PEER_TLS,
+            Error::unavailable(
+                codes::PEER_TLS,
                 format!("{peer} did not complete the TLS handshake"),
             )
             .because(e)

@@ -85,7 +85,8 @@ impl FileCommitter {
 
     fn check_fence(&self, newest: Option<(Epoch, Incarnation)>) -> Result<()> {
         match newest {
-            Some((epoch, incarnation)) if incarnation > self.context.incarnation => Err(Error::fenced(codes::LEDGER_FENCED,
+            Some((epoch, incarnation)) if incarnation > self.context.incarnation => Err(Error::fenced(
+                codes::LEDGER_FENCED,
                 format!(
                     "the target's ledger was written by incarnation {incarnation} (epoch {epoch}); this is {}",
                     self.context.incarnation

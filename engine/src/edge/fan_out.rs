@@ -305,7 +305,7 @@ impl FanOut {
                 continue;
             };
             let Evaluated { values, failures } = when.evaluate(batch.rows());
-            let mask = only_true(&values.as_boolean().clone());
+            let mask = only_true(values.as_boolean());
             gone = &gone | mask.values();
             masks.push(Some(mask));
             if !failures.is_empty() {

@@ -29,7 +29,10 @@ pub(crate) async fn open(config: &Config, net: Net, disk_name: &str) -> Result<A
         ReplicatedLog::create_dir(&config.data_dir, &identity)?;
     }
     let transport = Arc::new(GrpcTransport::new(net));
-    let log = ReplicatedLog::open(&config.data_dir, config.settings.log.clone(), transport).await?;
+    // The leader raises the level once it has heard from the sidecars.
+    let log =
+        ReplicatedLog::open_with_readers(&config.data_dir, config.settings.log.clone(), transport, FIRST)
+            .await?;
     let found = log.identity();
     if (found.node, &found.cluster) != (config.node, &config.cluster) {
         let why = format!("the data directory belongs to node {} of cluster {}", found.node, found.cluster);
@@ -38,8 +41,6 @@ pub(crate) async fn open(config: &Config, net: Net, disk_name: &str) -> Result<A
             .in_split(config.data_dir.display())
             .help("give the id and the cluster that it was created with, or another directory"));
     }
-    // The leader raises this once it has heard from the sidecars.
-    log.set_readers(FIRST);
     Ok(Arc::new(log))
 }
 

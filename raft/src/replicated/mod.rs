@@ -123,13 +123,24 @@ impl ReplicatedLog {
     /// acknowledged is damaged or gone, `log-version` or `proto-unknown` if a newer version wrote it, `log-settings` if
     /// the settings contradict each other, `log-io` or `disk-full` otherwise.
     pub async fn open(dir: &Path, settings: Settings, transport: Arc<dyn Transport>) -> Result<Self> {
+        Self::open_with_readers(dir, settings, transport, level::NEWEST).await
+    }
+
+    /// Like [`Self::open`], with [`Self::set_readers`] in effect from the start: a node that was the leader leads again at once.
+    pub async fn open_with_readers(
+        dir: &Path,
+        settings: Settings,
+        transport: Arc<dyn Transport>,
+        readers: u32,
+    ) -> Result<Self> {
         #[cfg(feature = "simulation")]
         if conveyor_model::simulation::on() {
-            return Self::open_on(crate::testing::disks::disk(dir), dir, settings, transport, None).await;
+            let disk = crate::testing::disks::disk(dir);
+            return Self::open_on(disk, dir, settings, transport, readers, None).await;
         }
         create_dir(dir)?;
         let lock = DirLock::take(dir)?;
-        Self::open_on(Arc::new(RealDisk), dir, settings, transport, Some(lock)).await
+        Self::open_on(Arc::new(RealDisk), dir, settings, transport, readers, Some(lock)).await
     }
 
     pub(crate) async fn open_on(
@@ -137,6 +148,7 @@ impl ReplicatedLog {
         dir: &Path,
         settings: Settings,
         transport: Arc<dyn Transport>,
+        readers: u32,
         lock: Option<DirLock>,
     ) -> Result<Self> {
         let config = Arc::new(settings.config()?);
@@ -162,7 +174,7 @@ impl ReplicatedLog {
             level: settings.level,
             halted: Mutex::new(None),
         };
-        let (changing, readers) = (Arc::default(), Arc::new(Readers::new(level::NEWEST)));
+        let (changing, readers) = (Arc::default(), Arc::new(Readers::new(readers)));
         let _maintenance =
             Maintenance::start(&raft, &link, &machine, &changing, &progress, &readers, &settings);
         let lock = Mutex::new(lock);

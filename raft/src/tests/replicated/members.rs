@@ -150,7 +150,14 @@ async fn strangers_are_refused() {
     let disk = SimDisk::default();
     create_on(Arc::new(disk.clone()), Path::new(DIR), &stranger).expect("created");
     let transport = cluster.network.transport(9);
-    let node = ReplicatedLog::open_on(Arc::new(disk), Path::new(DIR), settings(), transport, None);
+    let node = ReplicatedLog::open_on(
+        Arc::new(disk),
+        Path::new(DIR),
+        settings(),
+        transport,
+        conveyor_model::level::NEWEST,
+        None,
+    );
     let node = Arc::new(node.await.expect("opens"));
     cluster.network.attach(&node);
     let error = cluster.node(leader).add_learner(&member(9)).await.expect_err("another cluster");

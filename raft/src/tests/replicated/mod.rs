@@ -89,8 +89,15 @@ impl Cluster {
     pub(super) async fn open(&mut self, id: u64) -> Result<()> {
         let disk: Arc<dyn Disk> = Arc::new(self.disks[&id].clone());
         let transport = self.old.watch(id, self.network.transport(id));
-        let opened =
-            ReplicatedLog::open_on(disk, Path::new(DIR), self.settings.clone(), transport, None).await?;
+        let opened = ReplicatedLog::open_on(
+            disk,
+            Path::new(DIR),
+            self.settings.clone(),
+            transport,
+            conveyor_model::level::NEWEST,
+            None,
+        )
+        .await?;
         let node = Arc::new(opened);
         self.network.attach(&node);
         self.nodes.insert(id, node);

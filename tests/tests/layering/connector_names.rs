@@ -232,6 +232,7 @@ const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
         "url",
         "an exception: the operator has no connectors to ask",
     ),
+    ("planner/src/reference.rs", "path", "the type of a setting"),
     ("planner/src/manifest/schemas.rs", "optional", "of a column"),
     ("planner/src/graph/schemas.rs", "flight", "an exception: it is told a schema's optional columns"),
     ("planner/src/graph/schemas.rs", "optional", "the same"),

@@ -169,8 +169,8 @@ impl From<ExprError> for conveyor_model::Error {
 /// does not count.
 ///
 /// ```
-/// assert_eq!(conveyor_expr::nearest("dep_dealy", ["dest", "dep_delay"]), Some("dep_delay"));
-/// assert_eq!(conveyor_expr::nearest("fare", ["dest", "dep_delay"]), None);
+/// assert_eq!(conveyor_sql::error::nearest("dep_dealy", ["dest", "dep_delay"]), Some("dep_delay"));
+/// assert_eq!(conveyor_sql::error::nearest("fare", ["dest", "dep_delay"]), None);
 /// ```
 pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let lower = name.to_lowercase();

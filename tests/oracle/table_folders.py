@@ -107,7 +107,28 @@ def streams() -> None:
     follow("t/data", catalog.create_table("db.t", pa.schema({"id": pa.int64()}), location=Path("t").absolute().as_uri()).append)
 
 
-for check in (delta, iceberg, streams):
+def damaged_removal() -> None:
+    write_deltalake("t", pa.table({"id": [0]}))
+    expect("t", "whole", [0])
+    for text in ('{"remove": {"pa', ""):
+        Path(f"t/_delta_log/{1:020}.json").write_text(text)
+        expect("t", f"damaged-{len(text)}", "delta-table")
+
+
+def missing_checkpoint_part() -> None:
+    write_deltalake("t", pa.table({"id": [0]}))
+    write_deltalake("t", pa.table({"id": [1]}), mode="append")
+    DeltaTable("t").create_checkpoint()
+    Path(f"t/_delta_log/{0:020}.json").unlink()
+    checkpoint = f"t/_delta_log/{1:020}.checkpoint"
+    Path(f"{checkpoint}.parquet").rename(f"{checkpoint}.{1:010}.{2:010}.parquet")
+    pq.write_table(pa.table({"id": [2]}), "t/of-the-second-part.parquet")
+    write_manifest("t", "streaming")
+    done = subprocess.run([sys.argv[1], "run", "p.yaml"], capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode != 0 and "delta-table" in done.stderr, done.stderr
+
+
+for check in (delta, iceberg, streams, damaged_removal, missing_checkpoint_part):
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)
         check()

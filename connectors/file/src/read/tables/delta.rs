@@ -25,10 +25,11 @@ pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<Urls>
     let Folder { store, root, new } = folder;
     let commits = folder.list("_delta_log/*.json").await?;
     let mut unknown = if commits.is_empty() { Urls::new() } else { new.clone() };
-    let mut knows_all =
+    let knows_commits =
         commits.first().is_some_and(|first| first.url.ends_with("/00000000000000000000.json"));
+    let mut knows_all = knows_commits;
     let is_stream = reading.mode == Mode::Streaming;
-    // A path that cannot be resolved, or a part of the log that cannot be read, may name any of the new files.
+    // A path that cannot be resolved, or a missing or unreadable part of a checkpoint, may name any of the new files.
     let (mut has_unresolved, mut is_damaged) = (false, false);
     let mut url = |path: &str| {
         let found = resolve(root, path).map(|path| store.url(&path));
@@ -37,12 +38,11 @@ pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<Urls>
     };
     for commit in commits {
         let text = chunks::get(&commit, 0..commit.size, true).await?;
-        is_damaged |= text.is_empty();
+        if text.is_empty() {
+            return Err(damaged(&commit.url));
+        }
         for action in serde_json::Deserializer::from_slice(&text).into_iter::<Value>() {
-            let Ok(action) = action else {
-                is_damaged = true;
-                break;
-            };
+            let action = action.map_err(|e| damaged(&commit.url).because(e))?;
             let mut file = |kind: &str| url(action[kind]["path"].as_str()?);
             if let Some(added) = file("add") {
                 unknown.remove(&added);
@@ -56,7 +56,11 @@ pub(super) async fn check(folder: &Folder, reading: Reading<'_>) -> Result<Urls>
     if !unknown.is_empty() && (reading.is_first_read || is_stream) {
         let parts = folder.list("_delta_log/*.checkpoint*.parquet").await?;
         let newest = parts.last().and_then(|part| part.url.rsplit_once(".checkpoint")).unwrap_or_default().0;
-        for part in parts.iter().filter(|part| part.url.starts_with(newest)) {
+        let parts = Vec::from_iter(parts.iter().filter(|part| part.url.starts_with(newest)));
+        for part in &parts {
+            // A part is named `VERSION.checkpoint.PART.PARTS.parquet`.
+            let expected = part.url.rsplit('.').nth(1).and_then(|count| count.parse().ok());
+            is_damaged |= !knows_commits && parts.len() < expected.unwrap_or(1);
             let paths = current_files(chunks::get(part, 0..part.size, true).await?);
             is_damaged |= paths.is_none();
             let paths = paths.unwrap_or_default();
@@ -97,6 +101,15 @@ fn current_files(checkpoint: Bytes) -> Option<Vec<(String, bool)>> {
         all.extend((0..added.len()).filter(|row| added.is_valid(*row)).map(file));
     }
     Some(all)
+}
+
+fn damaged(commit: &str) -> Error {
+    Error::bad_input(
+        codes::DELTA_TABLE,
+        "a commit of the Delta table is damaged, so its current files are unknown",
+    )
+    .in_split(commit)
+    .help("restore the commit file; if it was still being written, run again")
 }
 
 fn refusal(url: &str) -> Error {

@@ -3,12 +3,14 @@
 //! Both sides keep cumulative counters since the start of `(incarnation, channel)`, never deltas, so a lost
 //! or duplicated grant is harmless.
 
+mod capacity;
 mod compact;
 mod cost;
 mod used;
 
 use std::time::Duration;
 
+pub use capacity::Capacity;
 pub use compact::{Held, TooMuch, compact, detached};
 pub use cost::{column_cost, cost};
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use arrow_schema::{FieldRef, SchemaRef};
 use serde::{Deserialize, Serialize};
 
+use crate::credit::Capacity;
 use crate::credit::{MAX_DRAIN_TIME, MIN_DRAIN_TIME};
 use crate::dropped::Omitted;
 use crate::predicate::Predicate;
@@ -387,6 +388,11 @@ impl Edge {
     /// Whether it leads to the pipeline's `dlq.sink`.
     pub fn carries_dead_letters(&self) -> bool {
         self.name.ends_with(DEAD_LETTERS)
+    }
+
+    /// The limit of each channel that follows from its receiver's `capacity`.
+    pub fn capacity(&self) -> Option<Capacity> {
+        self.name.split('#').skip(1).find_map(Capacity::from_tag)
     }
 
     /// The input that it leads to.

@@ -1,5 +1,6 @@
 //! Compiles parsed objects and discovery results into a plan.
 
+mod capacity;
 pub(crate) mod changes;
 mod data_warnings;
 pub(crate) mod dlq_sink;

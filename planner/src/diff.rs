@@ -268,6 +268,11 @@ fn objects(plan: &Plan) -> BTreeMap<(ObjectKind, String), Json> {
             }
             shown["output"] = types(&step.output);
             shown["parallelism"] = node.parallelism.into();
+            if let Some(capacity) =
+                plan.inputs(node.id).find_map(|edge| edge.capacity()).filter(|_| step.id == node.name)
+            {
+                shown["channelCapacity"] = capacity.to_string().into();
+            }
             all.insert((ObjectKind::Step, step.id.clone()), shown);
         }
         if let NodeOutput::Sink(sink) = &node.output {

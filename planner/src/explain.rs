@@ -102,7 +102,7 @@ fn write_plan(out: &mut String, plan: &Plan, schemas: Schemas) -> std::fmt::Resu
         }
         let mut how = format!(
             "{channels} channel(s) of {}, {}",
-            show_size(edge.window_bytes),
+            edge.capacity().map_or_else(|| show_size(edge.window_bytes), |capacity| capacity.to_string()),
             partition(&edge.partition)
         );
         if let Some(when) = &edge.when {

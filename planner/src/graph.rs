@@ -11,6 +11,7 @@ mod transforms;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use conveyor_model::credit::Capacity;
 use conveyor_model::plan::{Delivery, DlqPlan, Mode, Retry, Wishes};
 
 use crate::codes;
@@ -66,6 +67,7 @@ pub(crate) struct GraphStep {
     /// The Transform object that is this one step. It names a step that has no name.
     pub(crate) object: Option<String>,
     pub(crate) parallelism: Option<Located<u32>>,
+    pub(crate) capacity: Option<Capacity>,
     pub(crate) at: At,
     pub(crate) inputs: Vec<Input>,
     /// The right input of a join.
@@ -275,6 +277,7 @@ impl Resolver<'_> {
             name: Some(MERGE.into()),
             object: None,
             parallelism: None,
+            capacity: None,
             at: merge.at.clone(),
             inputs: Vec::new(),
             right: Vec::new(),
@@ -334,6 +337,7 @@ impl Resolver<'_> {
             name: def.name.as_ref().map(|n| n.value.clone()),
             object: None,
             parallelism: def.parallelism.clone(),
+            capacity: def.capacity,
             at: def.at.clone(),
             inputs: Vec::new(),
             right: Vec::new(),

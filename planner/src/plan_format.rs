@@ -100,6 +100,13 @@ pub fn unsupported(plan: &Plan, registry: &Registry, version: u32) -> Vec<Newer>
         let fourth = third::unsupported(plan, registry);
         found.retain(|setting| !fourth.contains(setting));
         found.extend(fourth);
+        let capped =
+            plan.nodes.iter().filter(|node| plan.inputs(node.id).any(|edge| edge.capacity().is_some()));
+        found.extend(capped.map(|node| Newer {
+            role: "step",
+            name: node.name.clone(),
+            setting: "capacity".to_owned(),
+        }));
     }
     found
 }

@@ -9,7 +9,7 @@ use arrow::error::ArrowError;
 use conveyor_expr::{Evaluated, Expr};
 use conveyor_model::batch::only_true;
 use conveyor_model::batch::record_batch;
-use conveyor_model::credit::half;
+use conveyor_model::credit::{Capacity, half};
 use conveyor_model::edge::{Outlet, Watchers};
 use conveyor_model::plan::{Edge, Node, Port};
 use conveyor_model::progress::Progress;
@@ -66,6 +66,9 @@ pub(crate) struct OutEdge {
     /// A batch within both of these limits is not split, however slow the receiver seems.
     least_rows: usize,
     least_bytes: u64,
+    /// With a `capacity`: the largest piece, and the least credit that a row takes, so that a window has no room for too many.
+    most_bytes: u64,
+    row_credit: u64,
     name: Arc<str>,
     /// The dead-letter identity for rows whose condition raises an error.
     branch: StepInfo,
@@ -133,6 +136,11 @@ impl OutEdge {
             overhead: overhead(edge.schema.fields().len()).min(edge.window_bytes / 16),
             least_rows,
             least_bytes: half(edge.window_bytes) / 2,
+            most_bytes: edge.capacity().map_or(u64::MAX, |_| half(edge.window_bytes)),
+            row_credit: match edge.capacity() {
+                Some(Capacity::Rows(rows)) => edge.window_bytes.div_ceil(rows),
+                _ => 0,
+            },
             sent_rows: 0,
             watchers: None,
         })
@@ -186,16 +194,19 @@ impl OutEdge {
         let channel = &mut self.channels[to];
         let rows = batch.num_rows();
         let least = batch.rows().num_columns().min(WIDE.end).saturating_sub(WIDE.start) as u64 * COLUMN_BYTES;
-        let of_rows = cost(&batch).saturating_sub(self.overhead);
+        let of_rows = cost(&batch).saturating_sub(self.overhead).max(rows as u64 * self.row_credit);
         let least =
             least.max((of_rows.div_ceil(rows.max(1) as u64) * self.least_rows as u64).min(self.least_bytes));
         let mut at = 0;
         while at < rows {
             // The window changes meanwhile, above all at the start.
-            let room = half(channel.outlet.window()).saturating_sub(self.overhead).max(least).max(1);
+            let room = half(channel.outlet.window())
+                .saturating_sub(self.overhead)
+                .max(least)
+                .clamp(1, self.most_bytes);
             let left = (rows - at) as u64;
             let pieces = (of_rows.saturating_mul(left) / rows as u64).div_ceil(room).max(1);
-            let step = left.div_ceil(pieces) as usize;
+            let step = left.div_ceil(pieces).min(self.most_bytes / self.row_credit.max(1)).max(1) as usize;
             let piece = if step == rows { batch.clone() } else { batch.slice(at, step) };
             at += step;
             let cost = cost(&piece);
@@ -203,6 +214,7 @@ impl OutEdge {
                 channel.metrics.took(piece.rows());
             }
             channel.metrics.sent(cost);
+            let cost = cost.max(step as u64 * self.row_credit);
             channel.outlet.send(Frame::Data { batch: piece, cost }).await?;
         }
         Ok(())
@@ -345,4 +357,84 @@ impl FanOut {
 
 fn picked(error: ArrowError) -> Error {
     Error::runtime(codes::EDGE_FILTER, "rows cannot be selected for an edge").because(error)
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::{Int64Array, RecordBatch};
+    use conveyor_model::credit::{MAX_DRAIN_TIME, Window};
+    use conveyor_model::edge::Inlet as _;
+    use conveyor_model::origin::RowIds;
+    use conveyor_model::plan::{NodeInput, NodeOutput, Partition};
+    use conveyor_model::{NodeId, Origin};
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    /// The most rows that a channel holds, if its sender always fills it.
+    fn most_queued(name: &str, window_bytes: u64) -> usize {
+        let rows =
+            RecordBatch::try_from_iter([("n", Arc::new(Int64Array::from_iter_values(0..8000)) as ArrayRef)])
+                .unwrap();
+        let (schema, id) = (rows.schema(), NodeId(0));
+        let edge = Edge {
+            name: name.into(),
+            from: id,
+            to: id,
+            partition: Partition::Forward,
+            when: None,
+            projection: None,
+            schema: schema.clone(),
+            window_bytes,
+        };
+        let node = Node {
+            id,
+            name: "b".into(),
+            parallelism: 1,
+            input: NodeInput::Edges,
+            steps: Vec::new(),
+            output: NodeOutput::Edges,
+            schema,
+        };
+        let (outlet, mut inlet) = crate::edge::local::channel(
+            Window::new(window_bytes, MAX_DRAIN_TIME),
+            Arc::new(Ticks::default()),
+            Arc::default(),
+        );
+        let channels = vec![OutChannel { outlet: Box::new(outlet), metrics: Arc::default() }];
+        let mut out = OutEdge::new(0, &edge, &node, &node.schema, channels, 0).unwrap();
+        let batch =
+            Batch::new(rows, Origin::new("a".into(), "a".into(), RowIds::Range { start: 0, len: 8000 }));
+        let (mut sending, mut most) = (Box::pin(out.send(batch)), 0);
+        while sending.as_mut().now_or_never().is_none() {
+            let queued = std::iter::from_fn(|| match inlet.next().now_or_never()? {
+                Some(Frame::Data { batch, .. }) => Some(batch.num_rows()),
+                _ => None,
+            });
+            most = most.max(queued.sum());
+        }
+        most
+    }
+
+    /// Advances by a millisecond at each call.
+    #[derive(Default)]
+    struct Ticks(std::sync::atomic::AtomicU64);
+
+    impl conveyor_model::Clock for Ticks {
+        fn wall_us(&self) -> i64 {
+            0
+        }
+
+        fn monotonic_us(&self) -> u64 {
+            self.0.fetch_add(1000, std::sync::atomic::Ordering::Relaxed)
+        }
+    }
+
+    #[test]
+    fn a_channel_holds_no_more_than_its_capacity() {
+        assert!(most_queued("a->b", 8 << 20) > 1000);
+        assert!((50..=100).contains(&most_queued("a->b#100-rows", 8 << 20)));
+        assert!((1..=2).contains(&most_queued("a->b#2-rows", 8 << 20)));
+        assert!((100..=4096 / 8).contains(&most_queued("a->b#4096-bytes", 4096)));
+    }
 }

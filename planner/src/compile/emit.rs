@@ -84,6 +84,7 @@ pub(crate) fn emit(
         placement: graph.placement.clone(),
         schemas: graph.schemas.numbers(),
     };
+    super::capacity::apply(&mut plan, &flow, notes);
     crate::later_runs::store(&mut plan, &graph.later_runs);
     crate::later_runs::store_code(&mut plan, &catalog.registry);
     super::changes::pass_unchanged(&mut plan, catalog);

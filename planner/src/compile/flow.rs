@@ -1,6 +1,7 @@
 //! The logical dataflow: sources, steps and sinks as vertices in topological order.
 
 use arrow_schema::SchemaRef;
+use conveyor_model::credit::Capacity;
 use conveyor_model::step::Op;
 
 use crate::diagnostic::{At, Located};
@@ -19,6 +20,7 @@ pub(crate) struct Vertex {
     pub(crate) parallelism: u32,
     /// A step's own `parallelism`.
     pub(crate) asked: Option<Located<u32>>,
+    pub(crate) capacity: Option<Capacity>,
 }
 
 impl Vertex {

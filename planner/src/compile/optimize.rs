@@ -57,6 +57,7 @@ fn merge_equal(mut flow: Vec<Vertex>) -> Vec<Vertex> {
             port.from = replacement[port.from];
         }
         let what = match &flow[v].kind {
+            _ if flow[v].capacity.is_some() => continue,
             Kind::Op(op) if op.properties().shareable => format!("{op:?}"),
             Kind::Op(_) | Kind::Source(_) | Kind::Sink(_) => continue,
             Kind::Pass => "pass".to_owned(),

@@ -144,7 +144,16 @@ impl Typing<'_> {
         schema: SchemaRef,
         parallelism: u32,
     ) -> usize {
-        self.flow.push(Vertex { id, at: at.clone(), kind, inputs, schema, parallelism, asked: None });
+        self.flow.push(Vertex {
+            id,
+            at: at.clone(),
+            kind,
+            inputs,
+            schema,
+            parallelism,
+            asked: None,
+            capacity: None,
+        });
         self.flow.len() - 1
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_schema::FieldRef;
+use conveyor_model::credit::Capacity;
 use conveyor_model::plan::{Delivery, DlqPlan, EventTime, Mode, Retry, Wishes};
 
 use crate::diagnostic::{At, Located};
@@ -102,6 +103,7 @@ pub(crate) struct PipelineDef {
 
 #[derive(Debug, Clone)]
 pub(crate) struct StepDef {
+    pub(crate) capacity: Option<Capacity>,
     pub(crate) name: Option<Located<String>>,
     pub(crate) from: Vec<Located<String>>,
     pub(crate) parallelism: Option<Located<u32>>,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use conveyor_model::credit::Capacity;
 use conveyor_model::step::Op;
 
 use super::check::{Checker, specs};
@@ -75,14 +76,34 @@ fn own_parallelism(node: &Node) -> Option<Located<u32>> {
     Some(Located { value, at: node.get("parallelism")?.at.clone() })
 }
 
+/// A value that is no size has already been reported.
+fn capacity(cx: &mut Checker<'_>, node: &Node) -> Option<Capacity> {
+    let written = node.get("capacity")?;
+    let amount = conveyor_model::units::size_bytes(written.scalar()?)?;
+    if amount == 0 {
+        let help = "write a number of rows such as `1000`, or a size such as `1MiB`".to_owned();
+        cx.diags.error_help(codes::WRONG_TYPE, &written.at, "`capacity` cannot be zero", help);
+    }
+    let has_unit = written.scalar()?.contains(char::is_alphabetic);
+    Some(if has_unit { Capacity::Bytes(amount) } else { Capacity::Rows(amount) })
+}
+
 fn unreadable(at: &At) -> StepDef {
     let body = Arc::new(Unreadable);
-    StepDef { name: None, from: Vec::new(), parallelism: None, at: at.clone(), kind: "step", body }
+    StepDef {
+        name: None,
+        from: Vec::new(),
+        parallelism: None,
+        capacity: None,
+        at: at.clone(),
+        kind: "step",
+        body,
+    }
 }
 
 fn step(cx: &mut Checker<'_>, node: &Node) -> StepDef {
     let (name, from, parallelism) = (text(node, "name"), names(node.get("from")), own_parallelism(node));
-    let mut def = StepDef { name, from, parallelism, ..unreadable(&node.at) };
+    let mut def = StepDef { name, from, parallelism, capacity: capacity(cx, node), ..unreadable(&node.at) };
     if node.text().is_some() {
         return read(cx, &USE, node, def);
     }

@@ -316,7 +316,7 @@ pub(crate) const PICK: Shape = Shape::Either(Forms {
 });
 
 /// Keys of a step besides its kind.
-const STEP_COMMON: [Key; 3] = [
+const STEP_COMMON: [Key; 4] = [
     key("name", Shape::Name, "Name, used in `from` and to keep the step's state across edits."),
     key(
         "from",
@@ -324,12 +324,18 @@ const STEP_COMMON: [Key; 3] = [
         "Steps or sources to read from; the previous step by default. Several inputs form a union.",
     ),
     key("parallelism", PARALLELISM, "Number of subtasks; the pipeline's parallelism by default."),
+    key(
+        "capacity",
+        Shape::Size,
+        "Limit of the step's input queue: a number of rows, or a size with its unit.",
+    ),
 ];
 pub(crate) static STEP: Table = Table { connector: Some(Role::Transform), fields: &STEP_KEYS };
 static STEP_KEYS: [Key; STEP_COMMON.len() + steps::KINDS.len()] = {
     let mut keys = [STEP_COMMON[0]; STEP_COMMON.len() + steps::KINDS.len()];
     keys[1] = STEP_COMMON[1];
     keys[2] = STEP_COMMON[2];
+    keys[3] = STEP_COMMON[3];
     let mut i = 0;
     while i < steps::KINDS.len() {
         keys[STEP_COMMON.len() + i] = steps::KINDS[i].key;

@@ -292,6 +292,16 @@ fn a_step_has_its_own_parallelism_unless_rows_must_stay_in_order() {
 }
 
 #[test]
+fn a_capacity_is_divided_among_the_channels_of_its_step() {
+    let steps = "    - {name: a, filter: day > 1, parallelism: 5, capacity: 1000}\n    - {name: b, filter: day > 2, parallelism: 1, capacity: 5KiB}";
+    let plan = planned(&pipeline(steps)).unwrap().plan;
+    let edges: Vec<_> = plan.edges.iter().map(|edge| (&*edge.name, edge.window_bytes)).collect();
+    assert_eq!(edges, [("flights->a#100-rows", 8 << 20), ("a->b#1024-bytes", 1024), ("b->out", 8 << 20)]);
+    assert_eq!(plan.format, 4);
+    assert!(planned(&pipeline(&steps.replace("1000", "0"))).is_err());
+}
+
+#[test]
 fn the_delays_under_dlq_are_the_default_retry_policy() {
     let text = pipeline("    - filter: day > 1").replace("etl.router/v1", "conveyor.router/v1")
         + "  enabled: true\n  dlq: {retryBackoffMs: 250, maxRetryBackoffMs: 4000}\n";

@@ -87,6 +87,7 @@ impl Typing<'_> {
         let kind = op.map_or(Kind::Pass, Kind::Op);
         let vertex = self.push((id, &step.at), kind, ports, after.schema.clone(), parallelism);
         self.flow[vertex].asked = step.parallelism.clone();
+        self.flow[vertex].capacity = step.capacity;
         Union { ports: vec![Port::of(vertex)], rows: after, event_times, time, ordered }
     }
 }

@@ -1,0 +1,48 @@
+//! A user's limit on the queue before a step.
+
+use std::fmt;
+
+use crate::units::show_size;
+
+/// The most that a queue holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Capacity {
+    /// In rows.
+    Rows(u64),
+    /// In bytes.
+    Bytes(u64),
+}
+
+impl Capacity {
+    /// The share of one among several channels.
+    #[must_use]
+    pub fn divided(self, channels: u64) -> Self {
+        match self {
+            Self::Rows(all) => Self::Rows((all / channels.max(1)).max(1)),
+            Self::Bytes(all) => Self::Bytes((all / channels.max(1)).max(1)),
+        }
+    }
+
+    /// Its stored form, which follows a `#` in the name of an edge.
+    pub fn tag(self) -> String {
+        match self {
+            Self::Rows(rows) => format!("{rows}-rows"),
+            Self::Bytes(bytes) => format!("{bytes}-bytes"),
+        }
+    }
+
+    pub(crate) fn from_tag(tag: &str) -> Option<Self> {
+        let number = |unit| tag.strip_suffix(unit)?.parse().ok().filter(|number| *number > 0);
+        number("-rows").map(Self::Rows).or_else(|| number("-bytes").map(Self::Bytes))
+    }
+}
+
+impl fmt::Display for Capacity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Rows(rows) => write!(f, "{rows} rows"),
+            Self::Bytes(bytes) => f.write_str(&show_size(*bytes)),
+        }
+    }
+}

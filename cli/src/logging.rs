@@ -19,9 +19,9 @@ use journal_layer::JournalLayer;
 pub fn init(global: &Global) {
     // The Kafka client logs every closed connection as an error; the connector reports what matters.
     let default = match (global.quiet, global.verbose) {
-        (true, _) => "error,krafka=off",
-        (false, 0) => "warn,conveyor=info,conveyor_cli=info,krafka=off",
-        (false, 1) => "info,krafka=off",
+        (true, _) => "error,krafka=off,lapin=off,async_nats=off",
+        (false, 0) => "warn,conveyor=info,conveyor_cli=info,krafka=off,lapin=off,async_nats=off",
+        (false, 1) => "info,krafka=off,lapin=off,async_nats=off",
         (false, _) => "debug",
     };
     let fallback = || std::env::var("RUST_LOG").ok().filter(|filter| !filter.is_empty());

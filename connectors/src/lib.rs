@@ -48,14 +48,18 @@ macro_rules! connectors {
 
 connectors! {
     blackhole if "blackhole",
+    clickhouse if "clickhouse",
     console if "console",
     file if "file",
     flight if "flight",
     generator if "generator",
     http if "http",
     kafka if "kafka",
+    nats if "nats",
     postgres if "postgres",
+    rabbitmq if "rabbitmq",
     service if "service",
+    sqs if "sqs",
     stdio if "stdio",
     wasm if "wasm",
 }
@@ -73,6 +77,14 @@ pub fn datasets(connector: &str, config: &serde_json::Value, here: bool) -> Vec<
         "kafka" => kafka::datasets(config),
         #[cfg(feature = "postgres")]
         "postgres" => postgres::datasets(config),
+        #[cfg(feature = "clickhouse")]
+        "clickhouse" => clickhouse::datasets(config),
+        #[cfg(feature = "nats")]
+        "nats" => nats::datasets(config),
+        #[cfg(feature = "rabbitmq")]
+        "rabbitmq" => rabbitmq::datasets(config),
+        #[cfg(feature = "sqs")]
+        "sqs" => sqs::datasets(config),
         _ => Vec::new(),
     }
 }

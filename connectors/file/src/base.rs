@@ -11,6 +11,7 @@ pub(crate) mod folder;
 pub(crate) mod framing;
 pub(crate) mod listing;
 pub(crate) mod matcher;
+pub(crate) mod notifications;
 pub(crate) mod overlap;
 pub(crate) mod ranges;
 pub(crate) mod store;

@@ -21,6 +21,9 @@ use crate::codes;
 /// # Errors
 /// `folder-not-found`, or the store's error.
 pub(crate) async fn watched(config: &SourceConfig, secrets: &dyn Secrets) -> Result<()> {
+    if let Some(notifications) = &config.notifications {
+        conveyor_objects::sqs::Queue::new(&notifications.sqs, &config.store, None)?.attributes().await?;
+    }
     for (pattern, location) in config.patterns()?.iter().zip(config.locations(secrets)?) {
         let Some(path) = location.local_path() else { continue };
         let fixed = path.components().take_while(|part| !is_pattern(&part.as_os_str().to_string_lossy()));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use conveyor_connector_sdk::reread;
-use conveyor_connector_sdk::settings::newer;
+use conveyor_connector_sdk::settings::{invalid, newer};
 use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
 use conveyor_model::connector::Probe;
 use conveyor_model::plan::Mode;
@@ -94,6 +94,12 @@ impl TypedSource for FileSourceConnector {
         request: &DiscoverRequest,
         restored: &Positions,
     ) -> Result<Examined> {
+        if config.notifications.is_some()
+            && (config.follow || config.locations(&*self.secrets)?.iter().any(|at| at.store.local))
+        {
+            return Err(invalid("`notifications` is for whole objects in S3")
+                .help("remove it, or `follow` and all local paths"));
+        }
         let aside = Known::of(restored);
         match self.examine_without(config, request, &aside).await {
             // The column may be declared for a skipped file.

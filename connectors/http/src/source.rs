@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
+use conveyor_connector_sdk::plain::NoSplits;
 use conveyor_connector_sdk::settings::{Settings, names};
 use conveyor_connector_sdk::typed::{InputInfo, TypedSource};
 use conveyor_model::connector::Probe;
 use conveyor_model::listen::PortShare;
 use conveyor_model::plan::Mode;
-use conveyor_model::source::{DiscoverRequest, Examined, Read, Rereader, Source, SourceContext, Survival};
+use conveyor_model::source::{DiscoverRequest, Examined, Rereader, Source, SourceContext, Survival};
 use conveyor_model::{Error, Position, Positions, Result, SplitState};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -136,7 +136,7 @@ impl TypedSource for HttpSource {
     async fn open(&self, config: Config, context: SourceContext) -> Result<Box<dyn Source>> {
         let columns = Columns::new(&context.full_schema, &context.projection)?;
         if context.subtask > 0 {
-            return Ok(Box::new(IdleSubtask { schema: columns.wanted, ended: context.mode == Mode::Job }));
+            return Ok(Box::new(NoSplits::new(columns.wanted, context.mode)));
         }
         match config.server {
             Some(server) => server.open(context, columns).await,
@@ -168,41 +168,4 @@ pub(super) fn restored<T: DeserializeOwned>(positions: &Positions, split: &str) 
 /// The error for a corrupt position.
 pub(super) fn unreadable(split: &str) -> Error {
     Error::corrupt(codes::POSITION_UNREADABLE, "a restored position cannot be read").in_split(split)
-}
-
-/// An idle subtask: a port or a chain of pages has only one reader, the first subtask.
-struct IdleSubtask {
-    schema: SchemaRef,
-    ended: bool,
-}
-
-#[async_trait]
-impl Source for IdleSubtask {
-    fn schema(&self) -> SchemaRef {
-        self.schema.clone()
-    }
-
-    async fn read(&mut self) -> Result<Read> {
-        if self.ended {
-            return Ok(Read::End);
-        }
-        tokio::time::sleep(IDLE).await;
-        Ok(Read::Idle)
-    }
-
-    fn read_is_cancel_safe(&self) -> bool {
-        true
-    }
-
-    fn positions(&self) -> Positions {
-        Positions::new()
-    }
-
-    fn positions_are_whole(&self) -> bool {
-        true
-    }
-
-    fn drain(&mut self) {
-        self.ended = true;
-    }
 }

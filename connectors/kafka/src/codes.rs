@@ -1,7 +1,7 @@
 //! The error codes of this crate. They are stable: scripts rely on them.
 
 pub(crate) use conveyor_codecs::codes::{
-    REGISTRY_DENIED, REGISTRY_INCOMPATIBLE, REGISTRY_NO_SUBJECT, REGISTRY_UNREACHABLE, SCHEMA_ID_MISSING,
+    REGISTRY_DENIED, REGISTRY_NO_SUBJECT, REGISTRY_SCHEMA, SCHEMA_ID_MISSING,
 };
 pub(crate) use conveyor_model::codes::*;
 
@@ -61,5 +61,3 @@ pub(crate) const KAFKA_TRANSACTION_OPEN: &str = "kafka-transaction-open";
 pub(crate) const KAFKA_UNREACHABLE: &str = "kafka-unreachable";
 /// The server lacks a required request version. Name brokers of Kafka 2.5 or newer, not controllers. (input)
 pub(crate) const KAFKA_VERSION: &str = "kafka-version";
-/// The subject's schema cannot be used. Check `format`, `message` and `registry.subject`. (input)
-pub(crate) const REGISTRY_SCHEMA: &str = "registry-schema";

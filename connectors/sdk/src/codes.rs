@@ -10,6 +10,10 @@ pub(crate) const OAUTH_REFUSED: &str = "oauth-refused";
 pub(crate) const OAUTH_UNAVAILABLE: &str = "oauth-unavailable";
 /// The sink cannot write to standard output. Keep the pipe open, or write to a file. (failed)
 pub(crate) const OUTPUT_CLOSED: &str = "output-closed";
+/// The row cannot be a message of this queue, or a message lacks its id. (row)
+pub(crate) const QUEUE_MESSAGE: &str = "queue-message";
+/// A queue source needs state that the cluster's older processes cannot read. Finish the upgrade. (input)
+pub(crate) const QUEUE_UPGRADE: &str = "queue-upgrade";
 /// Rows of separate tables lack a required column, repeat a column name, or cannot be converted. (input, failed, row)
 pub(crate) const TABLE_ROWS: &str = "table-rows";
 /// A value does not fit its column's type. List the column in the source's `stringColumns`. (row)

@@ -4,6 +4,7 @@
 //! `docs/connectors.md` lists the requirements for a connector.
 
 pub mod fixtures;
+mod queue;
 mod sink;
 mod source;
 mod splits;
@@ -14,6 +15,7 @@ use arrow::array::RecordBatch;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use conveyor_model::Clock;
 
+pub use queue::check_queue;
 pub use sink::{SinkCase, check_sink};
 pub use source::{SourceCase, check_positions, check_source};
 pub use splits::check_new_splits;

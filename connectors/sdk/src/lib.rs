@@ -9,6 +9,7 @@ pub mod conformance;
 #[cfg(feature = "http-client")]
 pub mod oauth;
 pub mod plain;
+pub mod queue;
 pub mod reread;
 pub mod retry;
 pub mod settings;

@@ -1,15 +1,66 @@
-//! Helpers for sinks without a ledger: a no-op committer, a shared output stream and a rate limiter.
+//! Small helpers: a subtask without splits, a no-op committer, a shared output stream and a rate limiter.
 
 use std::io::Write;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_model::manifest::StagedRef;
+use conveyor_model::plan::Mode;
 use conveyor_model::sink::Committer;
-use conveyor_model::{Epoch, Error, Result};
+use conveyor_model::source::{Backlog, BacklogGauge, Read, Source};
+use conveyor_model::{Epoch, Error, Positions, Result};
 
 use crate::codes;
+
+/// A further subtask of a source that has only one split.
+pub struct NoSplits {
+    schema: SchemaRef,
+    has_ended: bool,
+}
+
+impl NoSplits {
+    /// In a stream it stays idle until it is drained.
+    pub fn new(schema: SchemaRef, mode: Mode) -> Self {
+        Self { schema, has_ended: mode == Mode::Job }
+    }
+}
+
+#[async_trait]
+impl Source for NoSplits {
+    fn schema(&self) -> SchemaRef {
+        self.schema.clone()
+    }
+
+    async fn read(&mut self) -> Result<Read> {
+        if self.has_ended {
+            return Ok(Read::End);
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        Ok(Read::Idle)
+    }
+
+    fn read_is_cancel_safe(&self) -> bool {
+        true
+    }
+
+    fn positions(&self) -> Positions {
+        Positions::new()
+    }
+
+    fn positions_are_whole(&self) -> bool {
+        true
+    }
+
+    fn backlog(&mut self) -> Option<BacklogGauge> {
+        Some(Arc::new(|| Backlog { records: Some(0), bytes: Some(0), files: Some(0) }))
+    }
+
+    fn drain(&mut self) {
+        self.has_ended = true;
+    }
+}
 
 /// The committer for a write-through sink: it only remembers the newest epoch.
 #[derive(Debug, Default)]

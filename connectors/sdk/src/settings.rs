@@ -3,6 +3,6 @@
 mod config;
 mod newer;
 
-pub use config::ConfigValue;
+pub use config::{ConfigValue, invalid, secret_text};
 pub use conveyor_model::settings::{ConnectorSettings, Setting, Settings, names};
 pub use newer::newer;

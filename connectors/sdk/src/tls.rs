@@ -140,6 +140,33 @@ pub fn is_loopback(url: &reqwest::Url) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
 }
 
+/// Parses the setting `url`. `schemes` has the plain scheme, then the one with TLS.
+///
+/// # Errors
+/// If it contains a login, or if `needs_tls` and it leads to another machine without TLS.
+#[cfg(feature = "http-client")]
+pub fn server_url(text: &str, schemes @ [plain, secure]: [&str; 2], needs_tls: bool) -> Result<reqwest::Url> {
+    use crate::settings::invalid;
+    let url = reqwest::Url::parse(text).ok().filter(|url| schemes.contains(&url.scheme()) && url.has_host());
+    let url = url.ok_or_else(|| {
+        invalid("`url` is not a server's URL")
+            .help(format!("write `{secure}://HOST:PORT` or `{plain}://HOST:PORT`"))
+    })?;
+    if url.password().is_some()
+        || !url.username().is_empty()
+        || url.query_pairs().any(|(name, _)| name == "password")
+    {
+        return Err(
+            invalid("`url` contains a login").help("move it to `user` and `password: {secret: {env: NAME}}`")
+        );
+    }
+    if needs_tls && url.scheme() == plain && !is_loopback(&url) {
+        return Err(invalid("credentials would be sent to another machine without TLS")
+            .help(format!("use `{secure}://`, or set `insecure: true`")));
+    }
+    Ok(url)
+}
+
 fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>> {
     let pem = std::fs::read(path).map_err(|e| unusable(path).because(e))?;
     let all = CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>();

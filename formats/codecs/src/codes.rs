@@ -30,3 +30,5 @@ pub const SCHEMA_ID_MISSING: &str = "schema-id-missing";
 pub(crate) const SCHEMA_ID_UNKNOWN: &str = "schema-id-unknown";
 /// The record's registered schema cannot be used. (row)
 pub(crate) const SCHEMA_UNUSABLE: &str = "schema-unusable";
+/// The subject's schema cannot be used. Check `format`, `message` and `registry.subject`. (input)
+pub const REGISTRY_SCHEMA: &str = "registry-schema";

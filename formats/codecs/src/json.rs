@@ -82,7 +82,7 @@ fn warn_of_unread(planned: &SchemaRef, lines: &[u8]) {
     let unread: Vec<String> = names.filter(|name| planned.fields().find(name).is_none()).collect();
     if !unread.is_empty() {
         tracing::warn!(
-            "fields of the Kafka values are not read, as `schema` does not list them: {:.300}",
+            "fields of the messages are not read, as `schema` does not list them: {:.300}",
             unread.join(", ")
         );
     }

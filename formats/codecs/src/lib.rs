@@ -13,6 +13,7 @@ mod protobuf_imports;
 mod protobuf_read;
 mod protobuf_schema;
 mod protobuf_write;
+pub mod queue;
 mod registered;
 pub mod registry;
 pub mod varint;
@@ -107,6 +108,21 @@ impl Decoded {
 /// The error for a failure not caused by any single row.
 pub fn internal(cause: ArrowError) -> Error {
     Error::runtime(codes::KAFKA_COLUMNS, "columns and records do not match").because(cause)
+}
+
+/// Fetches schemas for a replay, which cannot await, and must not block the runtime that calls it.
+pub fn fetch_blocking(fetch: impl Future<Output = Result<()>> + Send) -> Result<()> {
+    let run = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime
+            .map_err(|e| {
+                Error::runtime(codes::REGISTRY_UNREACHABLE, "the schema registry cannot be queried")
+                    .because(e)
+            })?
+            .block_on(fetch)
+    };
+    std::thread::scope(|scope| scope.spawn(run).join())
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 /// The schema id of a value in Confluent's wire format, and what follows it.

@@ -10,12 +10,13 @@ use arrow_avro::writer::WriterBuilder;
 use arrow_avro::writer::format::AvroBinaryFormat;
 use conveyor_formats::portable::{Form, PortableCast};
 use conveyor_formats::{Encoder, TextFormat};
-use conveyor_model::Result;
 use conveyor_model::sink::Refused;
+use conveyor_model::{Error, Result};
 use serde_json::Value;
 
-use super::{GivenSchema, internal, protobuf_write};
+use super::{GivenSchema, WriterSchema, internal, protobuf_write};
 use crate::config::{Format, invalid};
+use crate::registry::Registry;
 
 /// The values of some rows.
 #[derive(Default)]
@@ -70,6 +71,26 @@ impl ValueWriter {
                     .help("cast or leave out the column")
             })?,
         }))
+    }
+
+    /// A writer for an existing version of a subject, and the id of its schema.
+    pub async fn existing(
+        registry: &Registry,
+        (subject, version): (&str, &str),
+        format: Format,
+        message: Option<&str>,
+        columns: &SchemaRef,
+    ) -> Result<(Self, u32)> {
+        let (id, found) = registry.version(subject, version).await?;
+        let given = WriterSchema::parse(Some(format), &found)
+            .and_then(|parsed| GivenSchema::new(&parsed, message, columns));
+        let given = given.map_err(|why| {
+            let message =
+                format!("the rows do not fit version `{version}` of the subject `{subject}`: {why}");
+            Error::bad_input(crate::codes::REGISTRY_INCOMPATIBLE, message)
+                .help("rename, cast or compute the column in a step, or leave it out of `valueColumns`")
+        })?;
+        Ok((Self::Given(given, None), id))
     }
 
     /// With a `schema`, values have the form of Kafka Connect's JSON converter.

@@ -112,6 +112,7 @@ impl Filler<'_> {
             ) => Syntax::Scalar,
             (Shape::Setting(Path), "path" | "paths") if !self.is_below(&["sink", "sinks"]) => Syntax::Glob,
             (Shape::Setting(Path), _) | (Shape::Text, "path") => Syntax::Path,
+            (Shape::Setting(Text), "query") if self.is_below(&["clickhouse"]) => Syntax::ClickHouse,
             (Shape::Setting(Text), "query") => Syntax::Query,
             (Shape::Setting(Text), "body" | "envelope") => Syntax::Body,
             (Shape::Setting(Text), "table" | "tables" | "topic" | "topics") => Syntax::Target,

@@ -11,6 +11,8 @@ pub(super) enum Syntax {
     Sql,
     /// SQL that is sent to PostgreSQL.
     Query,
+    /// Its strings have backslash escapes, and its times other types.
+    ClickHouse,
     /// A path with wildcards.
     Glob,
     Path,
@@ -42,7 +44,7 @@ impl Use<'_> {
         let is_web = |text: &str| text.starts_with("http://") || text.starts_with("https://");
         let refuse = |why| Err((why, "give another value, or write this part in the manifest".to_owned()));
         match syntax {
-            Syntax::Sql | Syntax::Query => self.sql(syntax == Syntax::Query),
+            Syntax::Sql | Syntax::Query | Syntax::ClickHouse => self.sql(syntax),
             Syntax::Glob | Syntax::Path | Syntax::Url if self.leaves_folder() => {
                 refuse("is empty or has `.` or `..` as a part, which would name another folder")
             }
@@ -87,10 +89,12 @@ impl Use<'_> {
         if is_bare { text[1..text.len() - 1].to_owned() } else { text }
     }
 
-    fn sql(&self, is_query: bool) -> Result<String, Refusal> {
+    fn sql(&self, syntax: Syntax) -> Result<String, Refusal> {
         let Self { name, value, before, after, of } = *self;
         let joins = |c: char| is_word(c) || "'\".".contains(c);
-        match inside(before) {
+        let is_clickhouse = syntax == Syntax::ClickHouse;
+        let unescaped = is_clickhouse.then(|| before.replace(r"\\", "").replace(r"\'", ""));
+        match inside(unescaped.as_deref().unwrap_or(before)) {
             Some(Token::Comment) => return Ok(name.to_owned()),
             Some(Token::String) => {
                 let help = format!(
@@ -106,9 +110,17 @@ impl Use<'_> {
                 return Err(("is part of an SQL name", help));
             }
         }
+        let escaped = |byte: u8| {
+            if byte.is_ascii_alphanumeric() { char::from(byte).to_string() } else { format!(r"\x{byte:02x}") }
+        };
         Ok(match of {
+            Type::String if is_clickhouse => format!("'{}'", String::from_iter(value.bytes().map(escaped))),
+            Type::Date if is_clickhouse => format!("toDate32('{value}')"),
+            Type::Timestamp if is_clickhouse => format!("parseDateTime64BestEffort('{value}', 6, 'UTC')"),
             // This form does not depend on `standard_conforming_strings`.
-            Type::String if is_query => format!("E'{}'", value.replace('\\', "\\\\").replace('\'', "''")),
+            Type::String if syntax == Syntax::Query => {
+                format!("E'{}'", value.replace('\\', "\\\\").replace('\'', "''"))
+            }
             Type::String => format!("'{}'", value.replace('\'', "''")),
             Type::Date => format!("DATE '{value}'"),
             Type::Timestamp => format!("CAST('{value}' AS TIMESTAMPTZ)"),

@@ -23,7 +23,7 @@ use crate::{EnvSecrets, Environment, StoreOptions, store_error};
 
 /// How long credentials are reused. Their issuers replace them at least five minutes before they expire.
 const REUSE: Duration = Duration::from_secs(60);
-const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(100), Duration::from_secs(5));
+pub(crate) const RETRY: RetryPolicy = RetryPolicy::new(Duration::from_millis(100), Duration::from_secs(5));
 /// The credential agents of ECS and EKS, which have no TLS.
 const AGENTS: [&str; 3] = ["169.254.170.2", "169.254.170.23", "[fd00:ec2::23]"];
 

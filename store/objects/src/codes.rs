@@ -48,3 +48,7 @@ pub(crate) const UPLOAD_LOST: &str = "upload-lost";
 pub(crate) const URL_WITH_CREDENTIALS: &str = "url-with-credentials";
 /// An earlier write to this file failed. (failed)
 pub(crate) const WRITE_FAILED_BEFORE: &str = "write-failed-before";
+/// SQS refused a request. Check the queue's URL, the credentials and their permissions. (input)
+pub(crate) const SQS_REFUSED: &str = "sqs-refused";
+/// SQS cannot be reached, or is throttling requests. (unavailable)
+pub(crate) const SQS_UNAVAILABLE: &str = "sqs-unavailable";

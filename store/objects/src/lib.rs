@@ -22,6 +22,7 @@ pub mod secret;
 mod settings;
 #[cfg(feature = "simulation")]
 pub mod simulation;
+pub mod sqs;
 #[cfg(test)]
 mod tests;
 mod transport;

@@ -239,6 +239,9 @@ pub struct SourceConfig {
     /// In milliseconds.
     #[setting(kind = Duration, default = "1s", only = Source, operational)]
     pub(crate) poll_interval: u64,
+    /// Streaming from S3: learns of new objects from the bucket's event notifications, instead of listing it all the time.
+    #[setting(only = Source, operational)]
+    pub(crate) notifications: Option<super::notifications::Notifications>,
     /// Streaming: reads text that is appended to files, like `tail -F`.
     #[setting(default = false, only = Source)]
     pub(crate) follow: bool,

@@ -69,7 +69,7 @@ impl Scanner {
             config: config.clone(),
             shared,
             locals,
-            remote: Remote::new(afar)?,
+            remote: Remote::new(afar, config)?,
             undecided: Vec::new(),
             settling: Quiescence::default(),
             denied: Reasons::new(),
@@ -90,6 +90,7 @@ impl Scanner {
                 // A transient error that has cleared need not be reported.
                 Ok(()) => drop(self.shared.error.lock().take_if(|error| error.kind() == Kind::Unavailable)),
                 Err(error) => {
+                    self.remote.recover();
                     *self.shared.error.lock() = Some(error);
                     self.shared.scanned.notify_waiters();
                 }

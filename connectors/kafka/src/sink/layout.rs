@@ -18,7 +18,7 @@ use crate::config::invalid;
 use crate::{codes, columns};
 use conveyor_codecs::debezium::EventWriter;
 use conveyor_codecs::registry::Registry;
-use conveyor_codecs::{GivenSchema, ValueWriter, WriterSchema, internal};
+use conveyor_codecs::{ValueWriter, internal};
 
 /// The columns by their indices.
 pub(super) struct Layout {
@@ -135,17 +135,16 @@ impl Layout {
         let mut layout = Self::new(config, schema, &[])?;
         let (Some(registry), Some(version)) = (registry, config.version()) else { return Ok(layout) };
         let subject = registry.subject(config.topic.as_deref().unwrap_or_default());
-        let (id, found) = registry.version(&subject, version).await?;
         let columns = Arc::new(schema.project(&layout.value).map_err(internal)?);
-        let given = WriterSchema::parse(Some(config.format), &found)
-            .and_then(|parsed| GivenSchema::new(&parsed, config.message.as_deref(), &columns));
-        let given = given.map_err(|why| {
-            let message =
-                format!("the rows do not fit version `{version}` of the subject `{subject}`: {why}");
-            Error::bad_input(codes::REGISTRY_INCOMPATIBLE, message)
-                .help("rename, cast or compute the column in a step, or leave it out of `valueColumns`")
-        })?;
-        (layout.writer, layout.given_id) = (Some(ValueWriter::Given(given, None)), Some(id));
+        let (writer, id) = ValueWriter::existing(
+            registry,
+            (&subject, version),
+            config.format,
+            config.message.as_deref(),
+            &columns,
+        )
+        .await?;
+        (layout.writer, layout.given_id) = (Some(writer), Some(id));
         Ok(layout)
     }
 

@@ -8,13 +8,12 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use conveyor_model::Result;
 use conveyor_model::source::{Reread, Rereader};
-use conveyor_model::{Error, Result};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::rows::Rows;
-use crate::codes;
 use crate::wire::batch::Record;
 
 const MARK: &[u8] = b"kafka/1 ";
@@ -73,17 +72,7 @@ impl Rereader for Letters {
     fn reread(&mut self, letter: &Bytes) -> Result<Reread> {
         let (records, rows, split) = ([read(letter)], &mut *self.rows.lock(), &self.split);
         if rows.needs_schemas(split, &records) {
-            // This call cannot await, and must not block the runtime that it is called from.
-            let fetch_schemas = || {
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                let runtime = runtime.map_err(|e| {
-                    Error::runtime(codes::REGISTRY_UNREACHABLE, "the schema registry cannot be queried")
-                        .because(e)
-                })?;
-                runtime.block_on(rows.fetch_schemas(split, &records))
-            };
-            std::thread::scope(|scope| scope.spawn(fetch_schemas).join())
-                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            conveyor_codecs::fetch_blocking(rows.fetch_schemas(split, &records))?;
         }
         let piece = rows.decode(split, &records)?;
         Ok(Reread {

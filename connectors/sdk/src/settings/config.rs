@@ -35,6 +35,17 @@ impl ConfigValue {
     }
 }
 
+/// The current value of a secret that must be text.
+pub fn secret_text(secret: &SecretRef) -> Result<String> {
+    String::from_utf8(EnvSecrets.resolve(secret)?)
+        .map_err(|_| Error::bad_input(codes::BAD_SECRET, "a secret is not UTF-8").help("store it as text"))
+}
+
+/// The error for a wrong setting.
+pub fn invalid(message: impl Into<String>) -> Error {
+    Error::bad_input(codes::SETTINGS_INVALID, message)
+}
+
 impl Setting for ConfigValue {
     /// The planner lets the `config` of a service hold secrets too.
     const KIND: FieldKind = FieldKind::Text;

@@ -1,0 +1,163 @@
+//! The sink. Its writer stages the rows that fit the table, and its committer inserts them with deduplication tokens.
+
+mod changes;
+mod committer;
+mod config;
+mod ddl;
+mod layout;
+mod ledger;
+mod window;
+mod writer;
+
+use std::sync::Arc;
+
+use arrow::datatypes::SchemaRef;
+use async_trait::async_trait;
+use conveyor_connector_sdk::settings::{ConnectorSettings as _, invalid};
+use conveyor_connector_sdk::tables::{self, CHANGE};
+use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
+use conveyor_model::connector::Probe;
+use conveyor_model::plan::{Delivery, Mode, SourcePlan};
+use conveyor_model::replica::{self, ReplicaSink, TableReader};
+use conveyor_model::sink::{Committer, Held, Sink, SinkContext, SinkRequest, Staging};
+use conveyor_model::{Result, runs};
+use serde_json::{Value, json};
+
+use self::config::{Config, WriteMode};
+use self::layout::Layout;
+use self::window::Window;
+use crate::checksums;
+use crate::table::Table;
+
+pub(crate) struct TableSink;
+
+/// Checks the table before any row is committed for it, and describes it.
+async fn check(config: &Config, schema: &SchemaRef, delivery: Delivery) -> Result<&'static str> {
+    if config.has_many() {
+        return Ok("tables are checked at their first rows");
+    }
+    let (client, name) = (config.server.client()?, config.name()?);
+    let table = Table::describe(&client, &name).await?;
+    Layout::of_rows(config, schema, table.as_ref())?;
+    match table {
+        None if config.create => Ok("the table will be created"),
+        None => Err(ddl::missing(&name)),
+        Some(table) if config.mode == WriteMode::Append && delivery == Delivery::ExactlyOnce => {
+            Window::all(&client, &name, &table)
+                .await
+                .map(|_| "the table fits, and recognizes repeated inserts")
+        }
+        Some(_) => Ok("the table fits"),
+    }
+}
+
+#[async_trait]
+impl TypedSink for TableSink {
+    type Settings = Config;
+
+    fn replica_support(&self) -> Option<&dyn ReplicaSink> {
+        Some(self)
+    }
+
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities { exactly_once: true, ..SinkCapabilities::default() }
+    }
+
+    fn sends_staged_rows(&self, _: Delivery) -> bool {
+        true
+    }
+
+    fn check_schema(&self, config: Config, schema: &SchemaRef, _: Mode) -> Result<()> {
+        if config.has_many() {
+            return tables::check(schema, "table");
+        }
+        let mut needed = config
+            .key
+            .iter()
+            .map(String::as_str)
+            .chain((config.mode == WriteMode::Changes).then_some(CHANGE));
+        match needed.find(|name| schema.index_of(name).is_err()) {
+            Some(name) => Err(invalid(format!("the rows have no column `{name}`"))
+                .help("keep it in the steps, or check `key` and `mode`")),
+            None => Ok(()),
+        }
+    }
+
+    fn target_info(&self, config: Config) -> TargetInfo {
+        TargetInfo {
+            identity: Some(json!([config.server.identity(), config.name().ok(), config.ledger().ok()])),
+            description: Some(format!("the table {}", config.table)),
+            key_columns: if config.mode == WriteMode::Append { Vec::new() } else { config.key },
+            serial: config.mode != WriteMode::Append,
+            // The writer and the committer each hold rows and their encoded copy.
+            memory_estimate: Held { bytes: 4 * writer::INSERT_BYTES, setting: None },
+            ..TargetInfo::default()
+        }
+    }
+
+    fn output_mode(&self, config: Config, _: Delivery) -> runs::WriteMode {
+        if config.mode == WriteMode::Upsert { runs::WriteMode::Upsert } else { runs::WriteMode::Append }
+    }
+
+    fn output_info(&self, _: Config, _: &SchemaRef, _: Mode) -> OutputInfo {
+        OutputInfo { stores_types: true, ..OutputInfo::default() }
+    }
+
+    async fn test_connection(&self, config: Config, request: &SinkRequest) -> Result<Probe> {
+        let version: String = config.server.client()?.value("SELECT version()").await?;
+        Ok(Probe::of([
+            &format!("server {version}"),
+            check(&config, &request.schema, request.delivery).await?,
+        ]))
+    }
+
+    async fn open(
+        &self,
+        config: Config,
+        context: SinkContext,
+        staging: Arc<dyn Staging>,
+    ) -> Result<Box<dyn Sink>> {
+        check(&config, &context.schema, context.delivery).await?;
+        Ok(Box::new(writer::Writer::open(config, &context, staging).await?))
+    }
+
+    async fn committer(
+        &self,
+        config: Config,
+        context: SinkContext,
+        staging: Arc<dyn Staging>,
+    ) -> Result<Box<dyn Committer>> {
+        Ok(Box::new(committer::Publisher::new(config, context, staging)?))
+    }
+}
+
+#[async_trait]
+impl ReplicaSink for TableSink {
+    fn add_source(&self, config: &mut Value, source: &SourcePlan, _: bool) {
+        config["ordered"] = source.config["topics"].is_null().into();
+    }
+
+    /// An update that lacks values becomes a dead letter, so it overwrites none.
+    fn keeps_unchanged_values(&self, config: &Value) -> bool {
+        config["mode"] == "changes"
+    }
+
+    async fn copies(
+        &self,
+        request: &SinkRequest,
+        originals: &[&replica::Table],
+    ) -> Result<Option<Vec<Option<Box<dyn TableReader>>>>> {
+        let config = Config::from_config(&request.config)?;
+        if config.mode != WriteMode::Changes || !config.has_many() && originals.len() != 1 {
+            return Ok(None);
+        }
+        let (client, mut all) = (config.server.client()?, Vec::new());
+        for original in originals {
+            all.push(
+                checksums::Reader::open(&client, config.copy_of(&original.schema, &original.name)?, original)
+                    .await?,
+            );
+        }
+        Ok(Some(all))
+    }
+}

@@ -1,0 +1,56 @@
+//! What each row of a change stream does.
+
+use arrow::array::{AsArray, RecordBatch, StringViewArray};
+use arrow::compute::cast;
+use arrow::datatypes::DataType;
+use conveyor_model::Result;
+use conveyor_model::changes::{CHANGE, MISSING, TABLE};
+
+use super::layout::Layout;
+use crate::client::broken;
+use crate::table::unfit;
+
+#[derive(Clone, PartialEq)]
+pub(super) enum Action {
+    Write,
+    Delete,
+    /// With the value of `_table`.
+    Truncate(Option<String>),
+    Skip,
+    Refuse(&'static str),
+}
+
+pub(super) fn actions(rows: &RecordBatch, layout: &Layout, is_ordered: bool) -> Result<Vec<Action>> {
+    let texts = |name| match rows.column_by_name(name) {
+        Some(column) => {
+            cast(column, &DataType::Utf8View).map(|texts| texts.as_string_view().clone()).map_err(broken)
+        }
+        None => Ok(StringViewArray::new_null(rows.num_rows())),
+    };
+    let (changes, missing, tables) = (texts(CHANGE)?, texts(MISSING)?, texts(TABLE)?);
+    let action = |((change, missing), table): ((Option<&str>, Option<&str>), Option<&str>)| {
+        let unchanged: Option<Vec<String>> = missing.and_then(|text| serde_json::from_str(text).ok());
+        Ok(match (change.unwrap_or_default(), unchanged) {
+            ("update" | "delete", _) if layout.key.is_empty() => {
+                return Err(unfit(&layout.table, "a row was updated or deleted, and the table has no key")
+                    .help("run once with the table in the source's `exclude`; to copy it, give it a primary key and drop its copy"));
+            }
+            ("insert" | "update", Some(names)) if names.iter().any(|name| layout.has(name)) => {
+                Action::Refuse(
+                    "the update lacks its unchanged values: give the source's table `REPLICA IDENTITY FULL`",
+                )
+            }
+            // The source could not read the values because the row is gone, so its delete follows.
+            ("insert" | "update", None) if missing.is_some_and(|names| !names.is_empty()) => Action::Skip,
+            ("insert" | "update", _) => Action::Write,
+            ("delete", Some(names)) if layout.key.iter().all(|name| names.contains(name)) => Action::Skip,
+            ("delete", _) => Action::Delete,
+            ("truncate", _) if is_ordered => Action::Truncate(table.map(str::to_owned)),
+            ("truncate", _) => Action::Refuse(
+                "a truncate cannot be ordered among several sources or the partitions of a topic",
+            ),
+            _ => Action::Refuse("`_change` is not `insert`, `update`, `delete` or `truncate`"),
+        })
+    };
+    changes.iter().zip(&missing).zip(&tables).map(action).collect()
+}

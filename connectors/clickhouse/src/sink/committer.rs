@@ -1,0 +1,338 @@
+//! Sends the staged objects of an epoch one by one. The ledger names each before it is sent, so at most one is in doubt.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, RecordBatch, UInt64Array};
+use arrow::util::display::array_value_to_string;
+use async_trait::async_trait;
+use conveyor_connector_sdk::retry::Retry;
+use conveyor_model::changes::TABLE;
+use conveyor_model::dead_letter::REPLAY;
+use conveyor_model::life::Holder;
+use conveyor_model::manifest::StagedRef;
+use conveyor_model::plan::Delivery;
+use conveyor_model::sink::{Committer, SinkContext, Staging};
+use conveyor_model::text::hex;
+use conveyor_model::waits::Waiting;
+use conveyor_model::{Epoch, Error, Result};
+use sha2::{Digest as _, Sha256};
+
+use super::config::{Config, InDoubt, WriteMode};
+use super::ddl;
+use super::layout::Layout;
+use super::ledger::{Current, Ledger, State};
+use super::window::{Mark, Window};
+use crate::client::{Client, broken, with_rows};
+use crate::codes;
+use crate::sql::{TableName, list, literal, quoted};
+use crate::table::{DELETED, Table, VERSION, unfit};
+use crate::types::Type;
+
+const INSERT_SETTINGS: [(&str, &str); 9] = [
+    ("async_insert", "0"),
+    ("insert_deduplicate", "1"),
+    ("deduplicate_blocks_in_dependent_materialized_views", "1"),
+    ("insert_distributed_sync", "1"),
+    ("input_format_arrow_allow_missing_columns", "0"),
+    // The only nulls left for such columns are those of deletes and of `nullAsDefault`.
+    ("input_format_null_as_default", "1"),
+    ("max_partitions_per_insert_block", "0"),
+    // Tokens count for each block, so a repeat must be divided in the same way.
+    ("max_insert_block_size", "1000000000"),
+    ("max_insert_threads", "1"),
+];
+
+pub(super) struct Publisher {
+    config: Config,
+    context: SinkContext,
+    client: Client,
+    staging: Arc<dyn Staging>,
+    ledger: Ledger,
+    state: State,
+    holder: Option<Holder>,
+    /// The tables whose greatest `_version` has been read.
+    versioned: BTreeSet<TableName>,
+    retry: Retry,
+}
+
+impl Publisher {
+    pub(super) fn new(config: Config, context: SinkContext, staging: Arc<dyn Staging>) -> Result<Self> {
+        let (client, retry) = (config.server.client()?, config.server.retry());
+        let ledger = Ledger::new(client.clone(), &config, &context)?;
+        Ok(Self {
+            config,
+            context,
+            client,
+            staging,
+            ledger,
+            state: State::default(),
+            holder: None,
+            versioned: BTreeSet::new(),
+            retry,
+        })
+    }
+
+    async fn publish(&mut self, epoch: Epoch, staged: &[StagedRef]) -> Result<()> {
+        let mut next = None;
+        loop {
+            // Each time, so that a process which was replaced stops.
+            self.state = self.ledger.read().await?;
+            let Some(entry) =
+                self.state.entry.committed(epoch, self.context.incarnation, self.holder.as_ref())?
+            else {
+                return Ok(());
+            };
+            let name = |at: usize| name_of(&staged[at], &entry.life, epoch, at);
+            let current = self.state.current.as_ref().map(|current| &current.object);
+            let at = next.or_else(|| (0..staged.len()).find(|at| current == Some(&name(*at)))).unwrap_or(0);
+            let Some(one) = staged.get(at) else {
+                (self.state.entry, self.state.current) = (entry, None);
+                return self.ledger.write(&self.state).await;
+            };
+            let rows =
+                self.staging.get(one).await?.pop().ok_or_else(|| broken("a staged object is empty"))?;
+            self.apply(name(at), &rows).await?;
+            self.retry.on_progress();
+            next = Some(at + 1);
+        }
+    }
+
+    async fn apply(&mut self, object: String, rows: &RecordBatch) -> Result<()> {
+        let earlier = self.state.current.take().filter(|current| current.object == object);
+        let (layout, mut marks) =
+            (Layout::of_staged(rows)?, earlier.as_ref().and_then(|current| current.marks.clone()));
+        self.state.current = Some(Current { object: object.clone(), marks: marks.clone() });
+        let (table, name) = (self.table(&layout).await?, &layout.table);
+        if layout.key.is_empty() && rows.num_rows() > 0 && self.context.delivery == Delivery::ExactlyOnce {
+            let Some(all) = self.marks(name, &table, marks, rows).await? else { return Ok(()) };
+            marks = Some(all);
+        }
+        let has_versions = self.config.mode != WriteMode::Append;
+        if has_versions && !self.versioned.contains(name) {
+            self.ledger.version = self
+                .ledger
+                .version
+                .max(self.client.value(&format!("SELECT max({VERSION}) FROM {name}")).await?);
+            self.versioned.insert(name.clone());
+        }
+        let first = self.ledger.version.saturating_add(1);
+        self.ledger.version = first
+            .checked_add(rows.num_rows() as u64)
+            .ok_or_else(|| unfit(name, "its `_version` has the greatest value"))?;
+        self.state.current = Some(Current { object: object.clone(), marks });
+        self.ledger.write(&self.state).await?;
+        if layout.truncates {
+            return self.truncate(&layout, &table, first).await;
+        }
+        let versions = has_versions
+            .then(|| Arc::new(UInt64Array::from_iter_values(first..self.ledger.version)) as ArrayRef);
+        // A row with a key can be written again, and must then get its new version.
+        let token = if layout.key.is_empty() { object.clone() } else { format!("{object}-{first}") };
+        let rows = self.refitted(&layout, &table, rows)?;
+        self.insert(name, &rows, versions, [("query_id", &object), ("insert_deduplication_token", &token)])
+            .await
+    }
+
+    /// Removes the rows before a version.
+    async fn truncate(&self, layout: &Layout, table: &Table, version: u64) -> Result<()> {
+        let (name, key) = (&layout.table, list(layout.key.iter().map(quoted)));
+        let statement = match layout
+            .source
+            .as_ref()
+            .filter(|_| !self.config.has_many() && table.column(TABLE).is_some())
+        {
+            // A mutation cannot read `_table`, which is also the name of a virtual column.
+            Some(source) => format!(
+                "INSERT INTO {name} ({key}, {VERSION}, {DELETED}) SELECT {key}, {version}, 1 FROM {name} FINAL WHERE {TABLE} = {}",
+                literal(source)
+            ),
+            None => format!("ALTER TABLE {name} DELETE WHERE {VERSION} < {version}"),
+        };
+        self.client.run(&[("mutations_sync", "2"), ("max_partitions_per_insert_block", "0")], statement).await
+    }
+
+    /// Because of its query id, the server refuses a repeat while the first attempt still runs.
+    async fn insert(
+        &self,
+        table: &TableName,
+        rows: &RecordBatch,
+        versions: Option<ArrayRef>,
+        ids: [(&str, &str); 2],
+    ) -> Result<()> {
+        if rows.num_rows() == 0 {
+            return Ok(());
+        }
+        let names = rows.schema_ref().fields().iter().map(|field| field.name().as_str());
+        let columns: Vec<_> =
+            names.zip(rows.columns().to_vec()).chain(versions.map(|all| (VERSION, all))).collect();
+        let query = format!(
+            "INSERT INTO {table} ({}) FORMAT ArrowStream\n",
+            list(columns.iter().map(|(name, _)| quoted(name)))
+        );
+        let rows = RecordBatch::try_from_iter(columns).map_err(broken)?;
+        let body =
+            tokio::task::spawn_blocking(move || with_rows(query.into(), &rows)).await.map_err(broken)??;
+        self.client.run(&[&INSERT_SETTINGS[..], &ids].concat(), body).await
+    }
+
+    /// The table, after creating or altering it.
+    async fn table(&mut self, layout: &Layout) -> Result<Table> {
+        let (name, is_replay) = (&layout.table, self.context.pipeline.name.contains(REPLAY));
+        if std::mem::replace(&mut self.state.reset, self.context.forgotten) != self.context.forgotten {
+            self.state.tables = BTreeMap::new();
+        }
+        let (found, source) = (
+            Table::describe(&self.client, name).await?,
+            layout.source.clone().filter(|_| self.config.has_many()),
+        );
+        let (known, follows) = (
+            self.state.tables.remove(&name.to_string()),
+            source.is_some() && self.config.create && !is_replay,
+        );
+        match (&found, &known) {
+            (_, Some(Some(other))) if Some(other) != source.as_ref() => {
+                return Err(unfit(name, format!("it is the copy of `{other}`"))
+                    .help("write `table: '{_table}'` to keep schemas apart"));
+            }
+            (None, Some(_)) if !layout.truncates => {
+                return Err(unfit(name, "it was dropped or renamed, and would lack its earlier rows").help("restore it, or create it yourself to continue with new rows; `--reset` then writes all rows again"));
+            }
+            (Some(_), None) if follows && !ddl::is_empty(&self.client, name).await? => {
+                return Err(unfit(name, "it has rows from before this copy began")
+                    .help("truncate or drop it; to keep them, set `create: false`"));
+            }
+            _ => {}
+        }
+        let statements = match &found {
+            None if self.config.create => ddl::create_table(&self.client, &self.config, layout).await?,
+            Some(table) if follows && !layout.truncates => {
+                ddl::follow(&self.client, &self.config, layout, table).await?
+            }
+            _ => Vec::new(),
+        };
+        if known.is_some() && !statements.is_empty() {
+            // The object before this one may not fit the altered table, so it must not be sent again.
+            self.state
+                .tables
+                .extend(statements[0].starts_with("ALTER").then(|| (name.to_string(), source.clone())));
+            self.ledger.write(&self.state).await?;
+        }
+        ddl::run(&self.client, &statements).await?;
+        self.state.tables.insert(name.to_string(), source);
+        let table = if statements.is_empty() { found } else { Table::describe(&self.client, name).await? };
+        table.ok_or_else(|| ddl::missing(name))
+    }
+
+    /// The marks from before the first attempt; `None` if the rows are not to be sent.
+    async fn marks(
+        &self,
+        name: &TableName,
+        table: &Table,
+        earlier: Option<Vec<Mark>>,
+        rows: &RecordBatch,
+    ) -> Result<Option<Vec<Mark>>> {
+        let (mut marks, mut is_safe) = (Vec::new(), true);
+        for window in Window::all(&self.client, name, table).await? {
+            marks.push(window.mark(&self.client).await?.0);
+            if let Some(earlier) = &earlier {
+                is_safe &= window.reaches(&self.client, earlier).await?;
+            }
+        }
+        let show = |row| {
+            list(rows.columns().iter().map(|column| array_value_to_string(column, row).unwrap_or_default()))
+        };
+        match self.config.in_doubt {
+            _ if is_safe => Ok(earlier.or(Some(marks))),
+            InDoubt::Resend => Ok(Some(marks)),
+            InDoubt::Skip => Ok(None),
+            InDoubt::Fail => {
+                let message = format!(
+                    "an insert of {} rows into {name} was interrupted, and the table may have forgotten its token since",
+                    rows.num_rows()
+                );
+                Err(Error::bad_input(codes::CLICKHOUSE_IN_DOUBT, message).help(format!(
+                    "look for its rows, from ({:.100}) to ({:.100}). Start once with `inDoubt: skip` if they are there, and with `inDoubt: resend` if not",
+                    show(0), show(rows.num_rows() - 1)
+                )))
+            }
+        }
+    }
+
+    /// Checks the rows again if the table has been altered since they were staged.
+    fn refitted(&self, layout: &Layout, table: &Table, rows: &RecordBatch) -> Result<RecordBatch> {
+        let changed = |why: &str| {
+            unfit(&layout.table, why)
+                .help("make the table accept the committed rows, and start again: none is lost")
+        };
+        if let Some(why) = table
+            .fault(&layout.key, self.config.mode == WriteMode::Changes)
+            .filter(|_| self.config.mode != WriteMode::Append)
+        {
+            return Err(changed(&why));
+        }
+        let mut now = layout.clone();
+        for (name, kind) in &mut now.columns {
+            let found = table.column(name).ok_or_else(|| changed(&format!("it has no column `{name}`")))?;
+            if Type::parse(&found.kind) != Type::parse(kind) {
+                kind.clone_from(&found.kind);
+            }
+        }
+        if now == *layout {
+            return Ok(rows.clone());
+        }
+        let (rows, refused) = now.convert(rows, self.config.null_as_default)?;
+        refused.values().next().map_or(Ok(rows), |error| Err(changed(&error.message)))
+    }
+}
+
+/// Unique among the inserts of all pipelines, even of those with equal rows.
+fn name_of(staged: &StagedRef, life: &str, epoch: Epoch, index: usize) -> String {
+    format!(
+        "conveyor-{}",
+        hex(&Sha256::digest(format!("{life}/{}/{index}/{}", epoch.0, staged.staged))[..16])
+    )
+}
+
+#[async_trait]
+impl Committer for Publisher {
+    async fn ledger(&mut self) -> Result<Option<Epoch>> {
+        self.state = self.ledger.read().await?;
+        Ok(self.state.entry.epoch)
+    }
+
+    fn place(&self) -> Option<String> {
+        Some(self.ledger.table.to_string())
+    }
+
+    fn start_over(&self) -> String {
+        self.ledger.release()
+    }
+
+    async fn owner(&mut self) -> Result<Option<String>> {
+        Ok(Some(self.ledger.read().await?.entry.life).filter(|life| !life.is_empty()))
+    }
+
+    async fn claim(&mut self, by: &Holder) -> Result<()> {
+        self.state = self.ledger.read().await?;
+        self.state.entry = self.state.entry.claimed(by, &self.ledger.release())?;
+        self.holder = Some(by.clone());
+        self.ledger.write(&self.state).await
+    }
+
+    fn check_has(&self, epoch: Epoch) -> Result<()> {
+        if self.state.entry.epoch < Some(epoch) { Err(self.ledger.behind()) } else { Ok(()) }
+    }
+
+    fn set_waiting(&mut self, waiting: Waiting) {
+        self.retry.set_waiting(waiting);
+    }
+
+    async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
+        while let Err(error) = self.publish(epoch, staged).await {
+            self.retry.pause(error).await?;
+        }
+        self.retry.done();
+        Ok(())
+    }
+}

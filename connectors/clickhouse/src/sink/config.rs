@@ -1,0 +1,96 @@
+//! The sink's settings.
+
+use conveyor_connector_sdk::settings::{Settings, invalid};
+use conveyor_connector_sdk::tables::PLACEHOLDER;
+use conveyor_model::Result;
+use serde_json::Value;
+
+use crate::client::Server;
+use crate::sql::TableName;
+
+/// Writes to a ClickHouse table exactly once: appends rows, upserts them by key, or applies CDC changes.
+#[derive(Settings)]
+#[setting(connector = "clickhouse", validate = Self::validate)]
+pub(crate) struct Config {
+    #[setting(flatten)]
+    pub(super) server: Server,
+    /// The table, as `database.table`. `{_table}` or `database.{_table}` copies each table of the source.
+    #[setting(operational)]
+    pub(super) table: String,
+    /// `upsert` replaces the row with the same key. `changes` also deletes and truncates, as `_change` says.
+    #[setting(default = "append")]
+    pub(super) mode: WriteMode,
+    /// The sorting key of a created table, and the key of `upsert` and `changes`. By default the table's sorting key.
+    #[setting(default)]
+    pub(super) key: Vec<String>,
+    /// Creates missing databases and tables. With `{_table}`, also alters tables as those of the source are altered.
+    #[setting(default = true, operational)]
+    pub(super) create: bool,
+    /// Writes a default where a column cannot hold null, as no array, map or tuple can. Otherwise the row becomes a dead letter.
+    #[setting(default = false)]
+    pub(super) null_as_default: bool,
+    /// The table that records which checkpoints are written. By default `conveyor_ledger` in the database of `table`.
+    #[setting(operational)]
+    ledger: Option<String>,
+    /// What to do with an interrupted insert that the server may no longer recognize. Set it only for the start that needs it.
+    #[setting(default = "fail", operational)]
+    pub(super) in_doubt: InDoubt,
+    /// With `upsert` and `changes`: writes a replayed row although the table may have a newer one. By default it stays a dead letter.
+    #[setting(default = false, operational)]
+    pub(super) replay_overwrites: bool,
+    /// The engine adds it: the rows come from one source, in one order.
+    #[setting(hidden, default = false)]
+    pub(super) ordered: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Settings)]
+pub(super) enum WriteMode {
+    Append,
+    Upsert,
+    Changes,
+}
+
+#[derive(Clone, Copy, PartialEq, Settings)]
+pub(super) enum InDoubt {
+    Fail,
+    Resend,
+    Skip,
+}
+
+impl Config {
+    fn validate(&mut self, _: &Value) -> Result<()> {
+        if self.has_many() && (self.mode != WriteMode::Changes || !self.key.is_empty()) {
+            return Err(invalid("`{_table}` needs `mode: changes`, and takes no `key`")
+                .help("set the mode; each table keeps its own key"));
+        }
+        if self.name()?.database.is_some_and(|database| database.contains(PLACEHOLDER)) {
+            return Err(invalid("`{_table}` cannot be part of a database's name")
+                .help("write `'{_table}'` or `'DATABASE.{_table}'`"));
+        }
+        self.ledger().and(self.server.url()).map(drop)
+    }
+
+    pub(super) fn has_many(&self) -> bool {
+        self.table.contains(PLACEHOLDER)
+    }
+
+    pub(super) fn name(&self) -> Result<TableName> {
+        TableName::parse(&self.table)
+    }
+
+    /// The table for one of the source. Unless `table` names a database, its schema becomes that.
+    pub(super) fn copy_of(&self, schema: &str, table: &str) -> Result<TableName> {
+        let TableName { database, name } = self.name()?;
+        Ok(TableName {
+            database: database.or(self.has_many().then(|| schema.to_owned())),
+            name: name.replace(PLACEHOLDER, table),
+        })
+    }
+
+    pub(super) fn ledger(&self) -> Result<TableName> {
+        self.ledger.as_deref().map_or_else(
+            || Ok(TableName { name: "conveyor_ledger".to_owned(), ..self.name()? }),
+            TableName::parse,
+        )
+    }
+}

@@ -1,0 +1,110 @@
+//! Creates tables, and makes copies follow the definitions of their originals.
+
+use conveyor_model::{Error, Result};
+
+use super::config::{Config, WriteMode};
+use super::layout::{Layout, OURS};
+use crate::client::Client;
+use crate::sql::{TableName, list, literal, quoted};
+use crate::table::{DELETED, Table, VERSION, unfit};
+use crate::types::Type;
+
+pub(super) async fn run(client: &Client, statements: &[String]) -> Result<()> {
+    for statement in statements {
+        client.run(&[("alter_sync", "2")], statement.clone()).await?;
+    }
+    Ok(())
+}
+
+pub(super) fn missing(name: &TableName) -> Error {
+    unfit(name, "it does not exist").help("create it, or set `create: true`")
+}
+
+/// The statements that create a table, and its database. `storage` is the engine with its keys.
+pub(super) async fn create(
+    client: &Client,
+    name: &TableName,
+    columns: &str,
+    storage: &str,
+    comment: &str,
+) -> Result<Vec<String>> {
+    let query = format!("SELECT engine FROM system.databases WHERE name = {}", name.database_value());
+    let engine = client.rows::<(String,)>(&query).await?.pop();
+    let database = name
+        .database
+        .as_ref()
+        .filter(|_| engine.is_none())
+        .map(|name| format!("CREATE DATABASE IF NOT EXISTS {}", quoted(name)));
+    let family = if engine.is_some_and(|(engine,)| engine == "Replicated") { "Replicated" } else { "" };
+    let settings =
+        "non_replicated_deduplication_window = 10000, fsync_after_insert = 1, fsync_part_directory = 1";
+    let table = format!(
+        "CREATE TABLE IF NOT EXISTS {name} ({columns}) ENGINE = {family}{storage} SETTINGS {settings} COMMENT {}",
+        literal(comment)
+    );
+    Ok(database.into_iter().chain([table]).collect())
+}
+
+fn column((name, kind): &(String, String), comment: &str) -> String {
+    format!("{} {kind} COMMENT {}", quoted(name), literal(comment))
+}
+
+pub(super) async fn create_table(client: &Client, config: &Config, layout: &Layout) -> Result<Vec<String>> {
+    let comment = if config.has_many() { OURS } else { "" };
+    let mut columns = Vec::from_iter(
+        layout
+            .columns
+            .iter()
+            .filter(|(name, _)| layout.key.is_empty() || name != DELETED)
+            .map(|one| column(one, comment)),
+    );
+    columns.extend((config.mode != WriteMode::Append).then(|| format!("{VERSION} UInt64")));
+    columns.extend((!layout.key.is_empty()).then(|| format!("{DELETED} UInt8")));
+    let (engine, order) = match layout.key.is_empty() {
+        true => ("MergeTree".to_owned(), &config.key),
+        false => (format!("ReplacingMergeTree({VERSION}, {DELETED})"), &layout.key),
+    };
+    let order =
+        if order.is_empty() { "tuple()".to_owned() } else { format!("({})", list(order.iter().map(quoted))) };
+    create(client, &layout.table, &columns.join(", "), &format!("{engine} ORDER BY {order}"), comment).await
+}
+
+pub(super) async fn is_empty(client: &Client, table: &TableName) -> Result<bool> {
+    Ok(client.rows::<(u8,)>(&format!("SELECT 1 FROM {table} LIMIT 1")).await?.is_empty())
+}
+
+/// The statements that give a copy this layout. The source truncates it before its key or a type changes.
+pub(super) async fn follow(
+    client: &Client,
+    config: &Config,
+    layout: &Layout,
+    table: &Table,
+) -> Result<Vec<String>> {
+    let name = &layout.table;
+    let is_retyped = |(column, kind): &&(String, String)| {
+        table
+            .column(column)
+            .is_some_and(|found| found.comment == OURS && Type::parse(&found.kind) != Type::parse(kind))
+    };
+    let retyped: Vec<_> = layout.columns.iter().filter(is_retyped).collect();
+    let has_new_key = table.fault(&layout.key, true).is_some()
+        || retyped.iter().any(|(column, _)| layout.key.contains(column));
+    let is_free = (has_new_key || !retyped.is_empty()) && is_empty(client, name).await?;
+    if has_new_key && is_free && table.comment == OURS {
+        return Ok(
+            [vec![format!("DROP TABLE {name} SYNC")], create_table(client, config, layout).await?].concat()
+        );
+    }
+    let added =
+        layout.columns.iter().filter(|(column, _)| table.column(column).is_none() && column != DELETED);
+    let dropped = table.columns.iter().filter(|found| found.comment == OURS && !layout.has(&found.name));
+    let mut changes = Vec::from_iter(added.map(|one| format!("ADD COLUMN {}", column(one, OURS))));
+    changes.extend(dropped.map(|found| format!("DROP COLUMN {}", quoted(&found.name))));
+    for one in retyped.into_iter().filter(|_| is_free) {
+        changes.push(format!("MODIFY COLUMN {}", column(one, OURS)));
+    }
+    if let Some(why) = table.fault(&layout.key, true) {
+        return Err(unfit(name, why));
+    }
+    Ok(Vec::from_iter((!changes.is_empty()).then(|| format!("ALTER TABLE {name} {}", changes.join(", ")))))
+}

@@ -1,0 +1,213 @@
+//! The columns that are written to a table, and their types there. Each staged object carries its layout.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, RecordBatch, new_empty_array};
+use arrow::datatypes::{Field, Schema};
+use arrow::util::display::array_value_to_string;
+use conveyor_connector_sdk::settings::invalid;
+use conveyor_connector_sdk::tables::Definition;
+use conveyor_model::Result;
+use conveyor_model::changes::{CHANGE, LSN, MISSING, SEQ, TABLE, TIME};
+use conveyor_model::dead_letter::RowError;
+use conveyor_model::types::type_name;
+use serde::{Deserialize, Serialize};
+
+use super::config::{Config, WriteMode};
+use crate::client::broken;
+use crate::codes;
+use crate::fit::{Misfit, fit};
+use crate::sql::{TableName, quoted};
+use crate::table::{DELETED, Table, VERSION, unfit};
+use crate::types::{Type, declaration};
+
+/// The comment of the tables and columns that the sink has created for `{_table}`, and may therefore replace.
+pub(super) const OURS: &str = "Copied by Conveyor";
+/// The key of the layout in the metadata of staged rows.
+const STORED: &str = "conveyor.clickhouse.1";
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Layout {
+    pub(super) table: TableName,
+    /// The value of `_table` that it copies, or that is truncated.
+    pub(super) source: Option<String>,
+    /// Names and types.
+    pub(super) columns: Vec<(String, String)>,
+    /// Empty if rows are appended.
+    pub(super) key: Vec<String>,
+    /// The object stands for a truncate.
+    pub(super) truncates: bool,
+}
+
+impl Layout {
+    pub(super) fn of_rows(config: &Config, schema: &Schema, table: Option<&Table>) -> Result<Self> {
+        let (name, is_changes) = (config.name()?, config.mode == WriteMode::Changes);
+        let key = match table {
+            _ if config.mode == WriteMode::Append => Vec::new(),
+            Some(table) if config.key.is_empty() => table.key(),
+            _ => config.key.clone(),
+        };
+        if config.mode != WriteMode::Append && key.is_empty() {
+            return Err(invalid(format!("{name} has no key to replace rows by")).help("set `key`"));
+        }
+        if let Some(why) = table.filter(|_| !key.is_empty()).and_then(|table| table.fault(&key, is_changes)) {
+            return Err(unfit(&name, why));
+        }
+        let mut columns = Vec::new();
+        for field in schema.fields() {
+            let (column, is_key) = (field.name().as_str(), config.key.contains(field.name()));
+            let is_optional =
+                is_changes && !is_key && [CHANGE, TABLE, SEQ, LSN, TIME, MISSING].contains(&column);
+            let own = declaration(&Field::clone(field).with_nullable(field.is_nullable() && !is_key));
+            let kind = match table.map(|table| table.column(column)) {
+                Some(Some(found)) if found.is_computed => continue,
+                Some(Some(found)) => found.kind.clone(),
+                // With it, a truncate removes only the rows of its own table.
+                None if is_optional && column == TABLE => "LowCardinality(String)".to_owned(),
+                _ if is_optional => continue,
+                Some(None) => {
+                    let help = format!(
+                        "run `ALTER TABLE {name} ADD COLUMN {} {own}`, or drop or rename the column in a step",
+                        quoted(column)
+                    );
+                    return Err(unfit(&name, format!("it has no column `{column}`")).help(help));
+                }
+                None => own,
+            };
+            fitted(&name, column, &new_empty_array(field.data_type()), &kind)?;
+            columns.push((column.to_owned(), kind));
+        }
+        Self { table: name, source: None, columns, key, truncates: false }.completed(config)
+    }
+
+    /// For `{_table}`. `added` are the columns that steps have computed.
+    pub(super) fn of_copy(
+        config: &Config,
+        definition: &Definition,
+        added: impl Iterator<Item = Field>,
+        table: Option<&Table>,
+    ) -> Result<Self> {
+        let mut columns = Vec::new();
+        let mut add = |field: Field, is_own: bool| {
+            let is_optional = [CHANGE, TABLE, SEQ, LSN, TIME, MISSING].contains(&field.name().as_str());
+            let kind = match table
+                .and_then(|table| table.column(field.name()))
+                .filter(|found| found.comment != OURS || !config.create)
+            {
+                Some(found) if found.is_computed => return,
+                Some(found) => found.kind.clone(),
+                None if is_optional => return,
+                None => {
+                    // An array of PostgreSQL can be null, and have any dimensions.
+                    let kind = if is_own && field.data_type().is_nested() {
+                        &arrow::datatypes::DataType::Utf8View
+                    } else {
+                        field.data_type()
+                    };
+                    declaration(
+                        &field
+                            .clone()
+                            .with_data_type(kind.clone())
+                            .with_nullable(!definition.key.contains(field.name())),
+                    )
+                }
+            };
+            columns.push((field.name().clone(), kind));
+        };
+        definition.columns.iter().for_each(|column| add(column.field(), true));
+        added.for_each(|field| add(field, false));
+        let table = config.copy_of(&definition.schema, &definition.name)?;
+        Self {
+            table,
+            source: Some(definition.qualified()),
+            columns,
+            key: definition.key.clone(),
+            truncates: false,
+        }
+        .completed(config)
+    }
+
+    fn completed(mut self, config: &Config) -> Result<Self> {
+        if let Some(name) = self.key.iter().find(|name| !self.has(name)) {
+            return Err(unfit(&self.table, format!("`{name}` of its key is no column of the rows")));
+        }
+        if config.mode != WriteMode::Append && (self.has(VERSION) || self.has(DELETED))
+            || self.table == config.ledger()?
+        {
+            return Err(unfit(
+                &self.table,
+                format!("the ledger's name and the columns `{VERSION}` and `{DELETED}` are the sink's own"),
+            ));
+        }
+        if config.mode == WriteMode::Changes && !self.key.is_empty() {
+            self.columns.push((DELETED.to_owned(), "UInt8".to_owned()));
+        }
+        Ok(self)
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.columns.iter().any(|(known, _)| known == name)
+    }
+
+    /// Converts rows, and says which of them do not fit. Of a delete only the key counts.
+    pub(super) fn convert(
+        &self,
+        rows: &RecordBatch,
+        null_as_default: bool,
+    ) -> Result<(RecordBatch, BTreeMap<usize, RowError>)> {
+        let deleted = rows
+            .column_by_name(DELETED)
+            .filter(|_| !self.key.is_empty())
+            .and_then(|column| column.as_primitive_opt::<arrow::datatypes::UInt8Type>());
+        let (mut columns, mut refused) = (Vec::new(), BTreeMap::new());
+        for (name, kind) in &self.columns {
+            let column = rows.column(rows.schema_ref().index_of(name).map_err(broken)?);
+            let (converted, misfits) = fitted(&self.table, name, column, kind)?;
+            for (row, misfit) in misfits {
+                let is_excused = deleted.is_some_and(|all| all.value(row) == 1)
+                    || null_as_default && misfit == Misfit::Null;
+                let what = match misfit {
+                    _ if is_excused && !self.key.contains(name) => continue,
+                    Misfit::Null => {
+                        "null; outside the key, `nullAsDefault: true` writes a default instead".to_owned()
+                    }
+                    Misfit::Value => {
+                        format!("`{:.60}` exactly", array_value_to_string(column, row).unwrap_or_default())
+                    }
+                };
+                let why = format!("column `{name}` of {}: {kind:.100} cannot hold {what}", self.table);
+                refused.entry(row).or_insert(RowError::new(codes::CLICKHOUSE_VALUE, why).column(name));
+            }
+            columns.push((name, converted, true));
+        }
+        Ok((RecordBatch::try_from_iter_with_nullable(columns).map_err(broken)?, refused))
+    }
+
+    pub(super) fn attach(&self, rows: RecordBatch) -> Result<RecordBatch> {
+        let metadata = [(STORED.to_owned(), serde_json::to_string(self).map_err(broken)?)];
+        let schema = Schema::new_with_metadata(rows.schema_ref().fields().clone(), metadata.into());
+        rows.with_schema(Arc::new(schema)).map_err(broken)
+    }
+
+    pub(super) fn of_staged(rows: &RecordBatch) -> Result<Self> {
+        serde_json::from_str(
+            rows.schema_ref()
+                .metadata()
+                .get(STORED)
+                .ok_or_else(|| broken("a newer release has staged them"))?,
+        )
+        .map_err(broken)
+    }
+}
+
+fn fitted(
+    table: &TableName,
+    name: &str,
+    column: &ArrayRef,
+    kind: &str,
+) -> Result<(ArrayRef, Vec<(usize, Misfit)>)> {
+    fit(column, &Type::parse(kind)).ok_or_else(|| {
+        unfit(table, format!("`{name}` is {kind} there, and {} in the rows", type_name(column.data_type())))
+    })
+}

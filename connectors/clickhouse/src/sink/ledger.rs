@@ -1,0 +1,128 @@
+//! The table that records what each sink has written. A sink's row with the greatest `revision` counts.
+
+use std::collections::BTreeMap;
+
+use conveyor_connector_sdk::staged::Entry;
+use conveyor_model::sink::SinkContext;
+use conveyor_model::{Epoch, Error, Result};
+use serde::{Deserialize, Serialize};
+
+use super::config::Config;
+use super::ddl;
+use super::window::Mark;
+use crate::client::{Client, broken};
+use crate::codes;
+use crate::sql::{TableName, literal};
+
+/// A revision has the incarnation above these bits, so the writes of an older one have no effect.
+const COUNTER_BITS: u32 = 40;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct State {
+    pub(super) entry: Entry,
+    /// The staged object that may be partly written. Those before it in its epoch are complete.
+    pub(super) current: Option<Current>,
+    /// The tables that were written since the reset at this epoch, each with the table that it copies.
+    pub(super) reset: Option<Epoch>,
+    pub(super) tables: BTreeMap<String, Option<String>>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Current {
+    pub(super) object: String,
+    /// Set before its rows are first sent, if they must not arrive twice.
+    pub(super) marks: Option<Vec<Mark>>,
+}
+
+pub(super) struct Ledger {
+    client: Client,
+    pub(super) table: TableName,
+    writer: String,
+    /// The greatest that was sent, and that the server has confirmed.
+    revision: u64,
+    confirmed: u64,
+    exists: bool,
+    /// The greatest `_version` that any sink of this ledger has reserved.
+    pub(super) version: u64,
+}
+
+impl Ledger {
+    pub(super) fn new(client: Client, config: &Config, context: &SinkContext) -> Result<Self> {
+        let TableName { database, name } = config.name()?;
+        // Only `ledger` puts tables of several databases into one ledger.
+        let database = if database == config.ledger()?.database { None } else { database };
+        let writer = format!("{}/{}/{}", context.pipeline, context.name, TableName { database, name });
+        let revision = context.incarnation.0 << COUNTER_BITS;
+        Ok(Self {
+            client,
+            table: config.ledger()?,
+            writer,
+            revision,
+            confirmed: 0,
+            exists: false,
+            version: 0,
+        })
+    }
+
+    pub(super) async fn read(&mut self) -> Result<State> {
+        let ours = format!("writer = {}", literal(&self.writer));
+        let query = format!(
+            "SELECT argMaxIf(state, revision, {ours}), maxIf(revision, {ours}), max(version) FROM {}",
+            self.table
+        );
+        let found = self.client.row::<(String, u64, u64)>(&query).await;
+        self.exists = found.is_ok();
+        let (state, revision, version) = match found {
+            Err(error) if error.code() == codes::CLICKHOUSE_NO_TABLE => Default::default(),
+            other => other?,
+        };
+        if revision < self.confirmed {
+            return Err(self.behind());
+        }
+        (self.revision, self.version) = (self.revision.max(revision), self.version.max(version));
+        if state.is_empty() { Ok(State::default()) } else { serde_json::from_str(&state).map_err(broken) }
+    }
+
+    pub(super) async fn write(&mut self, state: &State) -> Result<()> {
+        if !self.exists {
+            let columns = "writer String, revision UInt64, version UInt64, state String";
+            let statements = ddl::create(
+                &self.client,
+                &self.table,
+                columns,
+                "ReplacingMergeTree(revision) ORDER BY writer",
+                "",
+            )
+            .await?;
+            ddl::run(&self.client, &statements).await?;
+        }
+        self.revision += 1;
+        let row = serde_json::json!([
+            self.writer,
+            self.revision,
+            self.version,
+            serde_json::to_string(state).map_err(broken)?
+        ]);
+        let insert = format!(
+            "INSERT INTO {} (writer, revision, version, state) FORMAT JSONCompactEachRow\n{row}",
+            self.table
+        );
+        self.client.run(&[("async_insert", "0")], insert).await?;
+        (self.confirmed, self.exists) = (self.revision, true);
+        Ok(())
+    }
+
+    pub(super) fn release(&self) -> String {
+        format!(
+            "empty the table and run `DELETE FROM {} WHERE writer = {}`",
+            self.table,
+            literal(&self.writer)
+        )
+    }
+
+    pub(super) fn behind(&self) -> Error {
+        Error::bad_input(codes::CLICKHOUSE_LEDGER_BEHIND, format!("{} lacks checkpoints that were written, so rows may be missing too", self.table)).help(
+            "behind a load balancer, the ledger must be replicated like the table. If the server has lost data, empty the table and use `--reset`",
+        )
+    }
+}

@@ -1,0 +1,106 @@
+//! How long a table remembers the tokens of inserts.
+
+use conveyor_model::Result;
+use serde::{Deserialize, Serialize};
+
+use crate::client::Client;
+use crate::sql::{TableName, split};
+use crate::table::{Table, unfit};
+
+const PLAIN: &str = "non_replicated_deduplication_window";
+
+/// The state of a table before an insert.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Mark {
+    uuid: String,
+    /// Grows by at least one with each token.
+    blocks: u64,
+    /// The server's time, in seconds.
+    time: u64,
+}
+
+/// Of a table, or of the target of a materialized view that it feeds.
+pub(super) struct Window {
+    table: TableName,
+    uuid: String,
+    blocks: u64,
+    /// Only for replicated tables, which also number the blocks of each partition separately.
+    seconds: Option<u64>,
+}
+
+async fn setting(client: &Client, table: &Table, name: &str) -> Result<u64> {
+    match table.setting(name) {
+        Some(own) => Ok(own),
+        None => {
+            client
+                .value(&format!(
+                    "SELECT toUInt64(value) FROM system.merge_tree_settings WHERE name = '{name}'"
+                ))
+                .await
+        }
+    }
+}
+
+impl Window {
+    async fn of(client: &Client, name: &TableName, table: &Table) -> Result<Self> {
+        let (engine, otherwise) = (table.engine().0, "or give the pipeline `delivery: at_least_once`");
+        if !engine.ends_with("MergeTree") {
+            return Err(unfit(name, format!("the engine {engine} cannot recognize a repeated insert"))
+                .help(format!("write to a MergeTree, {otherwise}")));
+        }
+        let is_replicated = engine.starts_with("Replicated") || engine.starts_with("Shared");
+        let size = if is_replicated { "replicated_deduplication_window" } else { PLAIN };
+        let blocks = setting(client, table, size).await?;
+        if blocks == 0 {
+            return Err(unfit(name, "it would not recognize a repeated insert")
+                .help(format!("run `ALTER TABLE {name} MODIFY SETTING {size} = 10000`, {otherwise}")));
+        }
+        let seconds = if is_replicated {
+            Some(setting(client, table, "replicated_deduplication_window_seconds").await?)
+        } else {
+            None
+        };
+        Ok(Self { table: name.clone(), uuid: table.uuid.clone(), blocks, seconds })
+    }
+
+    /// The windows of all tables that an insert reaches. Fails if one has none.
+    pub(super) async fn all(client: &Client, name: &TableName, table: &Table) -> Result<Vec<Self>> {
+        let (mut all, mut views) = (vec![Self::of(client, name, table).await?], table.views.clone());
+        while let Some((database, name)) = views.pop() {
+            let name = TableName { database: Some(database), name };
+            let Some(view) = Table::describe(client, &name).await? else { continue };
+            let target = match split(&view.statement, ' ')[..] {
+                [_, _, _, _, "TO", target, ..] if target != "INNER" => TableName::parse(target)?,
+                _ => TableName { name: format!(".inner_id.{}", view.uuid), ..name },
+            };
+            if all.iter().all(|known| known.table != target)
+                && let Some(table) = Table::describe(client, &target).await?
+            {
+                all.push(Self::of(client, &target, &table).await?);
+                views.extend(table.views.into_iter().chain(view.views));
+            }
+        }
+        Ok(all)
+    }
+
+    /// The current mark, and the time of the newest part.
+    pub(super) async fn mark(&self, client: &Client) -> Result<(Mark, u64)> {
+        let query = format!(
+            "SELECT {}(block), toUInt32(now()), toUInt32(max(time)) FROM (SELECT max(max_block_number) + 1 AS block, max(modification_time) AS time FROM system.parts WHERE {} GROUP BY partition_id)",
+            if self.seconds.is_some() { "sum" } else { "max" },
+            self.table.condition("table")
+        );
+        let (blocks, time, newest) = client.row(&query).await?;
+        Ok((Mark { uuid: self.uuid.clone(), blocks, time }, newest))
+    }
+
+    /// Whether it has all tokens since one of these marks, with half of the window to spare.
+    pub(super) async fn reaches(&self, client: &Client, marks: &[Mark]) -> Result<bool> {
+        let (now, newest) = self.mark(client).await?;
+        Ok(marks.iter().any(|then| {
+            let is_recent =
+                self.seconds.is_none_or(|seconds| newest.saturating_sub(then.time) <= seconds / 2);
+            then.uuid == now.uuid && is_recent && now.blocks.saturating_sub(then.blocks) <= self.blocks / 2
+        }))
+    }
+}

@@ -1,0 +1,231 @@
+//! Converts rows to their table's types, and stages them. Each staged object is one insert or one truncate.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, UInt8Array};
+use arrow::compute::{concat_batches, filter_record_batch};
+use arrow::datatypes::{Field, SchemaRef};
+use async_trait::async_trait;
+use conveyor_connector_sdk::retry::Retry;
+use conveyor_connector_sdk::tables::{self, Part};
+use conveyor_model::dead_letter::{REPLAY, RowError};
+use conveyor_model::manifest::StagedRef;
+use conveyor_model::sink::{Refused, Sink, SinkContext, Staging};
+use conveyor_model::waits::Waiting;
+use conveyor_model::{Batch, Epoch, Result};
+
+use super::changes::{Action, actions};
+use super::config::{Config, WriteMode};
+use super::layout::Layout;
+use crate::client::{Client, broken};
+use crate::codes;
+use crate::sql::TableName;
+use crate::table::{DELETED, Table};
+
+/// Rows are staged at this size. Each insert makes a part, so they should be few.
+pub(super) const INSERT_BYTES: u64 = 32 << 20;
+
+type Insert = (Layout, Vec<RecordBatch>);
+
+pub(super) struct Writer {
+    config: Config,
+    client: Client,
+    schema: SchemaRef,
+    staging: Arc<dyn Staging>,
+    may_be_outdated: bool,
+    /// As they were at their first use in this epoch.
+    tables: BTreeMap<TableName, Option<Table>>,
+    open: BTreeMap<TableName, VecDeque<Insert>>,
+    held: u64,
+    staged: Vec<StagedRef>,
+    bytes: u64,
+    retry: Retry,
+}
+
+impl Writer {
+    pub(super) async fn open(
+        config: Config,
+        context: &SinkContext,
+        staging: Arc<dyn Staging>,
+    ) -> Result<Self> {
+        let mut writer = Self {
+            client: config.server.client()?,
+            schema: context.schema.clone(),
+            staging,
+            may_be_outdated: context.pipeline.name.contains(REPLAY)
+                && config.mode != WriteMode::Append
+                && !config.replay_overwrites,
+            tables: BTreeMap::new(),
+            open: BTreeMap::new(),
+            held: 0,
+            staged: Vec::new(),
+            bytes: 0,
+            retry: config.server.retry(),
+            config,
+        };
+        // An insert without rows creates the table.
+        if !writer.config.has_many() && writer.describe(&writer.config.name()?).await?.is_none() {
+            writer.add_rows(&RecordBatch::new_empty(context.schema.clone())).await?;
+        }
+        Ok(writer)
+    }
+
+    async fn describe(&mut self, name: &TableName) -> Result<Option<&Table>> {
+        while !self.tables.contains_key(name) {
+            match Table::describe(&self.client, name).await {
+                Ok(table) => drop(self.tables.insert(name.clone(), table)),
+                Err(error) => self.retry.pause(error).await?,
+            }
+        }
+        self.retry.done();
+        Ok(self.tables[name].as_ref())
+    }
+
+    async fn add_rows(&mut self, rows: &RecordBatch) -> Result<Refused> {
+        let name = self.config.name()?;
+        self.describe(&name).await?;
+        self.add(&Layout::of_rows(&self.config, &self.schema, self.tables[&name].as_ref())?, rows)
+    }
+
+    async fn add_tables(&mut self, rows: &RecordBatch) -> Result<Refused> {
+        let (parts, mut refused) = tables::split_texts(rows)?;
+        // The engine repeats a write that fails here, so nothing is added yet.
+        for Part { definition, .. } in &parts {
+            self.describe(&self.config.copy_of(&definition.schema, &definition.name)?).await?;
+        }
+        for Part { definition, rows, indices } in parts {
+            let table = self.tables[&self.config.copy_of(&definition.schema, &definition.name)?].as_ref();
+            let added = rows.schema_ref().fields()[definition.columns.len()..]
+                .iter()
+                .map(|field| Field::clone(field));
+            let (layout, mut columns) =
+                (Layout::of_copy(&self.config, &definition, added, table)?, named(&rows));
+            for ((_, texts), column) in columns
+                .iter_mut()
+                .zip(&definition.columns)
+                .filter(|(_, column)| column.field().data_type().is_binary())
+            {
+                *texts = tables::parse(texts.as_string_view(), column.field().data_type())?;
+            }
+            let own = self.add(&layout, &RecordBatch::try_from_iter(columns).map_err(broken)?)?;
+            refused.extend(own.into_iter().map(|(row, why)| (indices[row], why)));
+        }
+        refused.sort_by_key(|(row, _)| *row);
+        Ok(refused)
+    }
+
+    fn add(&mut self, layout: &Layout, rows: &RecordBatch) -> Result<Refused> {
+        let (mut columns, mut all) = (named(rows), Vec::new());
+        if self.config.mode == WriteMode::Changes {
+            all = actions(rows, layout, self.config.ordered)?;
+            columns.push((
+                DELETED,
+                Arc::new(UInt8Array::from_iter_values(
+                    all.iter().map(|action| u8::from(*action == Action::Delete)),
+                )),
+            ));
+        }
+        let (rows, mut refused) = layout
+            .convert(&RecordBatch::try_from_iter(columns).map_err(broken)?, self.config.null_as_default)?;
+        let (mut keep, mut start) = (vec![true; rows.num_rows()], 0);
+        refused.keys().for_each(|row| keep[*row] = false);
+        for (row, action) in all
+            .into_iter()
+            .enumerate()
+            .filter(|(_, action)| !matches!(action, Action::Write | Action::Delete))
+        {
+            keep[row] = false;
+            refused.remove(&row);
+            if let Action::Refuse(why) = action {
+                refused.insert(row, RowError::new(codes::CLICKHOUSE_CHANGE, why));
+            } else if let Action::Truncate(source) = action {
+                if row > start {
+                    self.push(layout, rows.slice(start, row - start), &keep[start..row])?;
+                }
+                self.push(
+                    &Layout { truncates: true, source: layout.source.clone().or(source), ..layout.clone() },
+                    rows.slice(0, 0),
+                    &[],
+                )?;
+                start = row + 1;
+            }
+        }
+        self.push(layout, rows.slice(start, keep.len() - start), &keep[start..])?;
+        Ok(refused.into_iter().collect())
+    }
+
+    fn push(&mut self, layout: &Layout, mut rows: RecordBatch, keep: &[bool]) -> Result<()> {
+        if keep.contains(&false) {
+            rows = filter_record_batch(&rows, &BooleanArray::from(keep.to_vec())).map_err(broken)?;
+        }
+        self.held += conveyor_model::credit::cost(&rows) + 256 * rows.num_columns() as u64;
+        let inserts = self.open.entry(layout.table.clone()).or_default();
+        match inserts
+            .back_mut()
+            .filter(|(open, batches)| open == layout && batches[0].schema_ref() == rows.schema_ref())
+        {
+            Some((_, batches)) => batches.push(rows),
+            None => inserts.push_back((layout.clone(), vec![rows])),
+        }
+        Ok(())
+    }
+
+    /// It can be repeated after a failure.
+    async fn stage(&mut self) -> Result<()> {
+        for inserts in self.open.values_mut() {
+            while let Some((layout, batches)) = inserts.front_mut() {
+                *batches = vec![concat_batches(batches[0].schema_ref(), &*batches).map_err(broken)?];
+                let staged = self.staging.put(&[layout.attach(batches[0].clone())?]).await?;
+                self.bytes += staged.bytes;
+                self.staged.push(staged);
+                inserts.pop_front();
+            }
+        }
+        self.held = 0;
+        Ok(())
+    }
+}
+
+fn named(rows: &RecordBatch) -> Vec<(&str, ArrayRef)> {
+    rows.schema_ref()
+        .fields()
+        .iter()
+        .map(|field| field.name().as_str())
+        .zip(rows.columns().to_vec())
+        .collect()
+}
+
+#[async_trait]
+impl Sink for Writer {
+    async fn write(&mut self, batch: Batch) -> Result<Refused> {
+        if self.may_be_outdated {
+            let why = "the table may have a newer row with this key: have the source send its current row, or replay with `replayOverwrites: true` in the sink";
+            return Ok((0..batch.num_rows())
+                .map(|row| (row, RowError::new(codes::CLICKHOUSE_CHANGE, why)))
+                .collect());
+        }
+        if self.held >= INSERT_BYTES {
+            self.stage().await?;
+        }
+        if self.config.has_many() {
+            self.add_tables(batch.rows()).await
+        } else {
+            self.add_rows(batch.rows()).await
+        }
+    }
+
+    async fn prepare(&mut self, _: Epoch) -> Result<Vec<StagedRef>> {
+        self.stage().await?;
+        self.tables.clear();
+        Ok(std::mem::take(&mut self.staged))
+    }
+
+    fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn set_waiting(&mut self, waiting: Waiting) {
+        self.retry.set_waiting(waiting);
+    }
+}

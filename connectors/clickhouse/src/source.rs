@@ -1,0 +1,80 @@
+//! The source: the result of a query, once or incrementally.
+
+mod poll;
+mod reader;
+
+use async_trait::async_trait;
+use conveyor_connector_sdk::plain::NoSplits;
+use conveyor_connector_sdk::reread;
+use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
+use conveyor_formats::TextFormat;
+use conveyor_model::plan::Mode;
+use conveyor_model::source::{DiscoverRequest, Examined, Rereader, Source, SourceContext, Survival};
+use conveyor_model::{Positions, Result};
+use serde_json::{Value, json};
+
+use self::poll::Config;
+use crate::relation::Converter;
+
+pub(crate) struct QuerySource;
+
+#[async_trait]
+impl TypedSource for QuerySource {
+    type Settings = Config;
+
+    async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
+        let relation = config.selected.open().await?;
+        let note = match &config.incremental {
+            Some(name) => relation.type_of(name).map(|_| format!("each row is read once, if it appears at most `lag` after one with the same or a greater `{name}`"))?,
+            None => "the result is read once; an interrupted run continues if it begins with the same rows".to_owned(),
+        };
+        let warnings = config.selected.warnings(&relation.client).await?;
+        Ok(Examined { warnings, ..Examined::new(request, relation.schema(&request.declared)?, vec![note]) })
+    }
+
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities { schema_from_catalog: true, ..SourceCapabilities::default() }
+    }
+
+    fn input(&self, Config { selected, .. }: &Config) -> InputInfo {
+        InputInfo {
+            identity: Some(json!([selected.server.identity(), selected.query, selected.table])),
+            ..InputInfo::default()
+        }
+    }
+
+    fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {
+        let differs = |setting: &str| before[setting] != after[setting];
+        if ["incremental", "table", "database"].into_iter().any(differs)
+            || differs("query") && after["incremental"].is_null()
+        {
+            Survival::Lost("the new result is read from its beginning".to_owned())
+        } else if differs("query") {
+            Survival::Partly("the new query continues after the last value of `incremental`".to_owned())
+        } else {
+            Survival::Whole
+        }
+    }
+
+    fn replay_decoder(&self, _: Config, context: &SourceContext, _: &str) -> Result<Box<dyn Rereader>> {
+        Ok(Box::new(reread::Records(TextFormat::Ndjson.decoder(reread::options(context))?)))
+    }
+
+    async fn open_read_only(&self, config: Config, context: SourceContext) -> Result<Box<dyn Source>> {
+        TypedSource::open(
+            self,
+            Config { lag: Default::default(), ..config },
+            SourceContext { mode: Mode::Job, ..context },
+        )
+        .await
+    }
+
+    async fn open(&self, config: Config, context: SourceContext) -> Result<Box<dyn Source>> {
+        let converter = Converter::new(context.full_schema.clone(), &context.projection)?;
+        if context.subtask > 0 {
+            let mode = if config.incremental.is_some() { context.mode } else { Mode::Job };
+            return Ok(Box::new(NoSplits::new(converter.projected, mode)));
+        }
+        Ok(Box::new(reader::Reader::open(config, context, converter).await?))
+    }
+}

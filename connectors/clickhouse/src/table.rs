@@ -1,0 +1,102 @@
+//! A table as the catalog describes it.
+
+use std::collections::BTreeSet;
+
+use conveyor_model::{Error, Result};
+use serde::Deserialize;
+
+use crate::client::Client;
+use crate::codes;
+use crate::sql::{TableName, call, split, unquoted};
+
+/// Orders the rows of a key.
+pub(crate) const VERSION: &str = "_version";
+/// Is 1 if the row's key was deleted.
+pub(crate) const DELETED: &str = "_deleted";
+
+#[derive(Deserialize)]
+pub(crate) struct Column {
+    pub(crate) name: String,
+    pub(crate) kind: String,
+    pub(crate) comment: String,
+    pub(crate) is_computed: bool,
+    is_in_partition_key: bool,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Table {
+    /// The engine with its keys and settings.
+    storage: String,
+    sorting_key: String,
+    pub(crate) comment: String,
+    pub(crate) uuid: String,
+    pub(crate) statement: String,
+    /// The database and name of each materialized view that it feeds.
+    pub(crate) views: Vec<(String, String)>,
+    #[serde(skip)]
+    pub(crate) columns: Vec<Column>,
+}
+
+impl Table {
+    pub(crate) async fn describe(client: &Client, name: &TableName) -> Result<Option<Self>> {
+        let table = format!(
+            "SELECT engine_full, sorting_key, comment, uuid, create_table_query, arrayZip(dependencies_database, dependencies_table) FROM system.tables WHERE {}",
+            name.condition("name")
+        );
+        let columns = format!(
+            "SELECT name, type, comment, toBool(default_kind IN ('MATERIALIZED', 'ALIAS')), toBool(is_in_partition_key) FROM system.columns WHERE {} ORDER BY position",
+            name.condition("table")
+        );
+        let Some(table) = client.rows::<Self>(&table).await?.pop() else { return Ok(None) };
+        Ok(Some(Self { columns: client.rows(&columns).await?, ..table }))
+    }
+
+    pub(crate) fn column(&self, name: &str) -> Option<&Column> {
+        self.columns.iter().find(|column| column.name == name)
+    }
+
+    /// The engine's name and arguments.
+    pub(crate) fn engine(&self) -> (&str, Vec<&str>) {
+        call(split(&self.storage, ' ').first().unwrap_or(&""))
+    }
+
+    pub(crate) fn replaces(&self) -> bool {
+        self.engine().0.ends_with("ReplacingMergeTree")
+    }
+
+    /// A setting that the table overrides.
+    pub(crate) fn setting(&self, name: &str) -> Option<u64> {
+        let words = split(&self.storage, ' ');
+        unquoted(words.windows(3).find(|words| words[0] == name)?[2].trim_end_matches(',')).parse().ok()
+    }
+
+    pub(crate) fn key(&self) -> Vec<String> {
+        let bare = self.sorting_key.strip_prefix('(').and_then(|key| key.strip_suffix(')'));
+        split(bare.unwrap_or(&self.sorting_key), ',').into_iter().map(unquoted).collect()
+    }
+
+    /// Why it would not keep exactly the newest row of each key, or all rows if there is no key.
+    pub(crate) fn fault(&self, key: &[String], deletes: bool) -> Option<String> {
+        let arguments = self.engine().1;
+        let has_versions =
+            arguments.ends_with(&[VERSION, DELETED]) || !deletes && arguments.ends_with(&[VERSION]);
+        let partitioning =
+            self.columns.iter().find(|column| column.is_in_partition_key && !key.contains(&column.name));
+        Some(if self.column(VERSION).is_none_or(|column| column.kind != "UInt64") {
+            format!("it lacks the column `{VERSION} UInt64`")
+        } else if key.is_empty() {
+            return self.replaces().then(|| "it replaces rows, and these have no key".to_owned());
+        } else if !self.replaces() || !has_versions {
+            format!("its engine is not `ReplacingMergeTree({VERSION}, {DELETED})`")
+        } else if BTreeSet::from_iter(&self.key()) != BTreeSet::from_iter(key) {
+            format!("it is ordered by `{}`, and the key is `{}`", self.sorting_key, key.join(", "))
+        } else {
+            format!("its partitions depend on `{}`, which is not in the key", partitioning?.name)
+        })
+    }
+}
+
+pub(crate) fn unfit(table: &TableName, why: impl std::fmt::Display) -> Error {
+    Error::bad_input(codes::CLICKHOUSE_TABLE, format!("the table {table} cannot be written: {why}"))
+        .help("alter the table, adapt the rows in a step, or let the sink create a new table")
+}

@@ -1,0 +1,23 @@
+//! NATS JetStream. See `docs/systems/nats.md`.
+
+mod codes;
+mod position;
+mod pull;
+mod server;
+mod sink;
+mod source;
+
+use conveyor_connector_sdk::queue::{self, QueueSink, QueueSource};
+use conveyor_model::connector::Registry;
+use conveyor_model::dataset::Dataset;
+
+/// Adds this connector to a registry.
+pub fn register(registry: &mut Registry) {
+    registry.add_source(QueueSource::<source::Config>::default());
+    registry.add_sink(QueueSink::<sink::Config>::default());
+}
+
+/// What these settings read or write, for lineage.
+pub fn datasets(config: &serde_json::Value) -> Vec<Dataset> {
+    queue::datasets::<source::Config, sink::Config>(config)
+}

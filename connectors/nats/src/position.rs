@@ -1,0 +1,105 @@
+//! A place in a stream, and the checks that nothing after it is lost.
+
+use arrow::compute::kernels::cast_utils::string_to_timestamp_nanos;
+use conveyor_model::{Error, Result};
+use serde_json::{Value, json};
+
+use crate::codes;
+use crate::server::{Connection, refused};
+
+/// A message's place. A server that has lost data reuses sequences, but not their times.
+#[derive(Clone, Copy)]
+pub(crate) struct Place {
+    pub(crate) sequence: u64,
+    pub(crate) time_ns: u64,
+}
+
+impl Place {
+    pub(crate) fn id(self) -> u128 {
+        u128::from(self.time_ns) << 64 | u128::from(self.sequence)
+    }
+
+    pub(crate) fn of_id(id: u128) -> Self {
+        Self { sequence: id as u64, time_ns: (id >> 64) as u64 }
+    }
+}
+
+/// A stream as the server describes it.
+pub(crate) struct Stream {
+    name: String,
+    pub(crate) info: Value,
+}
+
+pub(crate) fn number(value: &Value) -> u64 {
+    value.as_u64().unwrap_or_default()
+}
+
+fn time_ns(value: &Value) -> u64 {
+    value.as_str().and_then(|text| string_to_timestamp_nanos(text).ok()?.try_into().ok()).unwrap_or_default()
+}
+
+impl Stream {
+    pub(crate) async fn get(connection: &Connection, name: &str) -> Result<Self> {
+        let info = connection.request(format!("STREAM.INFO.{name}"), json!({})).await?;
+        let missing =
+            || refused(format!("there is no stream `{name}`")).help("create it, or correct `stream`");
+        Ok(Self { name: name.to_owned(), info: info.ok_or_else(missing)? })
+    }
+
+    /// The sequence before its first message.
+    pub(crate) fn start(&self) -> u64 {
+        number(&self.info["state"]["first_seq"]).saturating_sub(1)
+    }
+
+    pub(crate) fn end(&self) -> u64 {
+        number(&self.info["state"]["last_seq"])
+    }
+
+    async fn time_of(&self, connection: &Connection, sequence: u64) -> Result<Option<u64>> {
+        if sequence <= self.start() || sequence > self.end() {
+            return Ok(None);
+        }
+        let found =
+            connection.request(format!("STREAM.MSG.GET.{}", self.name), json!({"seq": sequence})).await?;
+        Ok(found.map(|found| time_ns(&found["message"]["time"])))
+    }
+
+    pub(crate) async fn place(&self, connection: &Connection, sequence: u64) -> Result<Place> {
+        Ok(Place {
+            sequence,
+            time_ns: self.time_of(connection, sequence).await?.unwrap_or(time_ns(&self.info["created"])),
+        })
+    }
+
+    /// Whether a place belongs to this stream, and not to an earlier one with its name or to messages that it has lost.
+    pub(crate) async fn has(&self, connection: &Connection, place: Place) -> Result<bool> {
+        // A mirror's messages are older than it is.
+        let is_new =
+            time_ns(&self.info["created"]) > place.time_ns && self.info["config"]["mirror"].is_null();
+        Ok(match self.time_of(connection, place.sequence).await? {
+            Some(time) => time == place.time_ns,
+            None => place.sequence <= self.end() && (!is_new || place.sequence == 0),
+        })
+    }
+
+    /// Fails if the messages that follow a sequence have expired.
+    pub(crate) fn check_continues(&self, read: u64, accepts_loss: bool) -> Result<()> {
+        if self.start() <= read {
+            return Ok(());
+        }
+        self.lost(
+            &format!("the messages {} to {} were removed before they were read", read + 1, self.start()),
+            accepts_loss,
+        )
+    }
+
+    pub(crate) fn lost(&self, what: &str, accepts_loss: bool) -> Result<()> {
+        if accepts_loss {
+            tracing::warn!(stream = self.name, "{what}");
+            return Ok(());
+        }
+        Err(Error::bad_input(codes::NATS_DATA_LOSS, what)
+            .in_split(&self.name)
+            .help("to read the messages that it has now, set `onDataLoss: continue`"))
+    }
+}

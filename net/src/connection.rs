@@ -44,8 +44,8 @@ struct FirstBytes {
     until: Pin<Box<Sleep>>,
 }
 
-/// Length of the HTTP/2 client preface.
-const PREFACE: usize = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".len();
+/// The HTTP/2 client preface.
+pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 enum Io {
     Plain(Wire),
@@ -74,7 +74,7 @@ impl Connection {
     /// Attaches a listener slot, which is released if the client sends nothing. `h2` means that the port
     /// serves only HTTP/2.
     pub(crate) fn accepted(self, slot: OwnedSemaphorePermit, h2: bool) -> Self {
-        let missing = if h2 || self.is_h2() { PREFACE } else { 1 };
+        let missing = if h2 || self.is_h2() { PREFACE.len() } else { 1 };
         let first_bytes = FirstBytes { missing, until: Box::pin(sleep(FIRST_BYTES_TIMEOUT)) };
         Self { first_bytes: Some(first_bytes), _slot: Some(slot), ..self }
     }

@@ -10,6 +10,7 @@ use hyper::body::{Body, Incoming};
 use hyper::rt::{Read, Write};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -17,6 +18,7 @@ use tonic::codegen::http::{Request, Response};
 use tower::{Service, ServiceExt as _};
 
 use crate::connection::Connection;
+use crate::connection::PREFACE;
 use crate::limits::{
     CONTROL_CONNECTION_WINDOW, CONTROL_STREAM_WINDOW, HEADER_TIMEOUT, KEEP_ALIVE, MAX_CONNECTION_AGE,
     MAX_ERROR_RESETS, MAX_HEADER_LIST, MAX_HEADERS, MAX_PENDING_RESETS, MAX_REST_STREAMS,
@@ -72,6 +74,13 @@ where
         request.extensions_mut().insert(info.clone());
         service.clone().oneshot(request)
     });
+    // Without TLS, only its first bytes show that a client speaks HTTP/2, as one of gRPC does.
+    let mut connection = BufReader::with_capacity(PREFACE.len(), connection);
+    let h2 = h2
+        || match stop.run_until_cancelled(connection.fill_buf()).await {
+            Some(Ok(first)) => first == PREFACE,
+            _ => return,
+        };
     let io = TokioIo::new(connection);
     let ended = if h2 { over_h2(io, service, stop).await } else { over_h1(io, service, stop).await };
     if let Err(error) = ended {

@@ -18,6 +18,15 @@ pub mod v1 {
     include!(concat!(env!("OUT_DIR"), "/conveyor.v1.rs"));
 }
 
+/// The public control API.
+#[allow(missing_docs, unreachable_pub, clippy::all)]
+pub mod api {
+    include!(concat!(env!("OUT_DIR"), "/conveyor.api.v1.rs"));
+
+    /// For server reflection.
+    pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/api.descriptors"));
+}
+
 pub use control::{committed_from_wire, object_from_wire, pipeline_from_wire, task_from_wire};
 pub use wire::{
     Snapshot, decode, decode_command, decode_known, decode_outcome, decode_snapshot, encode, encode_command,

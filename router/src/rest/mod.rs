@@ -13,6 +13,7 @@ mod convert;
 mod events;
 mod extract;
 mod feeds;
+mod grpc;
 mod logs;
 mod masked;
 mod metrics;
@@ -132,13 +133,13 @@ pub fn document() -> utoipa::openapi::OpenApi {
 
 /// All routes, for [`conveyor_net::serve_http`].
 pub fn router(control: Control, guard: Guard) -> axum::Router {
-    let access = from_fn_with_state(session::Sessions::new(control.clone(), guard), access::check);
+    let access = from_fn_with_state(session::Sessions::new(control.clone(), guard.clone()), access::check);
     let api = routes_and_document().0.route_layer(from_fn(masked::for_viewers)).with_state(control);
-    let for_graphql = api.clone().fallback(not_found).layer(DefaultBodyLimit::max(MAX_REST_BODY));
-    let for_graphql = for_graphql.layer(access.clone()).layer(from_fn(timeout_and_headers));
+    let internal = api.clone().fallback(not_found).layer(DefaultBodyLimit::max(MAX_REST_BODY));
+    let internal = internal.layer(access.clone()).layer(from_fn(timeout_and_headers));
     let compression = CompressionLayer::new().quality(CompressionLevel::Fastest);
     api.merge(swagger::routes())
-        .merge(crate::graphql::routes(for_graphql))
+        .merge(crate::graphql::routes(internal.clone()))
         .merge(assets::routes())
         .fallback(not_found)
         .method_not_allowed_fallback(method_not_allowed)
@@ -147,6 +148,7 @@ pub fn router(control: Control, guard: Guard) -> axum::Router {
         .layer(from_fn(timeout_and_headers))
         .layer(compression.compress_when(SizeAbove::new(1024).and(is_compressible)))
         .layer(from_fn(unread_body::drain))
+        .merge(grpc::routes(internal, guard))
 }
 
 /// JSON is compressed, unless it has a secret. Files are compressed beforehand, and events must not wait.

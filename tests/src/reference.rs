@@ -18,12 +18,18 @@ pub mod codes;
 const EXAMPLES: &str = "examples/reference";
 
 /// The connectors whose page is written by hand, except for its last section.
-pub const OWN_PAGES: [(&str, &str); 4] = [
+pub const OWN_PAGES: [(&str, &str); 8] = [
+    ("clickhouse", "../systems/clickhouse.md"),
+    ("nats", "../systems/nats.md"),
+    ("rabbitmq", "../systems/rabbitmq.md"),
+    ("sqs", "../systems/sqs.md"),
     ("file", "../systems/files.md"),
     ("http", "../systems/http.md"),
     ("kafka", "../systems/kafka.md"),
     ("postgres", "../systems/postgres.md"),
 ];
+/// `tests/scenarios` runs their examples, since it has their servers.
+const RUN_ELSEWHERE: [&str; 4] = ["clickhouse", "nats", "rabbitmq", "sqs"];
 const SETTINGS: &str = "\n## Settings\n";
 
 /// Generates all pages, by path relative to `docs/reference`.
@@ -94,6 +100,9 @@ impl Runner {
     fn example(&mut self, page: &str) -> Result<String> {
         let name = page.rsplit('/').next().unwrap_or(page).trim_end_matches(".md");
         let file = |end: &str| root().join(EXAMPLES).join(format!("{name}.{end}"));
+        if RUN_ELSEWHERE.contains(&name) {
+            return Ok(String::new());
+        }
         if file("txt").exists() {
             return Ok(std::fs::read_to_string(file("txt"))?);
         }

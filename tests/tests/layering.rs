@@ -87,6 +87,8 @@ const DOORS: &[(&str, &[&str])] = &[
     ("kube", &["operator"]),
     ("opentelemetry", &["telemetry"]),
     ("object_store", &["objects", "store", "connector-file"]),
+    ("async-nats", &["connector-nats", "benches"]),
+    ("lapin", &["connector-rabbitmq", "benches"]),
     ("krafka", &["connector-kafka"]),
     ("tokio-postgres", &["connector-postgres", "tests"]),
     ("wasmtime", &["connector-wasm"]),

@@ -9,6 +9,7 @@ use conveyor_tests::workspace::{files, short};
 /// Connector names or settings that mean something else in a file: the file, the word, and its meaning there.
 const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
     ("planner/src/parameters.rs", "mode", "a key of the pipeline"),
+    ("planner/src/parameters/fill.rs", "clickhouse", "an exception: its `query` has another dialect"),
     ("planner/src/parameters/fill.rs", "body", "a naming rule for all connectors, in docs/connectors.md"),
     ("planner/src/parameters/fill.rs", "envelope", "a naming rule for all connectors, in docs/connectors.md"),
     ("planner/src/parameters/fill.rs", "path", "a naming rule for all connectors, in docs/connectors.md"),

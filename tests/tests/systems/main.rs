@@ -22,6 +22,7 @@ mod reference;
 #[allow(dead_code, reason = "two test programs each use a part")]
 #[path = "../rig.rs"]
 mod rig;
+mod scenarios;
 mod sdks;
 mod servers;
 mod stock;

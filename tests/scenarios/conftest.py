@@ -1,0 +1,82 @@
+"""Fixtures. A server is started at its first use."""
+
+import contextlib
+import functools
+import json
+import subprocess
+import urllib.error
+import urllib.request
+import uuid
+
+import psycopg
+import pytest
+from rigs import PASSWORD, PROGRAM, Pipeline, Server
+
+
+@pytest.fixture(scope="session")
+def certs(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("tls") / "certs"
+    subprocess.check_call([PROGRAM, "certs", "--out", folder])
+    return folder
+
+
+@pytest.fixture(scope="session")
+def server(certs):
+    files = {"cacertfile": "ca.crt", "certfile": "router-1.crt", "keyfile": "router-1.key"}
+    usual = {"rabbitmq": ["listeners.ssl.1 = 127.0.0.1:NEXT_PORT", *(f"ssl_options.{name} = {certs / file}" for name, file in files.items())]}
+    with contextlib.ExitStack() as stack:
+        yield functools.cache(lambda name, *more: stack.enter_context(contextlib.closing(Server(name, *usual.get(name, []), *more))))
+
+
+@pytest.fixture
+def job(tmp_path):
+    yield (pipeline := Pipeline(tmp_path / "job"))
+    pipeline.kill()
+
+
+@pytest.fixture
+def other(tmp_path):
+    yield (pipeline := Pipeline(tmp_path / "other"))
+    pipeline.kill()
+
+
+class ClickHouse:
+    """A new database."""
+
+    def __init__(self, server):
+        self.server, self.port, self.database, name = server, server.port, "default", f"d{uuid.uuid4().hex}"
+        self(f"CREATE DATABASE {name}")
+        self.database = name
+
+    def __call__(self, sql):
+        url = f"http://127.0.0.1:{self.server.port}/?database={self.database}&default_format=JSONCompactEachRow&async_insert=0"
+        try:
+            return [json.loads(line) for line in urllib.request.urlopen(url, sql.encode())]
+        except urllib.error.HTTPError as error:
+            raise AssertionError(error.read()) from None
+
+    def count(self, table="t"):
+        return self(f"EXISTS {table}")[0][0] and self(f"SELECT count() FROM {table}")[0][0]
+
+    def numbers(self, table="t"):
+        return [n for (n,) in self(f"SELECT n FROM {table} ORDER BY n")]
+
+    def at(self, **more):
+        login = {"url": f"http://127.0.0.1:{self.port}", "user": "conveyor", "password": PASSWORD, "database": self.database}
+        return {"clickhouse": login | ({} if "query" in more else {"table": "t"}) | more}
+
+
+@pytest.fixture
+def ch(server):
+    return ClickHouse(server("clickhouse"))
+
+
+@pytest.fixture
+def pg(server):
+    url, name = f"postgres://postgres@127.0.0.1:{server('postgres').port}/", f"d{uuid.uuid4().hex}"
+    with psycopg.connect(url + "postgres", autocommit=True) as first:
+        first.execute(f"CREATE DATABASE {name}")
+    with psycopg.connect(url + name, autocommit=True) as connection:
+        connection.url = url + name
+        connection.changes = lambda tables: {"postgres": {"url": url + name, "password": PASSWORD, "tables": [tables], "slot": name}}
+        yield connection

@@ -1,0 +1,78 @@
+"""PostgreSQL's changes in ClickHouse, compared by both servers' own answers and by `verify`."""
+
+import random
+import time
+
+import psycopg
+import pytest
+from rigs import KILLS, SEED
+
+TYPES = r"""
+CREATE TABLE t (id uuid PRIMARY KEY, b bool, f float4, d float8, m numeric(10, 2), x numeric, s text, c char(3), y bytea, j jsonb,
+    day date, at timestamptz, local timestamp, clock time, span interval, a text[] DEFAULT '{}');
+INSERT INTO t VALUES (gen_random_uuid(), true, 1234567, 1e-5, 1.50, 1.500, 'a "b", \ä', 'a', '\x00ff', '{"a": [1]}',
+    '2026-01-02', '2026-01-02 03:04:05.120+02', '2026-01-02 03:04:00', '01:02:03.5', '1 day', '{"a b",NULL,""}');
+INSERT INTO t (id, f, d, s) VALUES (gen_random_uuid(), 'NaN', '-Infinity', ''), (gen_random_uuid(), 0.1, 1e15, 'gone')"""
+
+
+@pytest.mark.parametrize("tables, table", [("public.*", "{_table}"), ("public.t", "t")])
+def test_verify_finds_equal_values_and_a_changed_one(tables, table, pg, ch, job):
+    pg.execute(TYPES)
+    job.define(pg.changes(tables), ch.at(table=f"{ch.database}.{table}", mode="changes", key=["id"] if table == "t" else [])).run()
+    job.run("verify")
+    pg.execute("DELETE FROM t WHERE s = 'gone'")
+    job.run()
+    job.run("verify")
+    assert ch("SELECT hex(y), toString(at) FROM t FINAL WHERE b") == [["00FF", "2026-01-02 01:04:05.120000"]]
+    ch("ALTER TABLE t UPDATE m = 1.51 WHERE b SETTINGS mutations_sync = 1")
+    job.fails(str(pg.execute("SELECT id FROM t WHERE b").fetchone()[0]), "verify")
+
+
+def test_a_late_commit_wins_and_a_deleted_row_stays_deleted(pg, ch, job):
+    pg.execute("CREATE TABLE t (k int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)")
+    job.define(pg.changes("public.t"), ch.at(mode="changes", key=["k"])).run()
+    with psycopg.connect(pg.url) as slow:
+        slow.execute("UPDATE t SET n = 30 WHERE k = 3")
+        pg.execute("UPDATE t SET n = 10 WHERE k = 1; DELETE FROM t WHERE k = 2")
+        job.run()
+        slow.execute("UPDATE t SET n = 11 WHERE k = 1")
+    job.run()
+    ch("OPTIMIZE TABLE t FINAL")
+    assert ch.numbers("t FINAL") == [11, 30]
+    pg.execute("INSERT INTO t VALUES (4, 4); TRUNCATE t; INSERT INTO t VALUES (2, 5)")
+    job.run()
+    assert ch.numbers("t FINAL") == [5]
+
+
+STATEMENTS = [
+    "INSERT INTO {t} (k, n) SELECT i, i FROM generate_series({i}00, {i}20) i",
+    "UPDATE {t} SET n = {i} WHERE k::int % 3 = {i} % 3",
+    "UPDATE {t} SET k = -k::int WHERE k::int % 7 = 1",
+    "DELETE FROM {t} WHERE k::int % 5 = {i} % 5",
+    "INSERT INTO log VALUES (1), (1)",
+    "TRUNCATE {t}, log; INSERT INTO {t} (k) VALUES (0)",
+    "ALTER TABLE {t} ADD c{i} int DEFAULT {i}",
+    "ALTER TABLE {t} DROP n; ALTER TABLE {t} ADD n int",
+    "ALTER TABLE {t} ALTER n TYPE text",
+    "ALTER TABLE {t} ALTER k TYPE bigint",
+    "ALTER TABLE {t} RENAME n TO r{i}; ALTER TABLE {t} ADD n int",
+]
+
+
+def test_a_schema_follows_random_changes_and_migrations(pg, ch, job):
+    dice = random.Random(SEED)
+    pg.execute("CREATE TABLE a (k int PRIMARY KEY, n int); CREATE TABLE b (LIKE a INCLUDING ALL); CREATE TABLE log (n int)")
+    job.define(pg.changes("public.*"), ch.at(table=ch.database + ".{_table}", mode="changes"), checkpoint={"interval": "100ms"}).run()
+    for turn in range(2 * KILLS):
+        for i, statement in enumerate([STATEMENTS[0], *dice.choices(STATEMENTS, k=7)], 10 * turn + 1):
+            pg.execute(statement.format(t=dice.choice("ab"), i=i))
+        job.start()
+        time.sleep(2 * dice.random())
+        job.kill()
+        job.run()
+        for table in "a", "b", "log":
+            theirs = pg.execute(f"SELECT * FROM {table} ORDER BY 1")
+            names = ", ".join(column.name for column in theirs.description)
+            assert ch(f"SELECT {names} FROM {table} {'FINAL' * (table != 'log')} ORDER BY 1") == [list(row) for row in theirs], turn
+    job.run("verify")
+    job.fails("rows from before", "run", "--reset")

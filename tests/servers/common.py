@@ -1,0 +1,66 @@
+"""What `tests/services` knows of each server."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import signal
+import socket
+import subprocess
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+PASSWORD = "conveyor"
+
+
+class Failure(Exception):
+    """What went wrong, for the person who called."""
+
+
+@dataclass(frozen=True)
+class Service:
+    """How one server is had, started and asked."""
+
+    version: str
+    # Fills an empty folder with the programs.
+    install: Callable[[Path], None]
+    # The server's command, from: programs, its own folder, port, settings.
+    command: Callable[[Path, Path, int, list[str]], list[str]]
+    ready: Callable[[int], bool]
+    addresses: Callable[[int], list[str]]
+    # PostgreSQL does not run as root.
+    unprivileged: bool = False
+    stop: signal.Signals = signal.SIGTERM
+
+
+def call(*command: str | Path, user: str | None = None) -> None:
+    """Runs a command; its output is part of the failure."""
+    if not shutil.which(str(command[0])):
+        raise Failure(f"`{command[0]}` is missing: install it and call this again")
+    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, user=user, cwd="/")
+    if done.returncode:
+        raise Failure(f"{' '.join(map(str, command))} ended with {done.returncode}:\n{done.stdout}")
+
+
+def install_conda(folder: Path, *packages: str) -> None:
+    call("micromamba", "create", "-y", "-q", "-p", folder / "conda", "--override-channels", "-c", "conda-forge", *packages)
+    (folder / "bin").symlink_to("conda/bin")
+
+
+def listens(port: int) -> bool:
+    with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), timeout=5):
+        return True
+    return False
+
+
+def reserved_port() -> int:
+    """A port that no test gets while this process, or the server that it becomes, lives. tests/src/ports.rs has the rule."""
+    for port in range(18_000, 27_000, 50):
+        with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as claim:
+            claim.bind(("127.0.0.1", port))
+            socket.create_server(("127.0.0.1", port)).close()
+            os.set_inheritable(claim.detach(), True)
+            return port
+    raise Failure("all ports from 18000 to 27000 on loopback are taken")

@@ -1,0 +1,84 @@
+//! ClickHouse, the queues and the gRPC API: the cases in `tests/scenarios`, and the SDK's conformance suite for each broker.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use conveyor_connectors::conformance::check_queue;
+use conveyor_tests::{binary, python, workspace};
+use serde_json::{Value, json};
+
+fn python() -> Command {
+    let requirements = include_str!("../../scenarios/requirements.txt").trim().replace('\n', " ");
+    let mut command = Command::new(python::with(&requirements).expect("Python"));
+    command.arg("-B").current_dir(workspace::root().join("tests/scenarios"));
+    command
+}
+
+fn pytest(selection: &[&str]) {
+    let mut command = python();
+    command.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]).args(selection);
+    let output = command
+        .env("CONVEYORCTL", binary::conveyorctl().expect("the program"))
+        .output()
+        .expect("pytest runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+}
+
+#[test]
+fn kills_and_outages() {
+    pytest(&["test_kills.py"]);
+}
+
+#[test]
+fn queues() {
+    pytest(&["test_queues.py"]);
+}
+
+#[test]
+fn clickhouse_examples_and_grpc() {
+    pytest(&["--ignore=test_kills.py", "--ignore=test_queues.py"]);
+}
+
+async fn conforms(kind: &str) {
+    let mut broker = python()
+        .args(["brokers.py", kind])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("Python runs");
+    let line = BufReader::new(broker.stdout.take().expect("a pipe"))
+        .lines()
+        .next()
+        .expect("the broker starts")
+        .expect("text");
+    let (connector, mut source, mut sink): (String, Value, Value) =
+        serde_json::from_str(&line).expect("settings");
+    let lease = Duration::from_secs(4);
+    if let Some(setting) = source.get_mut("lease") {
+        *setting = json!(lease.as_millis());
+    }
+    let key = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&key, "testing").expect("it is writable");
+    for name in ["accessKeyId", "secretAccessKey"].into_iter().filter(|_| connector == "sqs") {
+        source[name] = json!({"secret": {"file": key.path()}});
+        sink[name] = source[name].clone();
+    }
+    let mut orders = broker.stdin.take().expect("a pipe");
+    let disconnect = move || writeln!(orders).expect("the broker runs");
+    check_queue(&conveyor_connectors::registry(), &connector, (source, sink), lease, disconnect).await;
+    assert!(broker.wait().expect("it ends").success());
+}
+
+#[test]
+fn each_queue_conforms() {
+    let runtime = &tokio::runtime::Runtime::new().unwrap();
+    std::thread::scope(|scope| {
+        for kind in ["nats-workqueue", "rabbitmq-quorum", "sqs-moto", "sqs-fifo"] {
+            std::thread::Builder::new()
+                .name(kind.to_owned())
+                .spawn_scoped(scope, move || runtime.block_on(conforms(kind)))
+                .unwrap();
+        }
+    });
+}

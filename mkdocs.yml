@@ -103,6 +103,7 @@ nav:
       - limits.md
       - rest.md
       - graphql.md
+      - grpc.md
       - flight.md
       - storage.md
       - compatibility.md

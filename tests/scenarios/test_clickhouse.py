@@ -96,6 +96,8 @@ VALUES = [
     ("Nullable(Int8)", "float64", 3.0, "3", [3.5]),
     ("Decimal(5, 1)", "decimal(10, 2)", 1.2, "1.2", [1.26, 10000]),
     ("UInt128", "string", "1" * 38, "1" * 38, ["-1"]),
+    ("UInt256", "string", "1" * 70, "1" * 70, ["-1", "1.5"]),
+    ("Decimal(50, 2)", "string", "1.50", "1.5", ["1.255", "x"]),
     ("DateTime('Asia/Tokyo')", "timestamp", "2026-01-01T01:00:00+01:00", "2026-01-01 09:00:00", ["1960-01-01T00:00:00Z", "2026-01-01T00:00:00.5Z"]),
     ("DateTime64(2, 'UTC')", "string", "1969-12-31T23:59:58.77Z", "1969-12-31 23:59:58.77", ["2026-01-01T00:00:00.001Z", "9999-01-01T00:00:00Z"]),
     ("DateTime64(9, 'UTC')", "timestamp", "2026-01-01T00:00:00.000001Z", "2026-01-01 00:00:00.000001000", ["2290-01-01T00:00:00Z"]),
@@ -106,7 +108,7 @@ VALUES = [
     ("UUID", "string", UUID, UUID, [UUID[:-1] + "z"]),
     ("IPv4", "string", "1.2.3.4", "1.2.3.4", ["1.2.3"]),
     ("IPv6", "string", "2001:db8::1234:1", "2001:db8::1234:1", ["x"]),
-    ("JSON", "string", '{"a":1}', '{"a":1}', ["[1]"]),
+    ("JSON", "string", '{"a":1}', '{"a":1}', ["[1]", '{"a":1,"a":2}']),
     ("Array(LowCardinality(String))", "list<string>", ["a"], "['a']", [["a", None], None]),
     ("Map(String, UInt8)", "map<string, int64>", {"a": 1}, "{'a':1}", [{"a": 256}]),
     ("Tuple(b UInt8, a Nullable(String))", "struct<a: string, b: int64>", {"a": None, "b": 1}, "(1,NULL)", [{"a": "", "b": -1}]),
@@ -125,6 +127,21 @@ def test_values_arrive_exactly_or_are_dead_letters(ch, job, other):
     other.define(ch.at(), ch.at(table="again")).run()
     for table in "t", "again":
         assert ch(f"SELECT * APPLY toString FROM {table}") == [[case[3] for case in VALUES]]
+
+
+def test_the_server_finds_rows_that_break_its_rules(ch, job):
+    columns = "n Int64 DEFAULT 7, e Enum8('a' = 1, 'b' = 2) DEFAULT 'b', x Nested(a Int8, b Int8), m MATERIALIZED 1"
+    ch(f"CREATE TABLE t ({columns}, CONSTRAINT c CHECK n <> 3, CONSTRAINT d CHECK m > 0) ENGINE = MergeTree ORDER BY n {WINDOW} = 10")
+    job.add({"n": 1, "e": "a", "x.a": [1], "x.b": [1]} | change for change in [{}, {"n": 3}, {"x.a": [1, 2]}, {"e": None}, {"n": None}])
+    job.define(sink=ch.at(nullAsDefault=True)).run()
+    assert (ch.numbers(), len(job.dead_letters())) == ([1, 7], 3)
+
+
+def test_a_table_is_read_with_all_columns_but_the_engines(ch, job):
+    ch("CREATE TABLE t (n Int8, _version UInt8, _deleted UInt8, m MATERIALIZED 4, e Int8 EPHEMERAL) ENGINE = ReplacingMergeTree(_version) ORDER BY n")
+    ch("INSERT INTO t VALUES (1, 2, 1)")
+    job.define(ch.at()).run()
+    assert job.rows() == [{"n": 1, "_deleted": 1, "m": 4}]
 
 
 def test_lost_tables_and_checkpoints_are_noticed(ch, job, other):

@@ -42,6 +42,10 @@ def test_a_late_commit_wins_and_a_deleted_row_stays_deleted(pg, ch, job):
     pg.execute("INSERT INTO t VALUES (4, 4); TRUNCATE t; INSERT INTO t VALUES (2, 5)")
     job.run()
     assert ch.numbers("t FINAL") == [5]
+    pg.execute("DELETE FROM t")
+    job.fails("rows from before", "run", "--reset")
+    ch("TRUNCATE TABLE t")
+    job.run()
 
 
 STATEMENTS = [
@@ -74,5 +78,7 @@ def test_a_schema_follows_random_changes_and_migrations(pg, ch, job):
             theirs = pg.execute(f"SELECT * FROM {table} ORDER BY 1")
             names = ", ".join(column.name for column in theirs.description)
             assert ch(f"SELECT {names} FROM {table} {'FINAL' * (table != 'log')} ORDER BY 1") == [list(row) for row in theirs], turn
+    pg.execute("ALTER TABLE log ALTER n TYPE uuid USING gen_random_uuid()")
+    job.run()
     job.run("verify")
     job.fails("rows from before", "run", "--reset")

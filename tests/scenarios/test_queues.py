@@ -1,6 +1,7 @@
 """What the conformance suite does not cover: formats, logins, and the traps of each broker."""
 
 import json
+import socket
 import time
 
 import pytest
@@ -102,11 +103,36 @@ def test_latest_is_saved_and_other_subjects_may_expire(server, job):
 def test_a_consumer_that_is_gone_or_drops_messages_is_refused(server, job):
     queue = Nats(server("nats"))
     queue.publish(numbered(0, 5))
-    job.define(queue.source(consumer="c")).run()
+    job.define(queue.source(consumer="c", subjects=[queue.name])).run()
+    job.define(queue.source(consumer="c")).fails("other filters")
     queue.api("CONSUMER.DELETE", suffix=".c")
     job.fails("nats-data-loss")
     queue.api("CONSUMER.CREATE", {"stream_name": queue.name, "config": {"durable_name": "c", "ack_policy": "explicit", "max_deliver": 3}}, ".c")
     job.fails("MaxDeliver")
+
+
+def test_a_message_that_the_client_cannot_parse_loses_no_other(server, job, other):
+    queue = Nats(server("nats"))
+    queue.publish(numbered(0, 5))
+    with socket.create_connection(("127.0.0.1", queue.port)) as raw:
+        raw.sendall(b'CONNECT {"headers":true}\r\nHPUB %b 18 20\r\nNATS/1.0\r\na: \xfc\r\n\r\n{}\r\n' % queue.name.encode())
+        until(lambda: queue.count() == 6)
+    queue.publish(numbered(5, 10))
+    job.define(queue.source()).run()
+    assert (job.numbers(), len(job.dead_letters())) == (list(range(10)), 1)
+    other.define(queue.source(consumer="c", lease="1s")).fails("message 6")
+    queue = RabbitMq(server("rabbitmq"), queue_type="quorum", delivery_limit=2)
+    queue.publish(numbered(0, 5), correlation_id=b"\xff")
+    other.define(queue.source()).fails("not UTF-8", "run", "--accept-state-loss")
+    until(lambda: queue.count() == 5, 30)
+
+
+def test_the_watermark_waits_for_the_messages_of_a_dead_run(job):
+    queue = Sqs(MockSqs())
+    queue.publish([{"n": n, "at": f"2026-01-01T00:0{n}:00Z"} for n in range(9)])
+    queue.call("ReceiveMessage", MaxNumberOfMessages=3, VisibilityTimeout=3)
+    job.define(queue.source({"n": "int64", "at": "timestamp"}, lease="3s") | {"eventTime": {"column": "at"}}).run()
+    assert [row["n"] for row in job.rows()] == list(range(9))
 
 
 def test_a_key_without_a_stream_is_a_dead_letter(server, job):

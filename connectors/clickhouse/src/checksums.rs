@@ -140,6 +140,9 @@ fn texts(column: &ArrayRef, original: &str, is_normalized: bool) -> Result<Vec<O
     let text = |row: usize| {
         Ok(match column.data_type() {
             DataType::Boolean => if column.as_boolean().value(row) { "t" } else { "f" }.to_owned(),
+            DataType::UInt8 if original == "boolean" => {
+                plain.value(row).to_string().replace('0', "f").replace('1', "t")
+            }
             DataType::Float32 => float(column.as_primitive::<Float32Type>().value(row), 6),
             DataType::Float64 => float(column.as_primitive::<Float64Type>().value(row), 15),
             DataType::Binary => match column.as_binary::<i32>().value(row) {

@@ -92,6 +92,24 @@ impl Client {
         self.http.post(self.url.clone()).query(settings)
     }
 
+    /// A query that can read these rows as the table `conveyor_rows`.
+    pub(crate) fn post_with(
+        &self,
+        query: &str,
+        structure: &str,
+        rows: &RecordBatch,
+    ) -> Result<RequestBuilder> {
+        let boundary = uuid::Uuid::new_v4();
+        let part = format!("--{boundary}\r\nContent-Disposition: form-data; name=");
+        let head =
+            format!("{part}\"query\"\r\n\r\n{query}\r\n{part}\"conveyor_rows\"; filename=\"rows\"\r\n\r\n");
+        let mut body = with_rows(head.into(), rows)?;
+        body.extend(format!("\r\n--{boundary}--\r\n").bytes());
+        let request =
+            self.post(&[("conveyor_rows_format", "ArrowStream"), ("conveyor_rows_structure", structure)]);
+        Ok(request.header("content-type", format!("multipart/form-data; boundary={boundary}")).body(body))
+    }
+
     pub(crate) async fn send(&self, request: RequestBuilder) -> Result<Response> {
         let Server { user, password, tls, .. } = &self.server;
         let request = match password.as_ref().map(secret_text).transpose()? {
@@ -118,7 +136,7 @@ impl Client {
         Err(exception(&text).unwrap_or_else(other).in_split(self.url.authority()))
     }
 
-    async fn text(&self, request: RequestBuilder) -> Result<String> {
+    pub(crate) async fn text(&self, request: RequestBuilder) -> Result<String> {
         let response = self.send(request.query(&[("wait_end_of_query", "1")])).await?;
         response.text().await.map_err(|error| unavailable(error.without_url()))
     }

@@ -21,6 +21,7 @@ const SECONDS: RangeInclusive<i64> = -2_208_988_800..=10_413_791_999;
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Misfit {
     Null,
+    NullWithoutDefault,
     Value,
 }
 
@@ -33,16 +34,17 @@ pub(crate) fn fit(column: &ArrayRef, to: &Type) -> Option<Fitted> {
         return values(column, inner);
     }
     let (mut fitted, mut misfits) = values(column, to)?;
-    misfits.extend(nulls(column).into_iter().map(|row| (row, Misfit::Null)));
-    // The server parses the empty text of a null before it applies the default.
+    let with = |why| nulls(column).into_iter().map(move |row| (row, why));
+    // The server parses the empty text of a null before it would apply the default. A delete needs some value.
     let zero = match to {
         Type::Uuid => "00000000-0000-0000-0000-000000000000",
         Type::Ipv4 => "0.0.0.0",
         Type::Ipv6 => "::",
         Type::Json => "{}",
         Type::Enum(labels) => labels.first()?,
-        _ => return Some((fitted, misfits)),
+        _ => return Some((fitted, misfits.into_iter().chain(with(Misfit::Null)).collect())),
     };
+    misfits.extend(with(Misfit::NullWithoutDefault));
     if fitted.null_count() > 0 {
         fitted = Arc::new(StringArray::from_iter_values(
             fitted.as_string::<i32>().iter().map(|text| text.unwrap_or(zero)),

@@ -11,7 +11,7 @@ use conveyor_connector_sdk::typed::TypedLookup;
 use conveyor_model::lookup::{KeyedTable, LookupRequest};
 use conveyor_model::{Error, Result};
 
-use crate::client::{broken, with_rows};
+use crate::client::broken;
 use crate::codes;
 use crate::fit::fit;
 use crate::relation::{Converter, Relation, Selected, column};
@@ -120,20 +120,10 @@ impl KeyedTable for Reader {
         let keys = RecordBatch::try_from_iter(columns)
             .and_then(|all| filter_record_batch(&all, &BooleanArray::from(possible)))
             .map_err(broken)?;
-        let (boundary, client) = (uuid::Uuid::new_v4(), &self.relation.client);
-        let part = format!("--{boundary}\r\nContent-Disposition: form-data; name=");
         let query =
-            format!("{} WHERE ({}) IN conveyor_keys", self.select, list(self.keys.iter().map(column)));
-        let head =
-            format!("{part}\"query\"\r\n\r\n{query}\r\n{part}\"conveyor_keys\"; filename=\"keys\"\r\n\r\n");
-        let mut body = with_rows(head.into(), &keys)?;
-        body.extend(format!("\r\n--{boundary}--\r\n").bytes());
-        let request = client.post(&[
-            ("conveyor_keys_format", "ArrowStream"),
-            ("conveyor_keys_structure", &structure.join(", ")),
-        ]);
-        let request =
-            request.header("content-type", format!("multipart/form-data; boundary={boundary}")).body(body);
+            format!("{} WHERE ({}) IN conveyor_rows", self.select, list(self.keys.iter().map(column)));
+        let client = &self.relation.client;
+        let request = client.post_with(&query, &structure.join(", "), &keys)?;
         self.collect(Batches::of_request(client, request).await?).await
     }
 

@@ -47,7 +47,7 @@ impl Selected {
             return Ok(Vec::new());
         }
         let names = list(words.into_iter().filter(|word| !word.is_empty()).map(literal));
-        let found = client.rows::<(String,)>(&format!("SELECT DISTINCT name FROM system.tables WHERE engine LIKE '%ReplacingMergeTree' AND name IN ({names})")).await?;
+        let found = client.rows::<(String,)>(&format!("SELECT DISTINCT name FROM system.tables WHERE engine LIKE '%ReplacingMergeTree' AND name IN ({names}) AND (database = currentDatabase() OR database IN ({names}))")).await?;
         Ok(found.iter().map(|(name,)| format!("`{name}` keeps replaced and deleted rows until they are merged: write `FINAL` after its name")).collect())
     }
 }
@@ -76,8 +76,19 @@ impl Relation {
 
     pub(crate) async fn of_table(client: Client, name: &TableName) -> Result<Self> {
         let table = Table::describe(&client, name).await?;
-        let query = match table.as_ref().filter(|table| table.replaces()) {
-            Some(_) => format!("SELECT * EXCEPT ({VERSION}, {DELETED}) FROM {name} FINAL"),
+        let query = match &table {
+            Some(table) => {
+                let is_internal = |name: &str| {
+                    table.replaces() && [VERSION, DELETED].contains(&name) && table.engine().1.contains(&name)
+                };
+                let columns =
+                    table.columns.iter().filter(|column| column.is_readable && !is_internal(&column.name));
+                format!(
+                    "SELECT {} FROM {name}{}",
+                    list(columns.map(|column| quoted(&column.name))),
+                    if table.replaces() { " FINAL" } else { "" }
+                )
+            }
             None => format!("SELECT * FROM {name}"),
         };
         let relation = Self::new(client, &query).await?;

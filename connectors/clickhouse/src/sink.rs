@@ -4,6 +4,7 @@ mod changes;
 mod committer;
 mod config;
 mod ddl;
+mod dry_run;
 mod layout;
 mod ledger;
 mod window;

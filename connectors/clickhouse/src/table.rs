@@ -20,6 +20,7 @@ pub(crate) struct Column {
     pub(crate) kind: String,
     pub(crate) comment: String,
     pub(crate) is_computed: bool,
+    pub(crate) is_readable: bool,
     is_in_partition_key: bool,
 }
 
@@ -44,7 +45,7 @@ impl Table {
             name.condition("name")
         );
         let columns = format!(
-            "SELECT name, type, comment, toBool(default_kind IN ('MATERIALIZED', 'ALIAS')), toBool(is_in_partition_key) FROM system.columns WHERE {} ORDER BY position",
+            "SELECT name, type, comment, toBool(default_kind IN ('MATERIALIZED', 'ALIAS')), toBool(default_kind != 'EPHEMERAL'), toBool(is_in_partition_key) FROM system.columns WHERE {} ORDER BY position",
             name.condition("table")
         );
         let Some(table) = client.rows::<Self>(&table).await?.pop() else { return Ok(None) };
@@ -70,6 +71,17 @@ impl Table {
         unquoted(words.windows(3).find(|words| words[0] == name)?[2].trim_end_matches(',')).parse().ok()
     }
 
+    /// The conditions of its `CHECK` constraints.
+    pub(crate) fn checks(&self) -> Vec<String> {
+        let elements =
+            split(&self.statement, ' ').into_iter().find(|word| word.starts_with('(')).map(|all| call(all).1);
+        let condition = |element| match &split(element, ' ')[..] {
+            ["CONSTRAINT", _, "CHECK", words @ ..] => Some(words.join(" ")),
+            _ => None,
+        };
+        elements.into_iter().flatten().filter_map(condition).collect()
+    }
+
     pub(crate) fn key(&self) -> Vec<String> {
         let bare = self.sorting_key.strip_prefix('(').and_then(|key| key.strip_suffix(')'));
         split(bare.unwrap_or(&self.sorting_key), ',').into_iter().map(unquoted).collect()
@@ -88,6 +100,8 @@ impl Table {
             return self.replaces().then(|| "it replaces rows, and these have no key".to_owned());
         } else if !self.replaces() || !has_versions {
             format!("its engine is not `ReplacingMergeTree({VERSION}, {DELETED})`")
+        } else if deletes && self.checks().iter().any(|condition| !condition.contains(DELETED)) {
+            format!("a delete has only its key, so each constraint must begin with `CHECK {DELETED} OR`")
         } else if BTreeSet::from_iter(&self.key()) != BTreeSet::from_iter(key) {
             format!("it is ordered by `{}`, and the key is `{}`", self.sorting_key, key.join(", "))
         } else {

@@ -1,6 +1,8 @@
 //! A place in a stream, and the checks that nothing after it is lost.
 
 use arrow::compute::kernels::cast_utils::string_to_timestamp_nanos;
+use async_nats::HeaderName;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use conveyor_model::{Error, Result};
 use serde_json::{Value, json};
 
@@ -28,6 +30,21 @@ impl Place {
 pub(crate) struct Stream {
     name: String,
     pub(crate) info: Value,
+}
+
+/// A message with headers at which the client drops its connection.
+pub(crate) struct Unreadable {
+    pub(crate) place: Place,
+    pub(crate) subject: String,
+    pub(crate) body: bytes::Bytes,
+}
+
+/// The subjects in a consumer's settings, sorted.
+pub(crate) fn filters(config: &Value) -> Vec<&str> {
+    let all = config["filter_subjects"].as_array().into_iter().flatten().chain([&config["filter_subject"]]);
+    let mut all: Vec<_> = all.filter_map(Value::as_str).collect();
+    all.sort_unstable();
+    all
 }
 
 pub(crate) fn number(value: &Value) -> u64 {
@@ -80,6 +97,61 @@ impl Stream {
             Some(time) => time == place.time_ns,
             None => place.sequence <= self.end() && (!is_new || place.sequence == 0),
         })
+    }
+
+    /// The next message with this subject, if it cannot be pulled.
+    pub(crate) async fn unreadable_after(
+        &self,
+        connection: &Connection,
+        sequence: u64,
+        subject: &str,
+    ) -> Result<Option<Unreadable>> {
+        let request = json!({"seq": sequence + 1, "next_by_subj": subject});
+        let found =
+            &connection.request(format!("STREAM.MSG.GET.{}", self.name), request).await?.unwrap_or_default()
+                ["message"];
+        let bytes = |name: &str| {
+            BASE64_STANDARD
+                .decode(found[name].as_str().unwrap_or_default())
+                .map_err(crate::server::unavailable)
+        };
+        let is_header = |line: &str| {
+            line.is_empty()
+                || line.starts_with([' ', '\t'])
+                || line.split_once(':').is_some_and(|(name, _)| name.parse::<HeaderName>().is_ok())
+        };
+        if String::from_utf8(bytes("hdrs")?).is_ok_and(|all| {
+            all.is_empty() || all.starts_with("NATS/1.0") && all.lines().skip(1).all(is_header)
+        }) {
+            return Ok(None);
+        }
+        let place = Place { sequence: number(&found["seq"]), time_ns: time_ns(&found["time"]) };
+        Ok(Some(Unreadable {
+            place,
+            subject: found["subject"].as_str().unwrap_or_default().to_owned(),
+            body: bytes("data")?.into(),
+        }))
+    }
+
+    /// Fails if a durable consumer is stuck at such a message. Without its delivery, it cannot be acknowledged.
+    pub(crate) async fn check_readable(
+        &self,
+        connection: &Connection,
+        consumer: &Value,
+        last: Option<Place>,
+    ) -> Result<()> {
+        let after = number(&consumer["ack_floor"]["stream_seq"]).max(last.map_or(0, |place| place.sequence));
+        let subjects = Some(filters(&consumer["config"])).filter(|all| !all.is_empty()).unwrap_or(vec![">"]);
+        for subject in subjects.into_iter().filter(|_| number(&consumer["num_ack_pending"]) > 0) {
+            if let Some(Unreadable { place: Place { sequence, .. }, .. }) =
+                self.unreadable_after(connection, after, subject).await?
+            {
+                return Err(refused(format!("the headers of message {sequence} are not valid")).help(
+                    format!("save it, and remove it with `nats stream rmm {} {sequence}`", self.name),
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Fails if the messages that follow a sequence have expired.

@@ -138,8 +138,8 @@ impl Connection {
         };
         tokio::select! {
             biased;
-            why = why => Err(if why.to_lowercase().contains("permissions violation") { refused(why) } else { unavailable(why) }),
             done = work => done,
+            why = why => Err(if why.to_lowercase().contains("permissions violation") { refused(why) } else { unavailable(why) }),
         }
     }
 

@@ -17,10 +17,11 @@ use conveyor_model::source::Survival;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
-use crate::position::{Place, Stream, number};
+use crate::position::{Place, Stream, filters, number};
 use crate::pull::{Pulls, numbers};
 use crate::server::{Connection, Server, is_subject, refused, unavailable};
 
+const CREATED: &str = "Created by Conveyor";
 /// The server deletes a temporary consumer that has not been asked for this long.
 const INACTIVE: Duration = Duration::from_secs(300);
 
@@ -94,16 +95,16 @@ impl Config {
             return Ok((stream, None));
         };
         let config = &info["config"];
-        let filters =
-            config["filter_subjects"].as_array().into_iter().flatten().chain([&config["filter_subject"]]);
-        let mut filters: Vec<_> = filters.filter_map(Value::as_str).collect();
-        filters.sort_unstable();
         let faults = [
             (number(&config["max_deliver"]) > 0, "has a `MaxDeliver`, so restarts would drop messages"),
             (config["ack_policy"] != "explicit", "does not acknowledge explicitly"),
             (config["deliver_subject"].is_string(), "is a push consumer"),
             (config["headers_only"] == true, "delivers no bodies"),
-            (!self.subjects.is_empty() && filters != self.subjects, "has other filters than `subjects`"),
+            (
+                (!self.subjects.is_empty() || config["description"] == CREATED)
+                    && filters(config) != self.subjects,
+                "has other filters than `subjects`",
+            ),
         ];
         match faults.into_iter().find(|(applies, _)| *applies) {
             Some((_, why)) => Err(refused(format!("the consumer `{name}` {why}"))
@@ -135,7 +136,7 @@ impl Config {
                 "inactive_threshold": INACTIVE.as_nanos() as u64, "mem_storage": true, "num_replicas": 1,
             }),
             None => json!({
-                "durable_name": self.consumer, "ack_policy": "explicit", "ack_wait": self.lease.as_nanos() as u64, "max_ack_pending": -1,
+                "description": CREATED, "durable_name": self.consumer, "ack_policy": "explicit", "ack_wait": self.lease.as_nanos() as u64, "max_ack_pending": -1,
                 "deliver_policy": if self.start == Beginning::Latest { "new" } else { "all" },
             }),
         };
@@ -197,10 +198,28 @@ impl Subscription for Config {
     async fn connect(&self, start: Start) -> Result<Receiver> {
         let connection = self.server.connect().await?;
         let (stream, existing) = self.inspect(&connection).await?;
-        let after = match self.consumer {
+        let mut after = match self.consumer {
             Some(_) => None,
             None => Some(self.resume(&connection, &stream, start.after.map(Place::of_id)).await?),
         };
+        let mut first = after
+            .map(Place::id)
+            .filter(|id| Some(*id) != start.after)
+            .map(|id| Message::new(Some(id), None, Vec::new()));
+        if let Some(place) = &mut after
+            && let Some(odd) = stream.unreadable_after(&connection, place.sequence, ">").await?
+        {
+            *place = odd.place;
+            let (body, attributes) = (
+                selects(&self.subjects, &odd.subject).then_some(odd.body),
+                vec![None; self.messages.attributes().len()],
+            );
+            first.insert(Message::new(Some(place.id()), body, attributes)).fault =
+                Some("the message's headers are not valid");
+        }
+        if let Some(info) = &existing {
+            stream.check_readable(&connection, info, start.after.map(Place::of_id)).await?;
+        }
         let is_intact =
             existing.as_ref().is_some_and(|info| number(&info["delivered"]["stream_seq"]) <= stream.end());
         if self.consumer.is_some() && start.after.is_some() && !is_intact {
@@ -221,9 +240,8 @@ impl Subscription for Config {
                 info["config"].clone(),
             )
             .await?,
-            unsaved: after.map(Place::id).filter(|id| Some(*id) != start.after),
+            first,
             read: after.map(|place| (place.sequence, 0)),
-            delay: (number(&info["num_ack_pending"]) > 0).then_some(lease + Duration::from_millis(250)),
         };
         Ok(Receiver {
             connection,
@@ -254,12 +272,14 @@ pub(crate) struct Receiver {
 
 struct State {
     pulls: Pulls,
-    /// The place at which reading begins, until it is passed on.
-    unsaved: Option<u128>,
+    /// The place at which reading begins, or a message there that cannot be pulled.
+    first: Option<Message>,
     /// By position: the last sequence, and the number of deliveries.
     read: Option<(u64, u64)>,
-    /// Until the leases of an earlier connection have ended. Newer messages would overtake theirs.
-    delay: Option<Duration>,
+}
+
+fn selects(patterns: &[String], subject: &str) -> bool {
+    patterns.is_empty() || patterns.iter().any(|pattern| matches(pattern, subject))
 }
 
 fn matches(pattern: &str, subject: &str) -> bool {
@@ -289,8 +309,7 @@ impl Receiver {
             _ => None,
         });
         let attributes = attributes.collect();
-        let is_wanted =
-            self.subjects.is_empty() || self.subjects.iter().any(|pattern| matches(pattern, &from.subject));
+        let is_wanted = selects(&self.subjects, &from.subject);
         Message::new(Some(place.id()), is_wanted.then_some(from.payload), attributes)
     }
 
@@ -319,19 +338,11 @@ impl Consumer for Receiver {
 
     async fn receive(&self, max: usize) -> Result<Option<Vec<(Message, Subject)>>> {
         let state = &mut *self.state.lock().await;
-        if let Some(id) = state.unsaved.take() {
-            return Ok(Some(vec![(Message::new(Some(id), None, Vec::new()), Subject::from_static(""))]));
+        if let Some(first) = state.first.take() {
+            return Ok(Some(vec![(first, Subject::from_static(""))]));
         }
         if state.read.is_some_and(|(sequence, _)| sequence >= self.end) {
             return Ok(None);
-        }
-        if let Some(delay) = state.delay.take() {
-            tracing::info!(
-                consumer = self.consumer,
-                ?delay,
-                "waiting for the messages that an earlier connection holds"
-            );
-            tokio::time::sleep(delay).await;
         }
         let pulled = self.connection.guard(state.pulls.next(&self.connection, max)).await?;
         let mut gap =

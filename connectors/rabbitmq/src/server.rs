@@ -124,8 +124,12 @@ pub(crate) fn failure(error: lapin::Error) -> Error {
         404 if why.contains("no queue") || why.contains("no exchange") => "declare it, or correct its name",
         406 if why.contains("message size") => "set `maxMessageBytes` to the server's limit",
         406 if !why.contains("timed out") => "check the type of the queue: streams cannot be read",
+        // Each retry would count as a delivery of all prefetched messages.
+        0 if matches!(error.kind(), ErrorKind::ParsingError(_)) => {
+            "a message probably has an id, key or header name that is not UTF-8: move it out of the queue before you start again"
+        }
         0 if why.contains("certificate") => "check `tls`",
         _ => return unavailable(&why),
     };
-    Error::bad_input(codes::RABBITMQ_REFUSED, "RabbitMQ refused a request").because(why).help(help)
+    Error::bad_input(codes::RABBITMQ_REFUSED, "RabbitMQ cannot be used").because(why).help(help)
 }

@@ -20,6 +20,8 @@ use tokio::sync::Mutex;
 use crate::prefetch::{Deliveries, consume};
 use crate::server::{Server, in_time, inspect};
 
+/// The end of the year 9999.
+const LAST_SECOND: u64 = 253_402_300_799;
 const WAIT: Duration = Duration::from_millis(100);
 
 /// Reads a RabbitMQ queue, and acknowledges each message after its checkpoint. A job ends when the queue is empty.
@@ -146,6 +148,9 @@ impl Receiver {
         let mut message = Message::new(id, Some(data.into()), attributes.collect());
         message.fault = (self.unique_ids && id.is_none())
             .then_some("the message has no `message-id`, which `uniqueIds` requires");
+        if self.attributes.contains(&Attribute::Timestamp) && *properties.timestamp() > Some(LAST_SECOND) {
+            message.fault = Some("the message's timestamp is not in seconds");
+        }
         message
     }
 }

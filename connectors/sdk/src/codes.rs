@@ -10,7 +10,7 @@ pub(crate) const OAUTH_REFUSED: &str = "oauth-refused";
 pub(crate) const OAUTH_UNAVAILABLE: &str = "oauth-unavailable";
 /// The sink cannot write to standard output. Keep the pipe open, or write to a file. (failed)
 pub(crate) const OUTPUT_CLOSED: &str = "output-closed";
-/// The row cannot be a message of this queue, or a message lacks its id. (row)
+/// The row cannot be a message of this queue, or a message's id, time or headers cannot be used. (row)
 pub(crate) const QUEUE_MESSAGE: &str = "queue-message";
 /// A queue source needs state that the cluster's older processes cannot read. Finish the upgrade. (input)
 pub(crate) const QUEUE_UPGRADE: &str = "queue-upgrade";

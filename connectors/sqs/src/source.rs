@@ -19,6 +19,9 @@ use serde_json::Value;
 
 use crate::access::{Access, number};
 
+/// A drain waits for the last poll, which would otherwise hide messages from the next start.
+const WAIT_SECONDS: u64 = 3;
+
 /// Reads an Amazon SQS queue, and deletes each message after its checkpoint. A job ends when the queue is empty.
 #[derive(Settings)]
 #[setting(connector = "sqs", validate = Self::validate)]
@@ -95,7 +98,7 @@ impl Subscription for Config {
             attributes: self.messages.attributes(),
             lease: self.lease,
             unwrap_sns: self.unwrap_sns,
-            wait_seconds: if start.mode == Mode::Job { 1 } else { 20 },
+            wait_seconds: if start.mode == Mode::Job { 1 } else { WAIT_SECONDS },
             requests: AtomicUsize::new(1),
         })
     }

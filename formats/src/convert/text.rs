@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, StringViewArray, make_array};
-use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Decimal128Type, DecimalType, FieldRef};
+use arrow::array::{Array, ArrayRef, AsArray, Decimal256Array, StringViewArray, make_array};
+use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Decimal128Type, DecimalType, FieldRef, i256};
 use arrow::error::ArrowError;
 use conveyor_model::Result;
 
@@ -17,6 +17,11 @@ use crate::text::number::{NumberError, scaled};
 /// # Errors
 /// If text cannot be converted to the type.
 pub fn typed(texts: &StringViewArray, data_type: &DataType) -> Result<ArrayRef> {
+    if let DataType::Decimal256(digits, scale) = data_type {
+        let values =
+            Decimal256Array::from_iter(texts.iter().map(|text| wide_decimal(text?.trim(), *digits, *scale)));
+        return Ok(Arc::new(values.with_data_type(data_type.clone())));
+    }
     let kind = Kind::of(data_type);
     let options = CsvOptions::default();
     let mut column = Column::new(data_type);
@@ -27,6 +32,16 @@ pub fn typed(texts: &StringViewArray, data_type: &DataType) -> Result<ArrayRef> 
         }
     }
     column.finish()
+}
+
+/// A number in plain digits, scaled.
+fn wide_decimal(text: &str, digits: u8, scale: i8) -> Option<i256> {
+    let ((whole, fraction), scale) =
+        (text.split_once('.').unwrap_or((text, "")), usize::try_from(scale).ok()?);
+    let scaled = format!("{whole}{:0<scale$}", fraction.trim_end_matches('0'));
+    let fits = scaled.len() == whole.len() + scale
+        && scaled.trim_start_matches(['-', '+', '0']).len() <= digits.into();
+    (fits && is_number(text)).then(|| scaled.parse().ok())?
 }
 
 /// The type with text in the place of numbers.

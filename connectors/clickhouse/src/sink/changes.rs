@@ -33,7 +33,7 @@ pub(super) fn actions(rows: &RecordBatch, layout: &Layout, is_ordered: bool) -> 
         Ok(match (change.unwrap_or_default(), unchanged) {
             ("update" | "delete", _) if layout.key.is_empty() => {
                 return Err(unfit(&layout.table, "a row was updated or deleted, and the table has no key")
-                    .help("run once with the table in the source's `exclude`; to copy it, give it a primary key and drop its copy"));
+                    .help("run once with the table in the source's `exclude`; to copy it, give it a primary key that is not deferrable, and drop its copy"));
             }
             ("insert" | "update", Some(names)) if names.iter().any(|name| layout.has(name)) => {
                 Action::Refuse(

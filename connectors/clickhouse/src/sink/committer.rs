@@ -186,10 +186,8 @@ impl Publisher {
             Table::describe(&self.client, name).await?,
             layout.source.clone().filter(|_| self.config.has_many()),
         );
-        let (known, follows) = (
-            self.state.tables.remove(&name.to_string()),
-            source.is_some() && self.config.create && !is_replay,
-        );
+        let is_copy = self.config.mode == WriteMode::Changes && self.config.create && !is_replay;
+        let (known, follows) = (self.state.tables.remove(&name.to_string()), source.is_some() && is_copy);
         match (&found, &known) {
             (_, Some(Some(other))) if Some(other) != source.as_ref() => {
                 return Err(unfit(name, format!("it is the copy of `{other}`"))
@@ -198,7 +196,7 @@ impl Publisher {
             (None, Some(_)) if !layout.truncates => {
                 return Err(unfit(name, "it was dropped or renamed, and would lack its earlier rows").help("restore it, or create it yourself to continue with new rows; `--reset` then writes all rows again"));
             }
-            (Some(_), None) if follows && !ddl::is_empty(&self.client, name).await? => {
+            (Some(_), None) if is_copy && !ddl::is_empty(&self.client, name).await? => {
                 return Err(unfit(name, "it has rows from before this copy began")
                     .help("truncate or drop it; to keep them, set `create: false`"));
             }

@@ -20,13 +20,13 @@ pub(crate) struct Config {
     /// `upsert` replaces the row with the same key. `changes` also deletes and truncates, as `_change` says.
     #[setting(default = "append")]
     pub(super) mode: WriteMode,
-    /// The sorting key of a created table, and the key of `upsert` and `changes`. By default the table's sorting key.
+    /// The sorting key of a created table, and the key of `upsert` and `changes`. For `upsert`, by default the table's sorting key.
     #[setting(default)]
     pub(super) key: Vec<String>,
     /// Creates missing databases and tables. With `{_table}`, also alters tables as those of the source are altered.
     #[setting(default = true, operational)]
     pub(super) create: bool,
-    /// Writes a default where a column cannot hold null, as no array, map or tuple can. Otherwise the row becomes a dead letter.
+    /// Where a column cannot hold null: writes the default of a number, text or time, and an empty array, map or tuple. Otherwise the row becomes a dead letter.
     #[setting(default = false)]
     pub(super) null_as_default: bool,
     /// The table that records which checkpoints are written. By default `conveyor_ledger` in the database of `table`.
@@ -62,6 +62,12 @@ impl Config {
         if self.has_many() && (self.mode != WriteMode::Changes || !self.key.is_empty()) {
             return Err(invalid("`{_table}` needs `mode: changes`, and takes no `key`")
                 .help("set the mode; each table keeps its own key"));
+        }
+        // A sorting key often has more columns, and an update of one would leave the old row.
+        if self.mode == WriteMode::Changes && !self.has_many() && self.key.is_empty() {
+            return Err(
+                invalid("`mode: changes` needs `key`").help("name the columns of the source's primary key")
+            );
         }
         if self.name()?.database.is_some_and(|database| database.contains(PLACEHOLDER)) {
             return Err(invalid("`{_table}` cannot be part of a database's name")

@@ -101,7 +101,7 @@ pub(super) async fn follow(
     let mut changes = Vec::from_iter(added.map(|one| format!("ADD COLUMN {}", column(one, OURS))));
     changes.extend(dropped.map(|found| format!("DROP COLUMN {}", quoted(&found.name))));
     for one in retyped.into_iter().filter(|_| is_free) {
-        changes.push(format!("MODIFY COLUMN {}", column(one, OURS)));
+        changes.push(format!("DROP COLUMN {}, ADD COLUMN {}", quoted(&one.0), column(one, OURS)));
     }
     if let Some(why) = table.fault(&layout.key, true) {
         return Err(unfit(name, why));

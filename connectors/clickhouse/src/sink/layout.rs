@@ -138,7 +138,8 @@ impl Layout {
             return Err(unfit(
                 &self.table,
                 format!("the ledger's name and the columns `{VERSION}` and `{DELETED}` are the sink's own"),
-            ));
+            )
+            .help("rename the column, or leave the table out with the source's `exclude`"));
         }
         if config.mode == WriteMode::Changes && !self.key.is_empty() {
             self.columns.push((DELETED.to_owned(), "UInt8".to_owned()));
@@ -172,6 +173,7 @@ impl Layout {
                     Misfit::Null => {
                         "null; outside the key, `nullAsDefault: true` writes a default instead".to_owned()
                     }
+                    Misfit::NullWithoutDefault => "null".to_owned(),
                     Misfit::Value => {
                         format!("`{:.60}` exactly", array_value_to_string(column, row).unwrap_or_default())
                     }

@@ -17,6 +17,7 @@ use conveyor_model::{Batch, Epoch, Result};
 
 use super::changes::{Action, actions};
 use super::config::{Config, WriteMode};
+use super::dry_run;
 use super::layout::Layout;
 use crate::client::{Client, broken};
 use crate::codes;
@@ -64,8 +65,11 @@ impl Writer {
             retry: config.server.retry(),
             config,
         };
-        // An insert without rows creates the table.
-        if !writer.config.has_many() && writer.describe(&writer.config.name()?).await?.is_none() {
+        // An insert without rows creates the table, and checks that a copy starts empty.
+        if !writer.config.has_many()
+            && (writer.config.mode == WriteMode::Changes
+                || writer.describe(&writer.config.name()?).await?.is_none())
+        {
             writer.add_rows(&RecordBatch::new_empty(context.schema.clone())).await?;
         }
         Ok(writer)
@@ -85,7 +89,7 @@ impl Writer {
     async fn add_rows(&mut self, rows: &RecordBatch) -> Result<Refused> {
         let name = self.config.name()?;
         self.describe(&name).await?;
-        self.add(&Layout::of_rows(&self.config, &self.schema, self.tables[&name].as_ref())?, rows)
+        self.add(&Layout::of_rows(&self.config, &self.schema, self.tables[&name].as_ref())?, rows).await
     }
 
     async fn add_tables(&mut self, rows: &RecordBatch) -> Result<Refused> {
@@ -108,14 +112,25 @@ impl Writer {
             {
                 *texts = tables::parse(texts.as_string_view(), column.field().data_type())?;
             }
-            let own = self.add(&layout, &RecordBatch::try_from_iter(columns).map_err(broken)?)?;
+            let own = self.add(&layout, &RecordBatch::try_from_iter(columns).map_err(broken)?).await?;
             refused.extend(own.into_iter().map(|(row, why)| (indices[row], why)));
         }
         refused.sort_by_key(|(row, _)| *row);
         Ok(refused)
     }
 
-    fn add(&mut self, layout: &Layout, rows: &RecordBatch) -> Result<Refused> {
+    async fn dry_run(&mut self, layout: &Layout, rows: &RecordBatch) -> Result<Refused> {
+        let Some(table) = &self.tables[&layout.table] else { return Ok(Refused::new()) };
+        loop {
+            match dry_run::rejected(&self.client, layout, table, rows).await {
+                Ok(refused) => return Ok(refused),
+                // Rows of other tables are added already, so the engine must not repeat this write.
+                Err(error) => self.retry.pause(error).await.map_err(broken)?,
+            }
+        }
+    }
+
+    async fn add(&mut self, layout: &Layout, rows: &RecordBatch) -> Result<Refused> {
         let (mut columns, mut all) = (named(rows), Vec::new());
         if self.config.mode == WriteMode::Changes {
             all = actions(rows, layout, self.config.ordered)?;
@@ -128,6 +143,10 @@ impl Writer {
         }
         let (rows, mut refused) = layout
             .convert(&RecordBatch::try_from_iter(columns).map_err(broken)?, self.config.null_as_default)?;
+        for (row, why) in self.dry_run(layout, &rows).await? {
+            refused.entry(row).or_insert(why);
+        }
+        self.retry.done();
         let (mut keep, mut start) = (vec![true; rows.num_rows()], 0);
         refused.keys().for_each(|row| keep[*row] = false);
         for (row, action) in all

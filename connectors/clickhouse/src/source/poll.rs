@@ -50,6 +50,8 @@ pub(super) struct Place {
     after: Option<String>,
     up_to: Option<String>,
     before: u64,
+    /// A hash of the query that has counted those. Another query has other rows.
+    query: u64,
     /// How many of its rows are expected, how many were read, and the sum of their hashes.
     expected: Option<u64>,
     read: u64,
@@ -126,6 +128,11 @@ impl Poller {
             );
             let (before, all, greatest): (u64, u64, Option<String>) =
                 self.relation.client.row(&query).await?;
+            let query =
+                conveyor_model::hash::fnv1a(self.config.selected.query.as_deref().unwrap_or_default());
+            if std::mem::replace(&mut self.place.query, query) != query {
+                self.place.before = before;
+            }
             self.check_late(
                 &name,
                 before.saturating_sub(self.place.before) + if greatest.is_none() { all - before } else { 0 },
@@ -143,9 +150,15 @@ impl Poller {
             up_to(&self.place.up_to)
         ))
         .await?;
-        let Place { offset, up_to, before, read, .. } = std::mem::take(&mut self.place);
-        self.place =
-            Place { offset, after: up_to, before: before + read, expected: Some(0), ..Place::default() };
+        let Place { offset, up_to, before, query, read, .. } = std::mem::take(&mut self.place);
+        self.place = Place {
+            offset,
+            after: up_to,
+            before: before + read,
+            query,
+            expected: Some(0),
+            ..Place::default()
+        };
         Ok(())
     }
 

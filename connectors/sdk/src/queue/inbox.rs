@@ -29,6 +29,7 @@ pub(super) struct Inbox {
     pub(super) batch_rows: usize,
     /// The broker has messages that no consumer has got, or cannot be asked.
     pub(super) is_behind: bool,
+    pub(super) is_receiving: bool,
     /// Nothing more is added.
     pub(super) is_closed: bool,
     pub(super) error: Option<Error>,

@@ -20,6 +20,7 @@ const EMPTY_RECEIVES: u32 = 3;
 pub(super) struct Session<S: Subscription> {
     pub(super) settings: S,
     pub(super) mode: Mode,
+    pub(super) has_event_time: bool,
     pub(super) shared: Arc<Shared>,
     pub(super) backlog: PolledBacklog,
     pub(super) retry: Arc<Mutex<Retry>>,
@@ -48,7 +49,7 @@ impl<S: Subscription> Session<S> {
             };
             let Err(error) = ended else { return };
             self.shared.update(|inbox| {
-                (inbox.failures, inbox.is_behind) = (inbox.failures + 1, true);
+                (inbox.failures, inbox.is_behind, inbox.is_receiving) = (inbox.failures + 1, true, false);
                 if !S::Consumer::LASTING_HANDLES && !self.is_log() {
                     self.handles.lock().clear();
                     inbox.void();
@@ -67,11 +68,28 @@ impl<S: Subscription> Session<S> {
         self.settings.guarantee() == Guarantee::Position
     }
 
+    /// Waits for the messages that an earlier connection holds, so that newer ones do not overtake them. A broker whose
+    /// handles last keeps what order it has by itself, but the watermark would pass them.
+    async fn await_leases(&self, consumer: &S::Consumer) -> Result<()> {
+        let Some(lease) = consumer.lease().filter(|_| !S::Consumer::LASTING_HANDLES || self.has_event_time)
+        else {
+            return Ok(());
+        };
+        let held = self.handles.lock().len() as u64;
+        if consumer.depth().await?.leased > held {
+            tracing::info!(?lease, "waiting for the messages that an earlier connection holds");
+            sleep(lease + lease / 8).await;
+        }
+        Ok(())
+    }
+
     async fn receive(&self, consumer: &S::Consumer) -> Result<()> {
         let (limit, mut empty) = (self.settings.parts().2.max_unacknowledged, 0);
+        self.await_leases(consumer).await?;
         while empty < EMPTY_RECEIVES {
             self.shared.until(|inbox| !inbox.is_closed && inbox.room(limit) > 0).await;
             let room = self.shared.inbox.lock().room(limit).max(1);
+            self.shared.inbox.lock().is_receiving = true;
             let Some(deliveries) = consumer.receive(room).await? else { break };
             let may_end = self.mode == Mode::Job && deliveries.is_empty() && self.handles.lock().is_empty();
             let (messages, handles): (Vec<_>, Vec<_>) = deliveries.into_iter().unzip();
@@ -89,9 +107,10 @@ impl<S: Subscription> Session<S> {
                 (false, true) => self.handles.lock().extend(handles),
                 (false, false) => consumer.release(&handles).await?,
             }
+            self.shared.update(|inbox| inbox.is_receiving = false);
             empty = if may_end && consumer.depth().await? == Depth::default() { empty + 1 } else { 0 };
         }
-        self.shared.update(|inbox| inbox.is_closed = true);
+        self.shared.update(|inbox| (inbox.is_closed, inbox.is_receiving) = (true, false));
         Ok(())
     }
 

@@ -84,7 +84,7 @@ pub(super) async fn open<S: Subscription>(
     if context.subtask > 0 {
         return Ok(Box::new(NoSplits::new(decoder.schema(), context.mode)));
     }
-    let SourceContext { name, mode, clock, restore, batch_rows, .. } = context;
+    let SourceContext { name, mode, clock, restore, batch_rows, ordered, .. } = context;
     let place = Place::of(&restore)?;
     let is_log = settings.guarantee() == Guarantee::Position;
     let seen = if is_log { None } else { Some(Seen::restore(saved).ok_or_else(unreadable)?) };
@@ -96,6 +96,7 @@ pub(super) async fn open<S: Subscription>(
     let (backlog, retry) = (PolledBacklog::new(clock), Arc::new(Mutex::new(flow.retry())));
     let session = Session {
         settings,
+        has_event_time: ordered,
         mode,
         shared: shared.clone(),
         backlog: backlog.clone(),
@@ -214,9 +215,12 @@ impl Source for Reader {
         });
         // The process may exit as soon as this returns.
         if is_last
-            && timeout(LAST_ACKNOWLEDGEMENTS, self.shared.until(|inbox| inbox.acknowledged >= read))
-                .await
-                .is_err()
+            && timeout(
+                LAST_ACKNOWLEDGEMENTS,
+                self.shared.until(|inbox| inbox.acknowledged >= read && !inbox.is_receiving),
+            )
+            .await
+            .is_err()
         {
             tracing::warn!(source = %self.name, "the last messages were not acknowledged, and will be delivered again");
         }

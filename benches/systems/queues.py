@@ -40,7 +40,7 @@ def one_side(queue: Any, file: Path, rows: int, bare: str | None) -> dict[str, f
         running = subprocess.Popen([bare, source["url"], queue.name, *words]) if bare else job.define(*ends).start()
         assert running.wait() == 0
         seconds[verb] = time.monotonic() - began
-        assert bare or f"{rows:,}" in job.log(), job.log()
+        assert bare or f" {rows} " in job.log(), job.log()
         rigs.until(lambda: queue.count() == (rows if verb == "send" or is_log else 0))
     if queue.connector == "nats":
         queue.api("STREAM.DELETE")

@@ -196,6 +196,19 @@ def test_late_rows_and_changed_results_stop_the_source(ch, job, other):
     assert job.numbers() == list(range(5001))
 
 
+def test_a_widened_column_is_not_cut(ch, job):
+    ch("CREATE TABLE t ENGINE = MergeTree ORDER BY c AS SELECT 'b\\xC3' AS c, toInt32(1) AS n, nan AS f")
+    job.define(ch.at(incremental="f")).fails("NaN")
+    source = ch.at(query="SELECT c, n FROM t", incremental="c", lag="1ms", pollInterval="200ms")
+    running = job.define(source, steps=[{"select": ["n"]}], mode="streaming", checkpoint={"interval": "100ms"}).start()
+    job.until(job.rows)
+    ch("ALTER TABLE t MODIFY COLUMN n Int64")
+    ch("INSERT INTO t VALUES ('bя', 5000000000, 0)")
+    assert running.wait(60) != 0 and "is now Int64" in job.log()
+    job.start()
+    job.until(lambda: job.numbers() == [1, 5_000_000_000])
+
+
 def test_parameters_stay_values_and_invalid_text_is_a_dead_letter(ch, job):
     text = "a\\' OR 1 --\nä"
     params = {"s": {"type": "string", "default": text}, "t": {"type": "timestamp", "default": "2026-01-01T01:00:00.25+01:00"}}

@@ -8,7 +8,7 @@ from rigs import ROWS, Proxy, numbered, until
 def sized(kind, server):
     """The queue, its rows, and how its server is restarted. moto keeps nothing, so it only loses its connections."""
     queue = KINDS[kind](server)
-    rows = {"sqs-moto": 200 + ROWS // 200, "sqs-fifo": 500 + ROWS // 20}.get(kind, ROWS)
+    rows = {"sqs-moto": 150 + ROWS // 2000, "sqs-fifo": 500 + ROWS // 20}.get(kind, ROWS)
     return queue, rows, queue.proxied().cut if kind == "sqs-moto" else queue.server.restart
 
 

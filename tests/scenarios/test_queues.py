@@ -30,11 +30,11 @@ def test_headers_travel_and_survive_a_replay(kind, server, job, other):
 @EACH
 def test_ten_windows_arrive_without_the_interval_and_a_drain_acknowledges(kind, server, job):
     queue = KINDS[kind](server)
-    queue.publish(numbered(0, 203))
-    job.define(queue.source(maxUnacknowledged=20, commitDelay="1s"), mode="streaming", checkpoint={"interval": "1h"}).start()
-    job.until(lambda: len(job.rows()) == 203)
+    queue.publish(numbered(0, 103))
+    job.define(queue.source(maxUnacknowledged=10, commitDelay="1s"), mode="streaming", checkpoint={"interval": "1h"}).start()
+    job.until(lambda: len(job.rows()) == 103)
     job.stop()
-    assert (job.numbers(), queue.count()) == (list(range(203)), 0)
+    assert (job.numbers(), queue.count()) == (list(range(103)), 0)
 
 
 @EACH

@@ -89,6 +89,7 @@ impl Reader {
     }
 
     async fn collect(&self, mut batches: Batches) -> Result<Vec<RecordBatch>> {
+        self.relation.check_types().await?;
         let mut all = Vec::new();
         while let Some(rows) = batches.next().await? {
             let piece = self.converter.piece(&rows, 0)?;

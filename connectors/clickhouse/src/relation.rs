@@ -54,6 +54,7 @@ impl Selected {
 
 pub(crate) struct Relation {
     pub(crate) client: Client,
+    query: String,
     /// For use after `FROM`. Its columns are named with [`column`].
     pub(crate) from: String,
     /// Names and types.
@@ -71,7 +72,13 @@ impl Relation {
         let described = client.rows::<Vec<String>>(&format!("DESCRIBE ({query}\n)")).await?;
         let columns =
             described.iter().filter_map(|row| Some((row.first()?.clone(), row.get(1)?.clone()))).collect();
-        Ok(Self { client, from: format!("({query}\n) AS q"), columns, order: Vec::new() })
+        Ok(Self {
+            client,
+            query: query.to_owned(),
+            from: format!("({query}\n) AS q"),
+            columns,
+            order: Vec::new(),
+        })
     }
 
     pub(crate) async fn of_table(client: Client, name: &TableName) -> Result<Self> {
@@ -95,6 +102,21 @@ impl Relation {
         let order =
             table.iter().flat_map(Table::key).take_while(|name| relation.type_of(name).is_ok()).collect();
         Ok(Self { order, ..relation })
+    }
+
+    /// Fails if a column has another type now, since its casts would then alter values. Call it once a query has begun.
+    pub(crate) async fn check_types(&self) -> Result<()> {
+        let now = Self::new(self.client.clone(), &self.query).await?;
+        for (name, kind) in &self.columns {
+            if Type::parse(now.type_of(name)?).readable() != Type::parse(kind).readable() {
+                return Err(Error::bad_input(
+                    codes::COLUMN_TYPE,
+                    format!("`{name}` was {kind}, and is now {}", now.type_of(name)?),
+                )
+                .help("run or apply the manifest again"));
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn type_of(&self, name: &str) -> Result<&str> {

@@ -6,6 +6,7 @@ mod reader;
 use async_trait::async_trait;
 use conveyor_connector_sdk::plain::NoSplits;
 use conveyor_connector_sdk::reread;
+use conveyor_connector_sdk::settings::invalid;
 use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
 use conveyor_formats::TextFormat;
 use conveyor_model::plan::Mode;
@@ -25,6 +26,9 @@ impl TypedSource for QuerySource {
     async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         let relation = config.selected.open().await?;
         let note = match &config.incremental {
+Some(name) if relation.type_of(name)?.contains("Float") => {
+return Err(invalid(format!("`{name}` is a float, and NaN has no place in an order")).help("give `incremental` an integer, decimal, time or string"));
+}
             Some(name) => relation.type_of(name).map(|_| format!("each row is read once, if it appears at most `lag` after one with the same or a greater `{name}`"))?,
             None => "the result is read once; an interrupted run continues if it begins with the same rows".to_owned(),
         };

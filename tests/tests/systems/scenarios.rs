@@ -27,7 +27,10 @@ fn pytest(selection: &[&str]) {
 
 #[test]
 fn kills_and_outages() {
-    pytest(&["test_kills.py"]);
+    // By default one kind of queue stands for each broker, because moto is slow and RabbitMQ starts slowly.
+    let kinds =
+        if std::env::var_os("SYSTEMS_ROWS").is_some() { "" } else { "memory or not (moto or classic)" };
+    pytest(&["test_kills.py", "-k", kinds]);
 }
 
 #[test]

@@ -46,7 +46,7 @@ pub(crate) struct Config {
 pub(super) struct Place {
     /// Rows of all results.
     pub(super) offset: u64,
-    /// The bounds of `incremental` in the current result, and the number of rows before it.
+    /// The bounds of `incremental` in the current result, as text in hex, and the number of rows before it.
     after: Option<String>,
     up_to: Option<String>,
     before: u64,
@@ -117,17 +117,18 @@ impl Poller {
         // Nulls belong to the first result.
         let up_to = |bound: &Option<String>| {
             bound.as_ref().map_or("0".to_owned(), |text| {
-                format!("({cursor} <= CAST({}, {kind}) OR {cursor} IS NULL)", literal(text))
+                format!("({cursor} <= CAST(unhex({}), {kind}) OR {cursor} IS NULL)", literal(text))
             })
         };
         let old = up_to(&self.place.after);
         if self.place.up_to.is_none() {
             let query = format!(
-                "SELECT countIf({old}), count(), toString(CAST(maxIf({cursor}, NOT {old}), {kind})) FROM {}",
+                "SELECT countIf({old}), count(), hex(toString(CAST(maxIf({cursor}, NOT {old}), {kind}))) FROM {}",
                 self.relation.from
             );
             let (before, all, greatest): (u64, u64, Option<String>) =
                 self.relation.client.row(&query).await?;
+            self.relation.check_types().await?;
             let query =
                 conveyor_model::hash::fnv1a(self.config.selected.query.as_deref().unwrap_or_default());
             if std::mem::replace(&mut self.place.query, query) != query {
@@ -183,6 +184,7 @@ impl Poller {
         let query =
             format!("{} {clauses}", self.relation.select(self.names.iter())?.replacen("SELECT", &hash, 1));
         let (mut batches, mut read, mut sum) = (Batches::of(&self.relation.client, query).await?, 0, 0_u64);
+        self.relation.check_types().await?;
         while let Some(mut rows) = batches.next().await? {
             let (hashes, mut at) = (rows.remove_column(0), 0);
             while at < rows.num_rows() {

@@ -19,7 +19,7 @@ use crate::settings::{ConnectorSettings, Settings};
 #[non_exhaustive]
 pub struct Flow {
     /// Most messages that are received and not yet acknowledged. At half of it, a checkpoint starts early.
-    #[setting(default = 20_000, min = 1, max = 65_535, only = Source)]
+    #[setting(default = 8_000, min = 1, max = 65_535, only = Source)]
     pub max_unacknowledged: usize,
     /// Longest time that a message which was read waits for its checkpoint. A longer time makes fewer files.
     #[setting(default = "10s", only = Source)]

@@ -767,6 +767,120 @@ spec:
                             type: string
                             nullable: true
                         nullable: true
+                      clickhouse:
+                        description: "Reads the result of a ClickHouse query, once or incrementally."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          url:
+                            description: "The HTTP interface, as `https://HOST:8443` or `http://HOST:8123`. Query parameters are passed on as settings."
+                            type: string
+                            nullable: true
+                          user:
+                            description: "User name. Default: default."
+                            type: string
+                            nullable: true
+                          password:
+                            description: "The user's password. Without it, `tls.cert` is the login."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          database:
+                            description: "The database of tables that are named without one. By default the user's."
+                            type: string
+                            nullable: true
+                          tls:
+                            description: "Certificates for `https`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              caCert:
+                                description: "PEM file of the CA certificates to trust. They replace the system's."
+                                type: string
+                                nullable: true
+                              cert:
+                                description: "PEM file of the certificate and chain that Conveyor presents."
+                                type: string
+                                nullable: true
+                              key:
+                                description: "The private key of `cert`, in PEM format and not encrypted."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          insecure:
+                            description: "Allows sending the password to another machine without TLS. Default: false."
+                            type: boolean
+                            nullable: true
+                          timeout:
+                            description: "How long the server may be silent during a request. Default: 5m."
+                            type: string
+                            nullable: true
+                          retryTimeout:
+                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                            type: string
+                            nullable: true
+                          query:
+                            description: "A `SELECT`, without `FORMAT`."
+                            type: string
+                            nullable: true
+                          table:
+                            description: "A table, instead of `query`. A `ReplacingMergeTree` is read with `FINAL`."
+                            type: string
+                            nullable: true
+                          incremental:
+                            description: "A column that grows with new rows. Each poll, or run of a job, reads the rows after its last value."
+                            type: string
+                            nullable: true
+                          lag:
+                            description: "With `incremental`: how long to wait for slower inserts after the greatest value was noted. Default: 5s."
+                            type: string
+                            nullable: true
+                          pollInterval:
+                            description: "With `incremental`: the pause between two polls of a stream. Default: 10s."
+                            type: string
+                            nullable: true
+                          skipLateRows:
+                            description: "With `incremental`: continues without rows that have appeared behind the last value, instead of stopping. Default: false."
+                            type: boolean
+                            nullable: true
+                        nullable: true
                       config:
                         description: "With a connector to a service: the service's own settings, each a single value or a secret."
                         type: object
@@ -966,6 +1080,20 @@ spec:
                           pollInterval:
                             description: "Streaming: how often to check for new files and appended text. Default: 1s."
                             type: string
+                            nullable: true
+                          notifications:
+                            description: "Streaming from S3: learns of new objects from the bucket's event notifications, instead of listing it all the time."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              sqs:
+                                description: "The URL of an SQS queue that gets the events, directly or through SNS or EventBridge. The source deletes them."
+                                type: string
+                                nullable: true
+                              listInterval:
+                                description: "How often everything is listed nevertheless, to find objects whose event was lost. Default: 1h."
+                                type: string
+                                nullable: true
                             nullable: true
                           follow:
                             description: "Streaming: reads text that is appended to files, like `tail -F`. Default: false."
@@ -2222,6 +2350,308 @@ spec:
                                 nullable: true
                             nullable: true
                         nullable: true
+                      nats:
+                        description: "Reads a NATS JetStream stream. A job stops at the stream's end at its start or, with `consumer`, when that has nothing left."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          url:
+                            description: "`nats://HOST:4222` or `tls://HOST:4222`. Separate several servers by commas."
+                            type: string
+                            nullable: true
+                          user:
+                            description: "User name."
+                            type: string
+                            nullable: true
+                          password:
+                            description: "The user's password."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          token:
+                            description: "A token, instead of a user."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          credentials:
+                            description: "The content of a `.creds` file, or an NKey seed."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          tls:
+                            description: "Certificates. With this setting TLS is required."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              caCert:
+                                description: "PEM file of the CA certificates to trust. They replace the system's."
+                                type: string
+                                nullable: true
+                              cert:
+                                description: "PEM file of the certificate and chain that Conveyor presents."
+                                type: string
+                                nullable: true
+                              key:
+                                description: "The private key of `cert`, in PEM format and not encrypted."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          insecure:
+                            description: "Allows sending a password or token to another machine without TLS. Default: false."
+                            type: boolean
+                            nullable: true
+                          domain:
+                            description: "The JetStream domain, behind a leaf node."
+                            type: string
+                            nullable: true
+                          stream:
+                            description: "The stream."
+                            type: string
+                            nullable: true
+                          subjects:
+                            description: "Reads only these subjects, in which `*` and `>` are wildcards."
+                            type: array
+                            items:
+                              type: string
+                            nullable: true
+                          consumer:
+                            description: "A durable pull consumer, which is created if it is missing. Required unless the stream's retention is `limits`."
+                            type: string
+                            nullable: true
+                          start:
+                            description: "Where the first run, or a new consumer, starts. Default: earliest."
+                            type: string
+                            enum:
+                              - earliest
+                              - latest
+                            nullable: true
+                          lease:
+                            description: "`AckWait` of a created consumer. It is extended while the pipeline holds a message, so it is the delay after a crash. Default: 10s."
+                            type: string
+                            nullable: true
+                          onDataLoss:
+                            description: "What to do when unread messages have expired, the stream was replaced, or `consumer` was deleted. Default: fail."
+                            type: string
+                            enum:
+                              - fail
+                              - continue
+                            nullable: true
+                          format:
+                            description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
+                            type: string
+                            enum:
+                              - json
+                              - avro
+                              - protobuf
+                              - raw
+                            nullable: true
+                          registry:
+                            description: "A schema registry with Confluent's API and wire format."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              url:
+                                description: "Base URL of the API."
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              subject:
+                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                                type: string
+                                nullable: true
+                              keySubject:
+                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                                type: string
+                                nullable: true
+                              username:
+                                description: "User name or API key."
+                                type: string
+                                nullable: true
+                              password:
+                                description: "The password or API secret. Without `username`, a bearer token."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              tls:
+                                description: "Certificates for an `https` URL."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    description: "PEM file of the CA certificates to trust. They replace the system's."
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    description: "PEM file of the certificate and chain that Conveyor presents."
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    description: "The private key of `cert`, in PEM format and not encrypted."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          message:
+                            description: "Protobuf: the message type. By default the first one in the schema."
+                            type: string
+                            nullable: true
+                          idColumn:
+                            description: "The column with each message's id."
+                            type: string
+                            nullable: true
+                          keyColumn:
+                            description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
+                            type: string
+                            nullable: true
+                          timestampColumn:
+                            description: "Adds a column with the time at which the message was sent."
+                            type: string
+                            nullable: true
+                          headerColumns:
+                            description: "Headers or message attributes, as `{header: column}`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          maxUnacknowledged:
+                            description: "Most messages that are received and not yet acknowledged. At half of it, a checkpoint starts early. Default: 8000."
+                            type: integer
+                            nullable: true
+                          commitDelay:
+                            description: "Longest time that a message which was read waits for its checkpoint. A longer time makes fewer files. Default: 10s."
+                            type: string
+                            nullable: true
+                          retryTimeout:
+                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                            type: string
+                            nullable: true
+                        nullable: true
                       postgres:
                         description: "Change data capture (CDC) from PostgreSQL tables, starting with a snapshot; or the rows of a query."
                         type: object
@@ -2448,6 +2878,460 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                         nullable: true
+                      rabbitmq:
+                        description: "Reads a RabbitMQ queue, and acknowledges each message after its checkpoint. A job ends when the queue is empty."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          url:
+                            description: "`amqp://HOST:5672/VHOST` or `amqps://HOST:5671/VHOST`. Without a virtual host it is `/`."
+                            type: string
+                            nullable: true
+                          user:
+                            description: "User name. Without it, the login is that of `tls.cert`, or else `guest`."
+                            type: string
+                            nullable: true
+                          password:
+                            description: "The user's password, or an OAuth access token."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          tls:
+                            description: "Certificates for `amqps`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              caCert:
+                                description: "PEM file of the CA certificates to trust. They replace the system's."
+                                type: string
+                                nullable: true
+                              cert:
+                                description: "PEM file of the certificate and chain that Conveyor presents."
+                                type: string
+                                nullable: true
+                              key:
+                                description: "The private key of `cert`, in PEM format and not encrypted."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          insecure:
+                            description: "Allows sending the password to another machine without TLS. Default: false."
+                            type: boolean
+                            nullable: true
+                          queue:
+                            description: "A classic or quorum queue, which must exist."
+                            type: string
+                            nullable: true
+                          uniqueIds:
+                            description: "Says that producers give each message its own `message-id`. Messages with the same id and body are then read once. Default: false."
+                            type: boolean
+                            nullable: true
+                          format:
+                            description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
+                            type: string
+                            enum:
+                              - json
+                              - avro
+                              - protobuf
+                              - raw
+                            nullable: true
+                          registry:
+                            description: "A schema registry with Confluent's API and wire format."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              url:
+                                description: "Base URL of the API."
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              subject:
+                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                                type: string
+                                nullable: true
+                              keySubject:
+                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                                type: string
+                                nullable: true
+                              username:
+                                description: "User name or API key."
+                                type: string
+                                nullable: true
+                              password:
+                                description: "The password or API secret. Without `username`, a bearer token."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              tls:
+                                description: "Certificates for an `https` URL."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    description: "PEM file of the CA certificates to trust. They replace the system's."
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    description: "PEM file of the certificate and chain that Conveyor presents."
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    description: "The private key of `cert`, in PEM format and not encrypted."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          message:
+                            description: "Protobuf: the message type. By default the first one in the schema."
+                            type: string
+                            nullable: true
+                          idColumn:
+                            description: "The column with each message's id."
+                            type: string
+                            nullable: true
+                          keyColumn:
+                            description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
+                            type: string
+                            nullable: true
+                          timestampColumn:
+                            description: "Adds a column with the time at which the message was sent."
+                            type: string
+                            nullable: true
+                          headerColumns:
+                            description: "Headers or message attributes, as `{header: column}`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          maxUnacknowledged:
+                            description: "Most messages that are received and not yet acknowledged. At half of it, a checkpoint starts early. Default: 8000."
+                            type: integer
+                            nullable: true
+                          commitDelay:
+                            description: "Longest time that a message which was read waits for its checkpoint. A longer time makes fewer files. Default: 10s."
+                            type: string
+                            nullable: true
+                          retryTimeout:
+                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                            type: string
+                            nullable: true
+                        nullable: true
+                      sqs:
+                        description: "Reads an Amazon SQS queue, and deletes each message after its checkpoint. A job ends when the queue is empty."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          url:
+                            description: "The queue's URL. Requests go to its host."
+                            type: string
+                            nullable: true
+                          region:
+                            description: "The region, if the URL names none."
+                            type: string
+                            nullable: true
+                          accessKeyId:
+                            description: "Access key id. By default credentials are found as for S3."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          secretAccessKey:
+                            description: "Secret key."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          roleArn:
+                            description: "The ARN of a role to assume."
+                            type: string
+                            nullable: true
+                          machineIdentity:
+                            description: "Whether to use the machine's identity when there are no other credentials. By default only on machines that run in AWS."
+                            type: boolean
+                            nullable: true
+                          allowHttp:
+                            description: "Allows an unencrypted URL on another machine. Default: false."
+                            type: boolean
+                            nullable: true
+                          caCert:
+                            description: "PEM file of CA certificates to trust in addition to the system's."
+                            type: string
+                            nullable: true
+                          lease:
+                            description: "The visibility timeout. It is extended while the pipeline holds a message, so it is the delay after a crash. Default: 1m."
+                            type: string
+                            nullable: true
+                          unwrapSns:
+                            description: "Reads the message inside a notification of SNS, instead of the notification. Default: true."
+                            type: boolean
+                            nullable: true
+                          format:
+                            description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
+                            type: string
+                            enum:
+                              - json
+                              - avro
+                              - protobuf
+                              - raw
+                            nullable: true
+                          registry:
+                            description: "A schema registry with Confluent's API and wire format."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              url:
+                                description: "Base URL of the API."
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              subject:
+                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                                type: string
+                                nullable: true
+                              keySubject:
+                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                                type: string
+                                nullable: true
+                              username:
+                                description: "User name or API key."
+                                type: string
+                                nullable: true
+                              password:
+                                description: "The password or API secret. Without `username`, a bearer token."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              tls:
+                                description: "Certificates for an `https` URL."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    description: "PEM file of the CA certificates to trust. They replace the system's."
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    description: "PEM file of the certificate and chain that Conveyor presents."
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    description: "The private key of `cert`, in PEM format and not encrypted."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          message:
+                            description: "Protobuf: the message type. By default the first one in the schema."
+                            type: string
+                            nullable: true
+                          idColumn:
+                            description: "The column with each message's id."
+                            type: string
+                            nullable: true
+                          keyColumn:
+                            description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
+                            type: string
+                            nullable: true
+                          timestampColumn:
+                            description: "Adds a column with the time at which the message was sent."
+                            type: string
+                            nullable: true
+                          headerColumns:
+                            description: "Headers or message attributes, as `{header: column}`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          maxUnacknowledged:
+                            description: "Most messages that are received and not yet acknowledged. At half of it, a checkpoint starts early. Default: 8000."
+                            type: integer
+                            nullable: true
+                          commitDelay:
+                            description: "Longest time that a message which was read waits for its checkpoint. A longer time makes fewer files. Default: 10s."
+                            type: string
+                            nullable: true
+                          retryTimeout:
+                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                            type: string
+                            nullable: true
+                        nullable: true
                       stdin:
                         description: "Text from standard input. It cannot be read again, so a crash loses the rows since the last checkpoint."
                         type: object
@@ -2515,6 +3399,10 @@ spec:
                       parallelism:
                         description: "Number of subtasks; the pipeline's parallelism by default."
                         type: integer
+                        nullable: true
+                      capacity:
+                        description: "Limit of the step's input queue: a number of rows, or a size with its unit."
+                        x-kubernetes-preserve-unknown-fields: true
                         nullable: true
                       filter:
                         description: "Keeps the rows for which a condition is true."
@@ -2694,6 +3582,111 @@ spec:
                           as:
                             description: "Name of the struct column for `nest`, or the prefix for `prefix`."
                             type: string
+                            nullable: true
+                          clickhouse:
+                            description: "Looks rows up in a ClickHouse table or query."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              url:
+                                description: "The HTTP interface, as `https://HOST:8443` or `http://HOST:8123`. Query parameters are passed on as settings."
+                                type: string
+                                nullable: true
+                              user:
+                                description: "User name. Default: default."
+                                type: string
+                                nullable: true
+                              password:
+                                description: "The user's password. Without it, `tls.cert` is the login."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              database:
+                                description: "The database of tables that are named without one. By default the user's."
+                                type: string
+                                nullable: true
+                              tls:
+                                description: "Certificates for `https`."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    description: "PEM file of the CA certificates to trust. They replace the system's."
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    description: "PEM file of the certificate and chain that Conveyor presents."
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    description: "The private key of `cert`, in PEM format and not encrypted."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              insecure:
+                                description: "Allows sending the password to another machine without TLS. Default: false."
+                                type: boolean
+                                nullable: true
+                              timeout:
+                                description: "How long the server may be silent during a request. Default: 5m."
+                                type: string
+                                nullable: true
+                              retryTimeout:
+                                description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                                type: string
+                                nullable: true
+                              query:
+                                description: "A `SELECT`, without `FORMAT`."
+                                type: string
+                                nullable: true
+                              table:
+                                description: "A table, instead of `query`. A `ReplacingMergeTree` is read with `FINAL`."
+                                type: string
+                                nullable: true
+                              mode:
+                                description: "`bulk` loads all rows, and again after each `refresh`. `key` queries the keys that occur, and caches the results for `refresh`. Default: bulk."
+                                type: string
+                                enum:
+                                  - bulk
+                                  - key
+                                nullable: true
                             nullable: true
                           config:
                             description: "With a connector to a service: the service's own settings, each a single value or a secret."
@@ -4156,6 +5149,138 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                         nullable: true
+                      clickhouse:
+                        description: "Writes to a ClickHouse table exactly once: appends rows, upserts them by key, or applies CDC changes."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          url:
+                            description: "The HTTP interface, as `https://HOST:8443` or `http://HOST:8123`. Query parameters are passed on as settings."
+                            type: string
+                            nullable: true
+                          user:
+                            description: "User name. Default: default."
+                            type: string
+                            nullable: true
+                          password:
+                            description: "The user's password. Without it, `tls.cert` is the login."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          database:
+                            description: "The database of tables that are named without one. By default the user's."
+                            type: string
+                            nullable: true
+                          tls:
+                            description: "Certificates for `https`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              caCert:
+                                description: "PEM file of the CA certificates to trust. They replace the system's."
+                                type: string
+                                nullable: true
+                              cert:
+                                description: "PEM file of the certificate and chain that Conveyor presents."
+                                type: string
+                                nullable: true
+                              key:
+                                description: "The private key of `cert`, in PEM format and not encrypted."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          insecure:
+                            description: "Allows sending the password to another machine without TLS. Default: false."
+                            type: boolean
+                            nullable: true
+                          timeout:
+                            description: "How long the server may be silent during a request. Default: 5m."
+                            type: string
+                            nullable: true
+                          retryTimeout:
+                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                            type: string
+                            nullable: true
+                          table:
+                            description: "The table, as `database.table`. `{_table}` or `database.{_table}` copies each table of the source."
+                            type: string
+                            nullable: true
+                          mode:
+                            description: "`upsert` replaces the row with the same key. `changes` also deletes and truncates, as `_change` says. Default: append."
+                            type: string
+                            enum:
+                              - append
+                              - upsert
+                              - changes
+                            nullable: true
+                          key:
+                            description: "The sorting key of a created table, and the key of `upsert` and `changes`. For `upsert`, by default the table's sorting key."
+                            type: array
+                            items:
+                              type: string
+                            nullable: true
+                          create:
+                            description: "Creates missing databases and tables. With `{_table}`, also alters tables as those of the source are altered. Default: true."
+                            type: boolean
+                            nullable: true
+                          nullAsDefault:
+                            description: "Where a column cannot hold null: writes the default of a number, text or time, and an empty array, map or tuple. Otherwise the row becomes a dead letter. Default: false."
+                            type: boolean
+                            nullable: true
+                          ledger:
+                            description: "The table that records which checkpoints are written. By default `conveyor_ledger` in the database of `table`."
+                            type: string
+                            nullable: true
+                          inDoubt:
+                            description: "What to do with an interrupted insert that the server may no longer recognize. Set it only for the start that needs it. Default: fail."
+                            type: string
+                            enum:
+                              - fail
+                              - resend
+                              - skip
+                            nullable: true
+                          replayOverwrites:
+                            description: "With `upsert` and `changes`: writes a replayed row although the table may have a newer one. By default it stays a dead letter. Default: false."
+                            type: boolean
+                            nullable: true
+                        nullable: true
                       config:
                         description: "With a connector to a service: the service's own settings, each a single value or a secret."
                         type: object
@@ -5248,6 +6373,278 @@ spec:
                                 nullable: true
                             nullable: true
                         nullable: true
+                      nats:
+                        description: "Publishes each row to NATS JetStream, at least once. A stream must take the subject."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          url:
+                            description: "`nats://HOST:4222` or `tls://HOST:4222`. Separate several servers by commas."
+                            type: string
+                            nullable: true
+                          user:
+                            description: "User name."
+                            type: string
+                            nullable: true
+                          password:
+                            description: "The user's password."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          token:
+                            description: "A token, instead of a user."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          credentials:
+                            description: "The content of a `.creds` file, or an NKey seed."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          tls:
+                            description: "Certificates. With this setting TLS is required."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              caCert:
+                                description: "PEM file of the CA certificates to trust. They replace the system's."
+                                type: string
+                                nullable: true
+                              cert:
+                                description: "PEM file of the certificate and chain that Conveyor presents."
+                                type: string
+                                nullable: true
+                              key:
+                                description: "The private key of `cert`, in PEM format and not encrypted."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          insecure:
+                            description: "Allows sending a password or token to another machine without TLS. Default: false."
+                            type: boolean
+                            nullable: true
+                          domain:
+                            description: "The JetStream domain, behind a leaf node."
+                            type: string
+                            nullable: true
+                          subject:
+                            description: "The subject of rows without a `keyColumn`."
+                            type: string
+                            nullable: true
+                          format:
+                            description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
+                            type: string
+                            enum:
+                              - json
+                              - avro
+                              - protobuf
+                              - raw
+                            nullable: true
+                          registry:
+                            description: "A schema registry with Confluent's API and wire format."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              url:
+                                description: "Base URL of the API."
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              subject:
+                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                                type: string
+                                nullable: true
+                              version:
+                                description: "Writes with this existing version of the subject, or `latest`, and registers nothing."
+                                type: string
+                                nullable: true
+                              keySubject:
+                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                                type: string
+                                nullable: true
+                              username:
+                                description: "User name or API key."
+                                type: string
+                                nullable: true
+                              password:
+                                description: "The password or API secret. Without `username`, a bearer token."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              tls:
+                                description: "Certificates for an `https` URL."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    description: "PEM file of the CA certificates to trust. They replace the system's."
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    description: "PEM file of the certificate and chain that Conveyor presents."
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    description: "The private key of `cert`, in PEM format and not encrypted."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          message:
+                            description: "Protobuf: the message type. By default the first one in the schema."
+                            type: string
+                            nullable: true
+                          idColumn:
+                            description: "The column with each message's id."
+                            type: string
+                            nullable: true
+                          keyColumn:
+                            description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
+                            type: string
+                            nullable: true
+                          headerColumns:
+                            description: "Headers or message attributes, as `{header: column}`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          valueColumns:
+                            description: "The columns of the body. By default all but the headers, and with `format: raw` the id and the key."
+                            type: array
+                            items:
+                              type: string
+                            nullable: true
+                          retryTimeout:
+                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                            type: string
+                            nullable: true
+                        nullable: true
                       postgres:
                         description: "Writes to a PostgreSQL table exactly once: appends rows, upserts them by key, or applies CDC changes."
                         type: object
@@ -5425,6 +6822,460 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                         nullable: true
+                      rabbitmq:
+                        description: "Publishes each row to a RabbitMQ queue or exchange, at least once."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          url:
+                            description: "`amqp://HOST:5672/VHOST` or `amqps://HOST:5671/VHOST`. Without a virtual host it is `/`."
+                            type: string
+                            nullable: true
+                          user:
+                            description: "User name. Without it, the login is that of `tls.cert`, or else `guest`."
+                            type: string
+                            nullable: true
+                          password:
+                            description: "The user's password, or an OAuth access token."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          tls:
+                            description: "Certificates for `amqps`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              caCert:
+                                description: "PEM file of the CA certificates to trust. They replace the system's."
+                                type: string
+                                nullable: true
+                              cert:
+                                description: "PEM file of the certificate and chain that Conveyor presents."
+                                type: string
+                                nullable: true
+                              key:
+                                description: "The private key of `cert`, in PEM format and not encrypted."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          insecure:
+                            description: "Allows sending the password to another machine without TLS. Default: false."
+                            type: boolean
+                            nullable: true
+                          queue:
+                            description: "A queue, which must exist."
+                            type: string
+                            nullable: true
+                          exchange:
+                            description: "An exchange, instead of `queue`."
+                            type: string
+                            nullable: true
+                          routingKey:
+                            description: "With `exchange`: the routing key of rows without a `keyColumn`."
+                            type: string
+                            nullable: true
+                          maxMessageBytes:
+                            description: "The server's `max_message_size`. A larger row becomes a dead letter. Default: 16MiB."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          format:
+                            description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
+                            type: string
+                            enum:
+                              - json
+                              - avro
+                              - protobuf
+                              - raw
+                            nullable: true
+                          registry:
+                            description: "A schema registry with Confluent's API and wire format."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              url:
+                                description: "Base URL of the API."
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              subject:
+                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                                type: string
+                                nullable: true
+                              version:
+                                description: "Writes with this existing version of the subject, or `latest`, and registers nothing."
+                                type: string
+                                nullable: true
+                              keySubject:
+                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                                type: string
+                                nullable: true
+                              username:
+                                description: "User name or API key."
+                                type: string
+                                nullable: true
+                              password:
+                                description: "The password or API secret. Without `username`, a bearer token."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              tls:
+                                description: "Certificates for an `https` URL."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    description: "PEM file of the CA certificates to trust. They replace the system's."
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    description: "PEM file of the certificate and chain that Conveyor presents."
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    description: "The private key of `cert`, in PEM format and not encrypted."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          message:
+                            description: "Protobuf: the message type. By default the first one in the schema."
+                            type: string
+                            nullable: true
+                          idColumn:
+                            description: "The column with each message's id."
+                            type: string
+                            nullable: true
+                          keyColumn:
+                            description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
+                            type: string
+                            nullable: true
+                          headerColumns:
+                            description: "Headers or message attributes, as `{header: column}`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          valueColumns:
+                            description: "The columns of the body. By default all but the headers, and with `format: raw` the id and the key."
+                            type: array
+                            items:
+                              type: string
+                            nullable: true
+                          retryTimeout:
+                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                            type: string
+                            nullable: true
+                        nullable: true
+                      sqs:
+                        description: "Sends each row to an Amazon SQS queue, at least once."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          url:
+                            description: "The queue's URL. Requests go to its host."
+                            type: string
+                            nullable: true
+                          region:
+                            description: "The region, if the URL names none."
+                            type: string
+                            nullable: true
+                          accessKeyId:
+                            description: "Access key id. By default credentials are found as for S3."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          secretAccessKey:
+                            description: "Secret key."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          roleArn:
+                            description: "The ARN of a role to assume."
+                            type: string
+                            nullable: true
+                          machineIdentity:
+                            description: "Whether to use the machine's identity when there are no other credentials. By default only on machines that run in AWS."
+                            type: boolean
+                            nullable: true
+                          allowHttp:
+                            description: "Allows an unencrypted URL on another machine. Default: false."
+                            type: boolean
+                            nullable: true
+                          caCert:
+                            description: "PEM file of CA certificates to trust in addition to the system's."
+                            type: string
+                            nullable: true
+                          group:
+                            description: "FIFO: the message group of rows without a `keyColumn`. Default: conveyor."
+                            type: string
+                            nullable: true
+                          format:
+                            description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
+                            type: string
+                            enum:
+                              - json
+                              - avro
+                              - protobuf
+                              - raw
+                            nullable: true
+                          registry:
+                            description: "A schema registry with Confluent's API and wire format."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              url:
+                                description: "Base URL of the API."
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              subject:
+                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                                type: string
+                                nullable: true
+                              version:
+                                description: "Writes with this existing version of the subject, or `latest`, and registers nothing."
+                                type: string
+                                nullable: true
+                              keySubject:
+                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                                type: string
+                                nullable: true
+                              username:
+                                description: "User name or API key."
+                                type: string
+                                nullable: true
+                              password:
+                                description: "The password or API secret. Without `username`, a bearer token."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              tls:
+                                description: "Certificates for an `https` URL."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    description: "PEM file of the CA certificates to trust. They replace the system's."
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    description: "PEM file of the certificate and chain that Conveyor presents."
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    description: "The private key of `cert`, in PEM format and not encrypted."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          message:
+                            description: "Protobuf: the message type. By default the first one in the schema."
+                            type: string
+                            nullable: true
+                          idColumn:
+                            description: "The column with each message's id."
+                            type: string
+                            nullable: true
+                          keyColumn:
+                            description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
+                            type: string
+                            nullable: true
+                          headerColumns:
+                            description: "Headers or message attributes, as `{header: column}`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          valueColumns:
+                            description: "The columns of the body. By default all but the headers, and with `format: raw` the id and the key."
+                            type: array
+                            items:
+                              type: string
+                            nullable: true
+                          retryTimeout:
+                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                            type: string
+                            nullable: true
+                        nullable: true
                       stdout:
                         description: "Writes rows as lines of text to standard output. After a crash some rows may be printed twice."
                         type: object
@@ -5479,6 +7330,120 @@ spec:
                           max:
                             description: "Maximum delay between retries; 10s by default."
                             type: string
+                            nullable: true
+                        nullable: true
+                      clickhouse:
+                        description: "Reads the result of a ClickHouse query, once or incrementally."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          url:
+                            description: "The HTTP interface, as `https://HOST:8443` or `http://HOST:8123`. Query parameters are passed on as settings."
+                            type: string
+                            nullable: true
+                          user:
+                            description: "User name. Default: default."
+                            type: string
+                            nullable: true
+                          password:
+                            description: "The user's password. Without it, `tls.cert` is the login."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          database:
+                            description: "The database of tables that are named without one. By default the user's."
+                            type: string
+                            nullable: true
+                          tls:
+                            description: "Certificates for `https`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              caCert:
+                                description: "PEM file of the CA certificates to trust. They replace the system's."
+                                type: string
+                                nullable: true
+                              cert:
+                                description: "PEM file of the certificate and chain that Conveyor presents."
+                                type: string
+                                nullable: true
+                              key:
+                                description: "The private key of `cert`, in PEM format and not encrypted."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          insecure:
+                            description: "Allows sending the password to another machine without TLS. Default: false."
+                            type: boolean
+                            nullable: true
+                          timeout:
+                            description: "How long the server may be silent during a request. Default: 5m."
+                            type: string
+                            nullable: true
+                          retryTimeout:
+                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                            type: string
+                            nullable: true
+                          query:
+                            description: "A `SELECT`, without `FORMAT`."
+                            type: string
+                            nullable: true
+                          table:
+                            description: "A table, instead of `query`. A `ReplacingMergeTree` is read with `FINAL`."
+                            type: string
+                            nullable: true
+                          incremental:
+                            description: "A column that grows with new rows. Each poll, or run of a job, reads the rows after its last value."
+                            type: string
+                            nullable: true
+                          lag:
+                            description: "With `incremental`: how long to wait for slower inserts after the greatest value was noted. Default: 5s."
+                            type: string
+                            nullable: true
+                          pollInterval:
+                            description: "With `incremental`: the pause between two polls of a stream. Default: 10s."
+                            type: string
+                            nullable: true
+                          skipLateRows:
+                            description: "With `incremental`: continues without rows that have appeared behind the last value, instead of stopping. Default: false."
+                            type: boolean
                             nullable: true
                         nullable: true
                       config:
@@ -5680,6 +7645,20 @@ spec:
                           pollInterval:
                             description: "Streaming: how often to check for new files and appended text. Default: 1s."
                             type: string
+                            nullable: true
+                          notifications:
+                            description: "Streaming from S3: learns of new objects from the bucket's event notifications, instead of listing it all the time."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              sqs:
+                                description: "The URL of an SQS queue that gets the events, directly or through SNS or EventBridge. The source deletes them."
+                                type: string
+                                nullable: true
+                              listInterval:
+                                description: "How often everything is listed nevertheless, to find objects whose event was lost. Default: 1h."
+                                type: string
+                                nullable: true
                             nullable: true
                           follow:
                             description: "Streaming: reads text that is appended to files, like `tail -F`. Default: false."
@@ -6936,6 +8915,308 @@ spec:
                                 nullable: true
                             nullable: true
                         nullable: true
+                      nats:
+                        description: "Reads a NATS JetStream stream. A job stops at the stream's end at its start or, with `consumer`, when that has nothing left."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          url:
+                            description: "`nats://HOST:4222` or `tls://HOST:4222`. Separate several servers by commas."
+                            type: string
+                            nullable: true
+                          user:
+                            description: "User name."
+                            type: string
+                            nullable: true
+                          password:
+                            description: "The user's password."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          token:
+                            description: "A token, instead of a user."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          credentials:
+                            description: "The content of a `.creds` file, or an NKey seed."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          tls:
+                            description: "Certificates. With this setting TLS is required."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              caCert:
+                                description: "PEM file of the CA certificates to trust. They replace the system's."
+                                type: string
+                                nullable: true
+                              cert:
+                                description: "PEM file of the certificate and chain that Conveyor presents."
+                                type: string
+                                nullable: true
+                              key:
+                                description: "The private key of `cert`, in PEM format and not encrypted."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          insecure:
+                            description: "Allows sending a password or token to another machine without TLS. Default: false."
+                            type: boolean
+                            nullable: true
+                          domain:
+                            description: "The JetStream domain, behind a leaf node."
+                            type: string
+                            nullable: true
+                          stream:
+                            description: "The stream."
+                            type: string
+                            nullable: true
+                          subjects:
+                            description: "Reads only these subjects, in which `*` and `>` are wildcards."
+                            type: array
+                            items:
+                              type: string
+                            nullable: true
+                          consumer:
+                            description: "A durable pull consumer, which is created if it is missing. Required unless the stream's retention is `limits`."
+                            type: string
+                            nullable: true
+                          start:
+                            description: "Where the first run, or a new consumer, starts. Default: earliest."
+                            type: string
+                            enum:
+                              - earliest
+                              - latest
+                            nullable: true
+                          lease:
+                            description: "`AckWait` of a created consumer. It is extended while the pipeline holds a message, so it is the delay after a crash. Default: 10s."
+                            type: string
+                            nullable: true
+                          onDataLoss:
+                            description: "What to do when unread messages have expired, the stream was replaced, or `consumer` was deleted. Default: fail."
+                            type: string
+                            enum:
+                              - fail
+                              - continue
+                            nullable: true
+                          format:
+                            description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
+                            type: string
+                            enum:
+                              - json
+                              - avro
+                              - protobuf
+                              - raw
+                            nullable: true
+                          registry:
+                            description: "A schema registry with Confluent's API and wire format."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              url:
+                                description: "Base URL of the API."
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              subject:
+                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                                type: string
+                                nullable: true
+                              keySubject:
+                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                                type: string
+                                nullable: true
+                              username:
+                                description: "User name or API key."
+                                type: string
+                                nullable: true
+                              password:
+                                description: "The password or API secret. Without `username`, a bearer token."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              tls:
+                                description: "Certificates for an `https` URL."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    description: "PEM file of the CA certificates to trust. They replace the system's."
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    description: "PEM file of the certificate and chain that Conveyor presents."
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    description: "The private key of `cert`, in PEM format and not encrypted."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          message:
+                            description: "Protobuf: the message type. By default the first one in the schema."
+                            type: string
+                            nullable: true
+                          idColumn:
+                            description: "The column with each message's id."
+                            type: string
+                            nullable: true
+                          keyColumn:
+                            description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
+                            type: string
+                            nullable: true
+                          timestampColumn:
+                            description: "Adds a column with the time at which the message was sent."
+                            type: string
+                            nullable: true
+                          headerColumns:
+                            description: "Headers or message attributes, as `{header: column}`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          maxUnacknowledged:
+                            description: "Most messages that are received and not yet acknowledged. At half of it, a checkpoint starts early. Default: 8000."
+                            type: integer
+                            nullable: true
+                          commitDelay:
+                            description: "Longest time that a message which was read waits for its checkpoint. A longer time makes fewer files. Default: 10s."
+                            type: string
+                            nullable: true
+                          retryTimeout:
+                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                            type: string
+                            nullable: true
+                        nullable: true
                       postgres:
                         description: "Change data capture (CDC) from PostgreSQL tables, starting with a snapshot; or the rows of a query."
                         type: object
@@ -7160,6 +9441,460 @@ spec:
                           maxAnswerBytes:
                             description: "The largest answer to one call, and the most that a source may send between two positions. Default: 64MiB."
                             x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                        nullable: true
+                      rabbitmq:
+                        description: "Reads a RabbitMQ queue, and acknowledges each message after its checkpoint. A job ends when the queue is empty."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          url:
+                            description: "`amqp://HOST:5672/VHOST` or `amqps://HOST:5671/VHOST`. Without a virtual host it is `/`."
+                            type: string
+                            nullable: true
+                          user:
+                            description: "User name. Without it, the login is that of `tls.cert`, or else `guest`."
+                            type: string
+                            nullable: true
+                          password:
+                            description: "The user's password, or an OAuth access token."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          tls:
+                            description: "Certificates for `amqps`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              caCert:
+                                description: "PEM file of the CA certificates to trust. They replace the system's."
+                                type: string
+                                nullable: true
+                              cert:
+                                description: "PEM file of the certificate and chain that Conveyor presents."
+                                type: string
+                                nullable: true
+                              key:
+                                description: "The private key of `cert`, in PEM format and not encrypted."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          insecure:
+                            description: "Allows sending the password to another machine without TLS. Default: false."
+                            type: boolean
+                            nullable: true
+                          queue:
+                            description: "A classic or quorum queue, which must exist."
+                            type: string
+                            nullable: true
+                          uniqueIds:
+                            description: "Says that producers give each message its own `message-id`. Messages with the same id and body are then read once. Default: false."
+                            type: boolean
+                            nullable: true
+                          format:
+                            description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
+                            type: string
+                            enum:
+                              - json
+                              - avro
+                              - protobuf
+                              - raw
+                            nullable: true
+                          registry:
+                            description: "A schema registry with Confluent's API and wire format."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              url:
+                                description: "Base URL of the API."
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              subject:
+                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                                type: string
+                                nullable: true
+                              keySubject:
+                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                                type: string
+                                nullable: true
+                              username:
+                                description: "User name or API key."
+                                type: string
+                                nullable: true
+                              password:
+                                description: "The password or API secret. Without `username`, a bearer token."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              tls:
+                                description: "Certificates for an `https` URL."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    description: "PEM file of the CA certificates to trust. They replace the system's."
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    description: "PEM file of the certificate and chain that Conveyor presents."
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    description: "The private key of `cert`, in PEM format and not encrypted."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          message:
+                            description: "Protobuf: the message type. By default the first one in the schema."
+                            type: string
+                            nullable: true
+                          idColumn:
+                            description: "The column with each message's id."
+                            type: string
+                            nullable: true
+                          keyColumn:
+                            description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
+                            type: string
+                            nullable: true
+                          timestampColumn:
+                            description: "Adds a column with the time at which the message was sent."
+                            type: string
+                            nullable: true
+                          headerColumns:
+                            description: "Headers or message attributes, as `{header: column}`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          maxUnacknowledged:
+                            description: "Most messages that are received and not yet acknowledged. At half of it, a checkpoint starts early. Default: 8000."
+                            type: integer
+                            nullable: true
+                          commitDelay:
+                            description: "Longest time that a message which was read waits for its checkpoint. A longer time makes fewer files. Default: 10s."
+                            type: string
+                            nullable: true
+                          retryTimeout:
+                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                            type: string
+                            nullable: true
+                        nullable: true
+                      sqs:
+                        description: "Reads an Amazon SQS queue, and deletes each message after its checkpoint. A job ends when the queue is empty."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          url:
+                            description: "The queue's URL. Requests go to its host."
+                            type: string
+                            nullable: true
+                          region:
+                            description: "The region, if the URL names none."
+                            type: string
+                            nullable: true
+                          accessKeyId:
+                            description: "Access key id. By default credentials are found as for S3."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          secretAccessKey:
+                            description: "Secret key."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          roleArn:
+                            description: "The ARN of a role to assume."
+                            type: string
+                            nullable: true
+                          machineIdentity:
+                            description: "Whether to use the machine's identity when there are no other credentials. By default only on machines that run in AWS."
+                            type: boolean
+                            nullable: true
+                          allowHttp:
+                            description: "Allows an unencrypted URL on another machine. Default: false."
+                            type: boolean
+                            nullable: true
+                          caCert:
+                            description: "PEM file of CA certificates to trust in addition to the system's."
+                            type: string
+                            nullable: true
+                          lease:
+                            description: "The visibility timeout. It is extended while the pipeline holds a message, so it is the delay after a crash. Default: 1m."
+                            type: string
+                            nullable: true
+                          unwrapSns:
+                            description: "Reads the message inside a notification of SNS, instead of the notification. Default: true."
+                            type: boolean
+                            nullable: true
+                          format:
+                            description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
+                            type: string
+                            enum:
+                              - json
+                              - avro
+                              - protobuf
+                              - raw
+                            nullable: true
+                          registry:
+                            description: "A schema registry with Confluent's API and wire format."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              url:
+                                description: "Base URL of the API."
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              subject:
+                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                                type: string
+                                nullable: true
+                              keySubject:
+                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                                type: string
+                                nullable: true
+                              username:
+                                description: "User name or API key."
+                                type: string
+                                nullable: true
+                              password:
+                                description: "The password or API secret. Without `username`, a bearer token."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              tls:
+                                description: "Certificates for an `https` URL."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    description: "PEM file of the CA certificates to trust. They replace the system's."
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    description: "PEM file of the certificate and chain that Conveyor presents."
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    description: "The private key of `cert`, in PEM format and not encrypted."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          message:
+                            description: "Protobuf: the message type. By default the first one in the schema."
+                            type: string
+                            nullable: true
+                          idColumn:
+                            description: "The column with each message's id."
+                            type: string
+                            nullable: true
+                          keyColumn:
+                            description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
+                            type: string
+                            nullable: true
+                          timestampColumn:
+                            description: "Adds a column with the time at which the message was sent."
+                            type: string
+                            nullable: true
+                          headerColumns:
+                            description: "Headers or message attributes, as `{header: column}`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          maxUnacknowledged:
+                            description: "Most messages that are received and not yet acknowledged. At half of it, a checkpoint starts early. Default: 8000."
+                            type: integer
+                            nullable: true
+                          commitDelay:
+                            description: "Longest time that a message which was read waits for its checkpoint. A longer time makes fewer files. Default: 10s."
+                            type: string
+                            nullable: true
+                          retryTimeout:
+                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                            type: string
                             nullable: true
                         nullable: true
                       stdin:
@@ -7588,6 +10323,120 @@ spec:
                       type: string
                       nullable: true
                   nullable: true
+                clickhouse:
+                  description: "Reads the result of a ClickHouse query, once or incrementally."
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    url:
+                      description: "The HTTP interface, as `https://HOST:8443` or `http://HOST:8123`. Query parameters are passed on as settings."
+                      type: string
+                      nullable: true
+                    user:
+                      description: "User name. Default: default."
+                      type: string
+                      nullable: true
+                    password:
+                      description: "The user's password. Without it, `tls.cert` is the login."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    database:
+                      description: "The database of tables that are named without one. By default the user's."
+                      type: string
+                      nullable: true
+                    tls:
+                      description: "Certificates for `https`."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        caCert:
+                          description: "PEM file of the CA certificates to trust. They replace the system's."
+                          type: string
+                          nullable: true
+                        cert:
+                          description: "PEM file of the certificate and chain that Conveyor presents."
+                          type: string
+                          nullable: true
+                        key:
+                          description: "The private key of `cert`, in PEM format and not encrypted."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    insecure:
+                      description: "Allows sending the password to another machine without TLS. Default: false."
+                      type: boolean
+                      nullable: true
+                    timeout:
+                      description: "How long the server may be silent during a request. Default: 5m."
+                      type: string
+                      nullable: true
+                    retryTimeout:
+                      description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                      type: string
+                      nullable: true
+                    query:
+                      description: "A `SELECT`, without `FORMAT`."
+                      type: string
+                      nullable: true
+                    table:
+                      description: "A table, instead of `query`. A `ReplacingMergeTree` is read with `FINAL`."
+                      type: string
+                      nullable: true
+                    incremental:
+                      description: "A column that grows with new rows. Each poll, or run of a job, reads the rows after its last value."
+                      type: string
+                      nullable: true
+                    lag:
+                      description: "With `incremental`: how long to wait for slower inserts after the greatest value was noted. Default: 5s."
+                      type: string
+                      nullable: true
+                    pollInterval:
+                      description: "With `incremental`: the pause between two polls of a stream. Default: 10s."
+                      type: string
+                      nullable: true
+                    skipLateRows:
+                      description: "With `incremental`: continues without rows that have appeared behind the last value, instead of stopping. Default: false."
+                      type: boolean
+                      nullable: true
+                  nullable: true
                 config:
                   description: "With a connector to a service: the service's own settings, each a single value or a secret."
                   type: object
@@ -7787,6 +10636,20 @@ spec:
                     pollInterval:
                       description: "Streaming: how often to check for new files and appended text. Default: 1s."
                       type: string
+                      nullable: true
+                    notifications:
+                      description: "Streaming from S3: learns of new objects from the bucket's event notifications, instead of listing it all the time."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        sqs:
+                          description: "The URL of an SQS queue that gets the events, directly or through SNS or EventBridge. The source deletes them."
+                          type: string
+                          nullable: true
+                        listInterval:
+                          description: "How often everything is listed nevertheless, to find objects whose event was lost. Default: 1h."
+                          type: string
+                          nullable: true
                       nullable: true
                     follow:
                       description: "Streaming: reads text that is appended to files, like `tail -F`. Default: false."
@@ -9043,6 +11906,308 @@ spec:
                           nullable: true
                       nullable: true
                   nullable: true
+                nats:
+                  description: "Reads a NATS JetStream stream. A job stops at the stream's end at its start or, with `consumer`, when that has nothing left."
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    url:
+                      description: "`nats://HOST:4222` or `tls://HOST:4222`. Separate several servers by commas."
+                      type: string
+                      nullable: true
+                    user:
+                      description: "User name."
+                      type: string
+                      nullable: true
+                    password:
+                      description: "The user's password."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    token:
+                      description: "A token, instead of a user."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    credentials:
+                      description: "The content of a `.creds` file, or an NKey seed."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    tls:
+                      description: "Certificates. With this setting TLS is required."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        caCert:
+                          description: "PEM file of the CA certificates to trust. They replace the system's."
+                          type: string
+                          nullable: true
+                        cert:
+                          description: "PEM file of the certificate and chain that Conveyor presents."
+                          type: string
+                          nullable: true
+                        key:
+                          description: "The private key of `cert`, in PEM format and not encrypted."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    insecure:
+                      description: "Allows sending a password or token to another machine without TLS. Default: false."
+                      type: boolean
+                      nullable: true
+                    domain:
+                      description: "The JetStream domain, behind a leaf node."
+                      type: string
+                      nullable: true
+                    stream:
+                      description: "The stream."
+                      type: string
+                      nullable: true
+                    subjects:
+                      description: "Reads only these subjects, in which `*` and `>` are wildcards."
+                      type: array
+                      items:
+                        type: string
+                      nullable: true
+                    consumer:
+                      description: "A durable pull consumer, which is created if it is missing. Required unless the stream's retention is `limits`."
+                      type: string
+                      nullable: true
+                    start:
+                      description: "Where the first run, or a new consumer, starts. Default: earliest."
+                      type: string
+                      enum:
+                        - earliest
+                        - latest
+                      nullable: true
+                    lease:
+                      description: "`AckWait` of a created consumer. It is extended while the pipeline holds a message, so it is the delay after a crash. Default: 10s."
+                      type: string
+                      nullable: true
+                    onDataLoss:
+                      description: "What to do when unread messages have expired, the stream was replaced, or `consumer` was deleted. Default: fail."
+                      type: string
+                      enum:
+                        - fail
+                        - continue
+                      nullable: true
+                    format:
+                      description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
+                      type: string
+                      enum:
+                        - json
+                        - avro
+                        - protobuf
+                        - raw
+                      nullable: true
+                    registry:
+                      description: "A schema registry with Confluent's API and wire format."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        url:
+                          description: "Base URL of the API."
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        subject:
+                          description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                          type: string
+                          nullable: true
+                        keySubject:
+                          description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                          type: string
+                          nullable: true
+                        username:
+                          description: "User name or API key."
+                          type: string
+                          nullable: true
+                        password:
+                          description: "The password or API secret. Without `username`, a bearer token."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        tls:
+                          description: "Certificates for an `https` URL."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            caCert:
+                              description: "PEM file of the CA certificates to trust. They replace the system's."
+                              type: string
+                              nullable: true
+                            cert:
+                              description: "PEM file of the certificate and chain that Conveyor presents."
+                              type: string
+                              nullable: true
+                            key:
+                              description: "The private key of `cert`, in PEM format and not encrypted."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                secret:
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    env:
+                                      type: string
+                                      nullable: true
+                                    file:
+                                      type: string
+                                      nullable: true
+                                    name:
+                                      type: string
+                                      nullable: true
+                                    key:
+                                      type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    message:
+                      description: "Protobuf: the message type. By default the first one in the schema."
+                      type: string
+                      nullable: true
+                    idColumn:
+                      description: "The column with each message's id."
+                      type: string
+                      nullable: true
+                    keyColumn:
+                      description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
+                      type: string
+                      nullable: true
+                    timestampColumn:
+                      description: "Adds a column with the time at which the message was sent."
+                      type: string
+                      nullable: true
+                    headerColumns:
+                      description: "Headers or message attributes, as `{header: column}`."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      nullable: true
+                    maxUnacknowledged:
+                      description: "Most messages that are received and not yet acknowledged. At half of it, a checkpoint starts early. Default: 8000."
+                      type: integer
+                      nullable: true
+                    commitDelay:
+                      description: "Longest time that a message which was read waits for its checkpoint. A longer time makes fewer files. Default: 10s."
+                      type: string
+                      nullable: true
+                    retryTimeout:
+                      description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                      type: string
+                      nullable: true
+                  nullable: true
                 postgres:
                   description: "Change data capture (CDC) from PostgreSQL tables, starting with a snapshot; or the rows of a query."
                   type: object
@@ -9269,6 +12434,460 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                       nullable: true
                   nullable: true
+                rabbitmq:
+                  description: "Reads a RabbitMQ queue, and acknowledges each message after its checkpoint. A job ends when the queue is empty."
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    url:
+                      description: "`amqp://HOST:5672/VHOST` or `amqps://HOST:5671/VHOST`. Without a virtual host it is `/`."
+                      type: string
+                      nullable: true
+                    user:
+                      description: "User name. Without it, the login is that of `tls.cert`, or else `guest`."
+                      type: string
+                      nullable: true
+                    password:
+                      description: "The user's password, or an OAuth access token."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    tls:
+                      description: "Certificates for `amqps`."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        caCert:
+                          description: "PEM file of the CA certificates to trust. They replace the system's."
+                          type: string
+                          nullable: true
+                        cert:
+                          description: "PEM file of the certificate and chain that Conveyor presents."
+                          type: string
+                          nullable: true
+                        key:
+                          description: "The private key of `cert`, in PEM format and not encrypted."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    insecure:
+                      description: "Allows sending the password to another machine without TLS. Default: false."
+                      type: boolean
+                      nullable: true
+                    queue:
+                      description: "A classic or quorum queue, which must exist."
+                      type: string
+                      nullable: true
+                    uniqueIds:
+                      description: "Says that producers give each message its own `message-id`. Messages with the same id and body are then read once. Default: false."
+                      type: boolean
+                      nullable: true
+                    format:
+                      description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
+                      type: string
+                      enum:
+                        - json
+                        - avro
+                        - protobuf
+                        - raw
+                      nullable: true
+                    registry:
+                      description: "A schema registry with Confluent's API and wire format."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        url:
+                          description: "Base URL of the API."
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        subject:
+                          description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                          type: string
+                          nullable: true
+                        keySubject:
+                          description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                          type: string
+                          nullable: true
+                        username:
+                          description: "User name or API key."
+                          type: string
+                          nullable: true
+                        password:
+                          description: "The password or API secret. Without `username`, a bearer token."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        tls:
+                          description: "Certificates for an `https` URL."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            caCert:
+                              description: "PEM file of the CA certificates to trust. They replace the system's."
+                              type: string
+                              nullable: true
+                            cert:
+                              description: "PEM file of the certificate and chain that Conveyor presents."
+                              type: string
+                              nullable: true
+                            key:
+                              description: "The private key of `cert`, in PEM format and not encrypted."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                secret:
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    env:
+                                      type: string
+                                      nullable: true
+                                    file:
+                                      type: string
+                                      nullable: true
+                                    name:
+                                      type: string
+                                      nullable: true
+                                    key:
+                                      type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    message:
+                      description: "Protobuf: the message type. By default the first one in the schema."
+                      type: string
+                      nullable: true
+                    idColumn:
+                      description: "The column with each message's id."
+                      type: string
+                      nullable: true
+                    keyColumn:
+                      description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
+                      type: string
+                      nullable: true
+                    timestampColumn:
+                      description: "Adds a column with the time at which the message was sent."
+                      type: string
+                      nullable: true
+                    headerColumns:
+                      description: "Headers or message attributes, as `{header: column}`."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      nullable: true
+                    maxUnacknowledged:
+                      description: "Most messages that are received and not yet acknowledged. At half of it, a checkpoint starts early. Default: 8000."
+                      type: integer
+                      nullable: true
+                    commitDelay:
+                      description: "Longest time that a message which was read waits for its checkpoint. A longer time makes fewer files. Default: 10s."
+                      type: string
+                      nullable: true
+                    retryTimeout:
+                      description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                      type: string
+                      nullable: true
+                  nullable: true
+                sqs:
+                  description: "Reads an Amazon SQS queue, and deletes each message after its checkpoint. A job ends when the queue is empty."
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    url:
+                      description: "The queue's URL. Requests go to its host."
+                      type: string
+                      nullable: true
+                    region:
+                      description: "The region, if the URL names none."
+                      type: string
+                      nullable: true
+                    accessKeyId:
+                      description: "Access key id. By default credentials are found as for S3."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    secretAccessKey:
+                      description: "Secret key."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    roleArn:
+                      description: "The ARN of a role to assume."
+                      type: string
+                      nullable: true
+                    machineIdentity:
+                      description: "Whether to use the machine's identity when there are no other credentials. By default only on machines that run in AWS."
+                      type: boolean
+                      nullable: true
+                    allowHttp:
+                      description: "Allows an unencrypted URL on another machine. Default: false."
+                      type: boolean
+                      nullable: true
+                    caCert:
+                      description: "PEM file of CA certificates to trust in addition to the system's."
+                      type: string
+                      nullable: true
+                    lease:
+                      description: "The visibility timeout. It is extended while the pipeline holds a message, so it is the delay after a crash. Default: 1m."
+                      type: string
+                      nullable: true
+                    unwrapSns:
+                      description: "Reads the message inside a notification of SNS, instead of the notification. Default: true."
+                      type: boolean
+                      nullable: true
+                    format:
+                      description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
+                      type: string
+                      enum:
+                        - json
+                        - avro
+                        - protobuf
+                        - raw
+                      nullable: true
+                    registry:
+                      description: "A schema registry with Confluent's API and wire format."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        url:
+                          description: "Base URL of the API."
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        subject:
+                          description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                          type: string
+                          nullable: true
+                        keySubject:
+                          description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                          type: string
+                          nullable: true
+                        username:
+                          description: "User name or API key."
+                          type: string
+                          nullable: true
+                        password:
+                          description: "The password or API secret. Without `username`, a bearer token."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        tls:
+                          description: "Certificates for an `https` URL."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            caCert:
+                              description: "PEM file of the CA certificates to trust. They replace the system's."
+                              type: string
+                              nullable: true
+                            cert:
+                              description: "PEM file of the certificate and chain that Conveyor presents."
+                              type: string
+                              nullable: true
+                            key:
+                              description: "The private key of `cert`, in PEM format and not encrypted."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                secret:
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    env:
+                                      type: string
+                                      nullable: true
+                                    file:
+                                      type: string
+                                      nullable: true
+                                    name:
+                                      type: string
+                                      nullable: true
+                                    key:
+                                      type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    message:
+                      description: "Protobuf: the message type. By default the first one in the schema."
+                      type: string
+                      nullable: true
+                    idColumn:
+                      description: "The column with each message's id."
+                      type: string
+                      nullable: true
+                    keyColumn:
+                      description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
+                      type: string
+                      nullable: true
+                    timestampColumn:
+                      description: "Adds a column with the time at which the message was sent."
+                      type: string
+                      nullable: true
+                    headerColumns:
+                      description: "Headers or message attributes, as `{header: column}`."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      nullable: true
+                    maxUnacknowledged:
+                      description: "Most messages that are received and not yet acknowledged. At half of it, a checkpoint starts early. Default: 8000."
+                      type: integer
+                      nullable: true
+                    commitDelay:
+                      description: "Longest time that a message which was read waits for its checkpoint. A longer time makes fewer files. Default: 10s."
+                      type: string
+                      nullable: true
+                    retryTimeout:
+                      description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                      type: string
+                      nullable: true
+                  nullable: true
                 stdin:
                   description: "Text from standard input. It cannot be read again, so a crash loses the rows since the last checkpoint."
                   type: object
@@ -9412,6 +13031,10 @@ spec:
                       parallelism:
                         description: "Number of subtasks; the pipeline's parallelism by default."
                         type: integer
+                        nullable: true
+                      capacity:
+                        description: "Limit of the step's input queue: a number of rows, or a size with its unit."
+                        x-kubernetes-preserve-unknown-fields: true
                         nullable: true
                       filter:
                         description: "Keeps the rows for which a condition is true."
@@ -9591,6 +13214,111 @@ spec:
                           as:
                             description: "Name of the struct column for `nest`, or the prefix for `prefix`."
                             type: string
+                            nullable: true
+                          clickhouse:
+                            description: "Looks rows up in a ClickHouse table or query."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              url:
+                                description: "The HTTP interface, as `https://HOST:8443` or `http://HOST:8123`. Query parameters are passed on as settings."
+                                type: string
+                                nullable: true
+                              user:
+                                description: "User name. Default: default."
+                                type: string
+                                nullable: true
+                              password:
+                                description: "The user's password. Without it, `tls.cert` is the login."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              database:
+                                description: "The database of tables that are named without one. By default the user's."
+                                type: string
+                                nullable: true
+                              tls:
+                                description: "Certificates for `https`."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    description: "PEM file of the CA certificates to trust. They replace the system's."
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    description: "PEM file of the certificate and chain that Conveyor presents."
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    description: "The private key of `cert`, in PEM format and not encrypted."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              insecure:
+                                description: "Allows sending the password to another machine without TLS. Default: false."
+                                type: boolean
+                                nullable: true
+                              timeout:
+                                description: "How long the server may be silent during a request. Default: 5m."
+                                type: string
+                                nullable: true
+                              retryTimeout:
+                                description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                                type: string
+                                nullable: true
+                              query:
+                                description: "A `SELECT`, without `FORMAT`."
+                                type: string
+                                nullable: true
+                              table:
+                                description: "A table, instead of `query`. A `ReplacingMergeTree` is read with `FINAL`."
+                                type: string
+                                nullable: true
+                              mode:
+                                description: "`bulk` loads all rows, and again after each `refresh`. `key` queries the keys that occur, and caches the results for `refresh`. Default: bulk."
+                                type: string
+                                enum:
+                                  - bulk
+                                  - key
+                                nullable: true
                             nullable: true
                           config:
                             description: "With a connector to a service: the service's own settings, each a single value or a secret."
@@ -11373,6 +15101,111 @@ spec:
                   description: "How often the table is reloaded; never by default."
                   type: string
                   nullable: true
+                clickhouse:
+                  description: "Looks rows up in a ClickHouse table or query."
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    url:
+                      description: "The HTTP interface, as `https://HOST:8443` or `http://HOST:8123`. Query parameters are passed on as settings."
+                      type: string
+                      nullable: true
+                    user:
+                      description: "User name. Default: default."
+                      type: string
+                      nullable: true
+                    password:
+                      description: "The user's password. Without it, `tls.cert` is the login."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    database:
+                      description: "The database of tables that are named without one. By default the user's."
+                      type: string
+                      nullable: true
+                    tls:
+                      description: "Certificates for `https`."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        caCert:
+                          description: "PEM file of the CA certificates to trust. They replace the system's."
+                          type: string
+                          nullable: true
+                        cert:
+                          description: "PEM file of the certificate and chain that Conveyor presents."
+                          type: string
+                          nullable: true
+                        key:
+                          description: "The private key of `cert`, in PEM format and not encrypted."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    insecure:
+                      description: "Allows sending the password to another machine without TLS. Default: false."
+                      type: boolean
+                      nullable: true
+                    timeout:
+                      description: "How long the server may be silent during a request. Default: 5m."
+                      type: string
+                      nullable: true
+                    retryTimeout:
+                      description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                      type: string
+                      nullable: true
+                    query:
+                      description: "A `SELECT`, without `FORMAT`."
+                      type: string
+                      nullable: true
+                    table:
+                      description: "A table, instead of `query`. A `ReplacingMergeTree` is read with `FINAL`."
+                      type: string
+                      nullable: true
+                    mode:
+                      description: "`bulk` loads all rows, and again after each `refresh`. `key` queries the keys that occur, and caches the results for `refresh`. Default: bulk."
+                      type: string
+                      enum:
+                        - bulk
+                        - key
+                      nullable: true
+                  nullable: true
                 config:
                   description: "With a connector to a service: the service's own settings, each a single value or a secret."
                   type: object
@@ -12363,6 +16196,138 @@ spec:
                     bytesPerSecond:
                       description: "Rate limit for each subtask, in bytes of memory."
                       x-kubernetes-preserve-unknown-fields: true
+                      nullable: true
+                  nullable: true
+                clickhouse:
+                  description: "Writes to a ClickHouse table exactly once: appends rows, upserts them by key, or applies CDC changes."
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    url:
+                      description: "The HTTP interface, as `https://HOST:8443` or `http://HOST:8123`. Query parameters are passed on as settings."
+                      type: string
+                      nullable: true
+                    user:
+                      description: "User name. Default: default."
+                      type: string
+                      nullable: true
+                    password:
+                      description: "The user's password. Without it, `tls.cert` is the login."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    database:
+                      description: "The database of tables that are named without one. By default the user's."
+                      type: string
+                      nullable: true
+                    tls:
+                      description: "Certificates for `https`."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        caCert:
+                          description: "PEM file of the CA certificates to trust. They replace the system's."
+                          type: string
+                          nullable: true
+                        cert:
+                          description: "PEM file of the certificate and chain that Conveyor presents."
+                          type: string
+                          nullable: true
+                        key:
+                          description: "The private key of `cert`, in PEM format and not encrypted."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    insecure:
+                      description: "Allows sending the password to another machine without TLS. Default: false."
+                      type: boolean
+                      nullable: true
+                    timeout:
+                      description: "How long the server may be silent during a request. Default: 5m."
+                      type: string
+                      nullable: true
+                    retryTimeout:
+                      description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                      type: string
+                      nullable: true
+                    table:
+                      description: "The table, as `database.table`. `{_table}` or `database.{_table}` copies each table of the source."
+                      type: string
+                      nullable: true
+                    mode:
+                      description: "`upsert` replaces the row with the same key. `changes` also deletes and truncates, as `_change` says. Default: append."
+                      type: string
+                      enum:
+                        - append
+                        - upsert
+                        - changes
+                      nullable: true
+                    key:
+                      description: "The sorting key of a created table, and the key of `upsert` and `changes`. For `upsert`, by default the table's sorting key."
+                      type: array
+                      items:
+                        type: string
+                      nullable: true
+                    create:
+                      description: "Creates missing databases and tables. With `{_table}`, also alters tables as those of the source are altered. Default: true."
+                      type: boolean
+                      nullable: true
+                    nullAsDefault:
+                      description: "Where a column cannot hold null: writes the default of a number, text or time, and an empty array, map or tuple. Otherwise the row becomes a dead letter. Default: false."
+                      type: boolean
+                      nullable: true
+                    ledger:
+                      description: "The table that records which checkpoints are written. By default `conveyor_ledger` in the database of `table`."
+                      type: string
+                      nullable: true
+                    inDoubt:
+                      description: "What to do with an interrupted insert that the server may no longer recognize. Set it only for the start that needs it. Default: fail."
+                      type: string
+                      enum:
+                        - fail
+                        - resend
+                        - skip
+                      nullable: true
+                    replayOverwrites:
+                      description: "With `upsert` and `changes`: writes a replayed row although the table may have a newer one. By default it stays a dead letter. Default: false."
+                      type: boolean
                       nullable: true
                   nullable: true
                 config:
@@ -13457,6 +17422,278 @@ spec:
                           nullable: true
                       nullable: true
                   nullable: true
+                nats:
+                  description: "Publishes each row to NATS JetStream, at least once. A stream must take the subject."
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    url:
+                      description: "`nats://HOST:4222` or `tls://HOST:4222`. Separate several servers by commas."
+                      type: string
+                      nullable: true
+                    user:
+                      description: "User name."
+                      type: string
+                      nullable: true
+                    password:
+                      description: "The user's password."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    token:
+                      description: "A token, instead of a user."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    credentials:
+                      description: "The content of a `.creds` file, or an NKey seed."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    tls:
+                      description: "Certificates. With this setting TLS is required."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        caCert:
+                          description: "PEM file of the CA certificates to trust. They replace the system's."
+                          type: string
+                          nullable: true
+                        cert:
+                          description: "PEM file of the certificate and chain that Conveyor presents."
+                          type: string
+                          nullable: true
+                        key:
+                          description: "The private key of `cert`, in PEM format and not encrypted."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    insecure:
+                      description: "Allows sending a password or token to another machine without TLS. Default: false."
+                      type: boolean
+                      nullable: true
+                    domain:
+                      description: "The JetStream domain, behind a leaf node."
+                      type: string
+                      nullable: true
+                    subject:
+                      description: "The subject of rows without a `keyColumn`."
+                      type: string
+                      nullable: true
+                    format:
+                      description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
+                      type: string
+                      enum:
+                        - json
+                        - avro
+                        - protobuf
+                        - raw
+                      nullable: true
+                    registry:
+                      description: "A schema registry with Confluent's API and wire format."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        url:
+                          description: "Base URL of the API."
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        subject:
+                          description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                          type: string
+                          nullable: true
+                        version:
+                          description: "Writes with this existing version of the subject, or `latest`, and registers nothing."
+                          type: string
+                          nullable: true
+                        keySubject:
+                          description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                          type: string
+                          nullable: true
+                        username:
+                          description: "User name or API key."
+                          type: string
+                          nullable: true
+                        password:
+                          description: "The password or API secret. Without `username`, a bearer token."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        tls:
+                          description: "Certificates for an `https` URL."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            caCert:
+                              description: "PEM file of the CA certificates to trust. They replace the system's."
+                              type: string
+                              nullable: true
+                            cert:
+                              description: "PEM file of the certificate and chain that Conveyor presents."
+                              type: string
+                              nullable: true
+                            key:
+                              description: "The private key of `cert`, in PEM format and not encrypted."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                secret:
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    env:
+                                      type: string
+                                      nullable: true
+                                    file:
+                                      type: string
+                                      nullable: true
+                                    name:
+                                      type: string
+                                      nullable: true
+                                    key:
+                                      type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    message:
+                      description: "Protobuf: the message type. By default the first one in the schema."
+                      type: string
+                      nullable: true
+                    idColumn:
+                      description: "The column with each message's id."
+                      type: string
+                      nullable: true
+                    keyColumn:
+                      description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
+                      type: string
+                      nullable: true
+                    headerColumns:
+                      description: "Headers or message attributes, as `{header: column}`."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      nullable: true
+                    valueColumns:
+                      description: "The columns of the body. By default all but the headers, and with `format: raw` the id and the key."
+                      type: array
+                      items:
+                        type: string
+                      nullable: true
+                    retryTimeout:
+                      description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                      type: string
+                      nullable: true
+                  nullable: true
                 postgres:
                   description: "Writes to a PostgreSQL table exactly once: appends rows, upserts them by key, or applies CDC changes."
                   type: object
@@ -13632,6 +17869,460 @@ spec:
                     maxAnswerBytes:
                       description: "The largest answer to one call, and the most that a source may send between two positions. Default: 64MiB."
                       x-kubernetes-preserve-unknown-fields: true
+                      nullable: true
+                  nullable: true
+                rabbitmq:
+                  description: "Publishes each row to a RabbitMQ queue or exchange, at least once."
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    url:
+                      description: "`amqp://HOST:5672/VHOST` or `amqps://HOST:5671/VHOST`. Without a virtual host it is `/`."
+                      type: string
+                      nullable: true
+                    user:
+                      description: "User name. Without it, the login is that of `tls.cert`, or else `guest`."
+                      type: string
+                      nullable: true
+                    password:
+                      description: "The user's password, or an OAuth access token."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    tls:
+                      description: "Certificates for `amqps`."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        caCert:
+                          description: "PEM file of the CA certificates to trust. They replace the system's."
+                          type: string
+                          nullable: true
+                        cert:
+                          description: "PEM file of the certificate and chain that Conveyor presents."
+                          type: string
+                          nullable: true
+                        key:
+                          description: "The private key of `cert`, in PEM format and not encrypted."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    insecure:
+                      description: "Allows sending the password to another machine without TLS. Default: false."
+                      type: boolean
+                      nullable: true
+                    queue:
+                      description: "A queue, which must exist."
+                      type: string
+                      nullable: true
+                    exchange:
+                      description: "An exchange, instead of `queue`."
+                      type: string
+                      nullable: true
+                    routingKey:
+                      description: "With `exchange`: the routing key of rows without a `keyColumn`."
+                      type: string
+                      nullable: true
+                    maxMessageBytes:
+                      description: "The server's `max_message_size`. A larger row becomes a dead letter. Default: 16MiB."
+                      x-kubernetes-preserve-unknown-fields: true
+                      nullable: true
+                    format:
+                      description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
+                      type: string
+                      enum:
+                        - json
+                        - avro
+                        - protobuf
+                        - raw
+                      nullable: true
+                    registry:
+                      description: "A schema registry with Confluent's API and wire format."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        url:
+                          description: "Base URL of the API."
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        subject:
+                          description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                          type: string
+                          nullable: true
+                        version:
+                          description: "Writes with this existing version of the subject, or `latest`, and registers nothing."
+                          type: string
+                          nullable: true
+                        keySubject:
+                          description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                          type: string
+                          nullable: true
+                        username:
+                          description: "User name or API key."
+                          type: string
+                          nullable: true
+                        password:
+                          description: "The password or API secret. Without `username`, a bearer token."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        tls:
+                          description: "Certificates for an `https` URL."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            caCert:
+                              description: "PEM file of the CA certificates to trust. They replace the system's."
+                              type: string
+                              nullable: true
+                            cert:
+                              description: "PEM file of the certificate and chain that Conveyor presents."
+                              type: string
+                              nullable: true
+                            key:
+                              description: "The private key of `cert`, in PEM format and not encrypted."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                secret:
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    env:
+                                      type: string
+                                      nullable: true
+                                    file:
+                                      type: string
+                                      nullable: true
+                                    name:
+                                      type: string
+                                      nullable: true
+                                    key:
+                                      type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    message:
+                      description: "Protobuf: the message type. By default the first one in the schema."
+                      type: string
+                      nullable: true
+                    idColumn:
+                      description: "The column with each message's id."
+                      type: string
+                      nullable: true
+                    keyColumn:
+                      description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
+                      type: string
+                      nullable: true
+                    headerColumns:
+                      description: "Headers or message attributes, as `{header: column}`."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      nullable: true
+                    valueColumns:
+                      description: "The columns of the body. By default all but the headers, and with `format: raw` the id and the key."
+                      type: array
+                      items:
+                        type: string
+                      nullable: true
+                    retryTimeout:
+                      description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                      type: string
+                      nullable: true
+                  nullable: true
+                sqs:
+                  description: "Sends each row to an Amazon SQS queue, at least once."
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    url:
+                      description: "The queue's URL. Requests go to its host."
+                      type: string
+                      nullable: true
+                    region:
+                      description: "The region, if the URL names none."
+                      type: string
+                      nullable: true
+                    accessKeyId:
+                      description: "Access key id. By default credentials are found as for S3."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    secretAccessKey:
+                      description: "Secret key."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    roleArn:
+                      description: "The ARN of a role to assume."
+                      type: string
+                      nullable: true
+                    machineIdentity:
+                      description: "Whether to use the machine's identity when there are no other credentials. By default only on machines that run in AWS."
+                      type: boolean
+                      nullable: true
+                    allowHttp:
+                      description: "Allows an unencrypted URL on another machine. Default: false."
+                      type: boolean
+                      nullable: true
+                    caCert:
+                      description: "PEM file of CA certificates to trust in addition to the system's."
+                      type: string
+                      nullable: true
+                    group:
+                      description: "FIFO: the message group of rows without a `keyColumn`. Default: conveyor."
+                      type: string
+                      nullable: true
+                    format:
+                      description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
+                      type: string
+                      enum:
+                        - json
+                        - avro
+                        - protobuf
+                        - raw
+                      nullable: true
+                    registry:
+                      description: "A schema registry with Confluent's API and wire format."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        url:
+                          description: "Base URL of the API."
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        subject:
+                          description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                          type: string
+                          nullable: true
+                        version:
+                          description: "Writes with this existing version of the subject, or `latest`, and registers nothing."
+                          type: string
+                          nullable: true
+                        keySubject:
+                          description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                          type: string
+                          nullable: true
+                        username:
+                          description: "User name or API key."
+                          type: string
+                          nullable: true
+                        password:
+                          description: "The password or API secret. Without `username`, a bearer token."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        tls:
+                          description: "Certificates for an `https` URL."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            caCert:
+                              description: "PEM file of the CA certificates to trust. They replace the system's."
+                              type: string
+                              nullable: true
+                            cert:
+                              description: "PEM file of the certificate and chain that Conveyor presents."
+                              type: string
+                              nullable: true
+                            key:
+                              description: "The private key of `cert`, in PEM format and not encrypted."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                secret:
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    env:
+                                      type: string
+                                      nullable: true
+                                    file:
+                                      type: string
+                                      nullable: true
+                                    name:
+                                      type: string
+                                      nullable: true
+                                    key:
+                                      type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    message:
+                      description: "Protobuf: the message type. By default the first one in the schema."
+                      type: string
+                      nullable: true
+                    idColumn:
+                      description: "The column with each message's id."
+                      type: string
+                      nullable: true
+                    keyColumn:
+                      description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
+                      type: string
+                      nullable: true
+                    headerColumns:
+                      description: "Headers or message attributes, as `{header: column}`."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      nullable: true
+                    valueColumns:
+                      description: "The columns of the body. By default all but the headers, and with `format: raw` the id and the key."
+                      type: array
+                      items:
+                        type: string
+                      nullable: true
+                    retryTimeout:
+                      description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
+                      type: string
                       nullable: true
                   nullable: true
                 stdout:

@@ -205,11 +205,12 @@ class Pipeline:
             before = progress()
             self.until(lambda: progress() != before)
             time.sleep(dice.random() / 2)
-            if fault == "kill":
+            if fault == "restart":
+                restart()
+            # `run` does not start without its server. Only those tries have numbers, or end with nothing but the error.
+            if fault == "kill" or "try_number" in self.log() or "-unavailable]" in self.log() and "will try again" not in self.log():
                 self.kill()
                 self.start()
-            else:
-                restart()
         self.kill()
         limit["rowsPerSecond"] = 10_000_000
         self.run()

@@ -50,8 +50,9 @@ class Server:
         self.start()
 
     def start(self) -> None:
-        self.process = subprocess.Popen([SERVICES, "run", self.name, self.folder.name, str(self.port), *self.settings], stdout=subprocess.DEVNULL)
-        subprocess.check_call([SERVICES, "ready", self.name, str(self.port)])
+        with tempfile.TemporaryFile() as log:
+            self.process = subprocess.Popen([SERVICES, "run", self.name, self.folder.name, str(self.port), *self.settings], stdout=log, stderr=log)
+            assert subprocess.call([SERVICES, "ready", self.name, str(self.port)]) == 0, os.pread(log.fileno(), 8000, 0)
 
     def kill(self) -> None:
         self.process.send_signal(3 if self.name == "postgres" else 9)
@@ -198,7 +199,7 @@ class Pipeline:
         """Runs the job to its end under kills and restarts of the server, each after it has made progress."""
         dice, faults = random.Random(SEED), ["kill"] * KILLS + ["restart"] * RESTARTS
         dice.shuffle(faults)
-        limit = {"rowsPerSecond": max(1, rows // (3 * len(faults) + 3)), "burst": max(1, rows // 400)}
+        limit = {"rowsPerSecond": max(1, rows // (2 * len(faults) + 28)), "burst": max(1, rows // 400)}
         self.spec |= {"checkpoint": {"interval": "100ms"}, "steps": [{"rate_limit": limit, "parallelism": 1, "capacity": 4 * limit["burst"]}]}
         self.start()
         for fault in faults:

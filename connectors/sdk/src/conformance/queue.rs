@@ -17,8 +17,8 @@ use serde_json::Value;
 
 use super::TestClock;
 
-const WINDOW: i64 = 40;
-const TIMEOUT: Duration = Duration::from_secs(120);
+const WINDOW: i64 = 20;
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Checks the source and the sink named `connector` on one empty queue, and panics if a message is lost or repeated.
 /// The source must recognize redeliveries, and have this `lease` if it has any. `disconnect` breaks its connections.

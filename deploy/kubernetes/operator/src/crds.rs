@@ -35,10 +35,15 @@ fn all() -> [Value; 6] {
 fn definition(kind: Kind, short: &str, description: &str) -> Value {
     let mut spec = structural(schema::spec(kind.name).expect("each kind has a schema"));
     spec["description"] = "The same as the spec of a manifest.".into();
-    // Listing all connectors twice would exceed the size that `kubectl apply` allows.
+    // Listing all connectors twice, or describing their settings, would exceed the size that `kubectl apply` allows.
     for one in ["source", "sink"].into_iter().filter(|_| kind == Kind::PIPELINE) {
         let description = format!("One {one}, in the form of an item of `{one}s`.");
         spec["properties"][one] = nullable(json!({"description": description, KEEP: true}));
+        let list = &mut spec["properties"][format!("{one}s")];
+        let own = list["description"].as_str().unwrap_or_default();
+        list["description"] =
+            format!("{own} `kubectl explain etl{one}.spec` describes their settings.").into();
+        fields(&mut list["items"]).flat_map(fields).for_each(remove_descriptions);
     }
     json!({
         "apiVersion": "apiextensions.k8s.io/v1",
@@ -62,6 +67,17 @@ fn definition(kind: Kind, short: &str, description: &str) -> Value {
             }],
         },
     })
+}
+
+fn fields(schema: &mut Value) -> impl Iterator<Item = &mut Value> {
+    schema.get_mut("properties").and_then(Value::as_object_mut).into_iter().flat_map(Map::values_mut)
+}
+
+fn remove_descriptions(schema: &mut Value) {
+    if let Some(keys) = schema.as_object_mut() {
+        keys.shift_remove("description");
+    }
+    fields(schema).for_each(remove_descriptions);
 }
 
 fn columns(kind: Kind) -> Vec<Value> {

@@ -685,7 +685,7 @@ spec:
                   x-kubernetes-preserve-unknown-fields: true
                   nullable: true
                 sources:
-                  description: "Several sources."
+                  description: "Several sources. `kubectl explain etlsource.spec` describes their settings."
                   type: array
                   items:
                     x-kubernetes-preserve-unknown-fields: true
@@ -703,11 +703,9 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           name:
-                            description: "Name of the schema."
                             type: string
                             nullable: true
                           version:
-                            description: "Its version; the active one if omitted or 0."
                             type: integer
                             nullable: true
                         nullable: true
@@ -717,19 +715,15 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           column:
-                            description: "A timestamp or date: a column of the source or of its first steps, a nested field, or an SQL expression."
                             type: string
                             nullable: true
                           allowedLateness:
-                            description: "How far the watermark trails the largest event time; 0s by default."
                             type: string
                             nullable: true
                           idleTimeout:
-                            description: "A split with no rows for this long stops holding back the watermark. If unset, an open split always holds it back."
                             type: string
                             nullable: true
                           late:
-                            description: "What happens to late rows; `keep` by default."
                             type: string
                             enum:
                               - keep
@@ -737,11 +731,9 @@ spec:
                               - dlq
                             nullable: true
                           maxLag:
-                            description: "Streaming: while there is nothing to read, the watermark follows the clock at this distance. Off by default."
                             type: string
                             nullable: true
                           maxAhead:
-                            description: "A row further ahead of the clock than this is a dead letter, and moves no watermark. Off by default."
                             type: string
                             nullable: true
                         nullable: true
@@ -755,15 +747,12 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           maxRetries:
-                            description: "Retries after the first attempt; 3 by default."
                             type: integer
                             nullable: true
                           base:
-                            description: "Delay before the first retry, doubled for each further one; 100ms by default."
                             type: string
                             nullable: true
                           max:
-                            description: "Maximum delay between retries; 10s by default."
                             type: string
                             nullable: true
                         nullable: true
@@ -773,15 +762,12 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           url:
-                            description: "The HTTP interface, as `https://HOST:8443` or `http://HOST:8123`. Query parameters are passed on as settings."
                             type: string
                             nullable: true
                           user:
-                            description: "User name. Default: default."
                             type: string
                             nullable: true
                           password:
-                            description: "The user's password. Without it, `tls.cert` is the login."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -804,24 +790,19 @@ spec:
                                 nullable: true
                             nullable: true
                           database:
-                            description: "The database of tables that are named without one. By default the user's."
                             type: string
                             nullable: true
                           tls:
-                            description: "Certificates for `https`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               caCert:
-                                description: "PEM file of the CA certificates to trust. They replace the system's."
                                 type: string
                                 nullable: true
                               cert:
-                                description: "PEM file of the certificate and chain that Conveyor presents."
                                 type: string
                                 nullable: true
                               key:
-                                description: "The private key of `cert`, in PEM format and not encrypted."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -845,39 +826,30 @@ spec:
                                 nullable: true
                             nullable: true
                           insecure:
-                            description: "Allows sending the password to another machine without TLS. Default: false."
                             type: boolean
                             nullable: true
                           timeout:
-                            description: "How long the server may be silent during a request. Default: 5m."
                             type: string
                             nullable: true
                           retryTimeout:
-                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
                             type: string
                             nullable: true
                           query:
-                            description: "A `SELECT`, without `FORMAT`."
                             type: string
                             nullable: true
                           table:
-                            description: "A table, instead of `query`. A `ReplacingMergeTree` is read with `FINAL`."
                             type: string
                             nullable: true
                           incremental:
-                            description: "A column that grows with new rows. Each poll, or run of a job, reads the rows after its last value."
                             type: string
                             nullable: true
                           lag:
-                            description: "With `incremental`: how long to wait for slower inserts after the greatest value was noted. Default: 5s."
                             type: string
                             nullable: true
                           pollInterval:
-                            description: "With `incremental`: the pause between two polls of a stream. Default: 10s."
                             type: string
                             nullable: true
                           skipLateRows:
-                            description: "With `incremental`: continues without rows that have appeared behind the last value, instead of stopping. Default: false."
                             type: boolean
                             nullable: true
                         nullable: true
@@ -892,41 +864,33 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           run:
-                            description: "The program and its arguments; no shell is involved. It must listen on 127.0.0.1, on the port in `CONVEYOR_SERVICE_PORT`."
                             type: array
                             items:
                               type: string
                             nullable: true
                           dir:
-                            description: "Its working directory; by default Conveyor's."
                             type: string
                             nullable: true
                           protocol:
-                            description: "What the service speaks; detected by default."
                             type: string
                             enum:
                               - flight
                               - plain
                             nullable: true
                           config:
-                            description: "With a connector to a service: the service's own settings, each a single value or a secret."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           timeout:
-                            description: "Deadline of one call. Reading a source and running an effect have none. Default: 30s."
                             type: string
                             nullable: true
                           maxInFlight:
-                            description: "Calls that each subtask of a transform has in flight. Default: 8."
                             type: integer
                             nullable: true
                           maxBatchRows:
-                            description: "Rows in one call. Default: 8192."
                             type: integer
                             nullable: true
                           maxAnswerBytes:
-                            description: "The largest answer to one call, and the most that a source may send between two positions. Default: 64MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                         nullable: true
@@ -936,17 +900,14 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           path:
-                            description: "Local path or URL (file, s3, gs, az, https). It may be a glob with `*`, `?`, `[..]` and `**`; a name such as `data [1].csv` also matches itself. A folder means all files in it and its subfolders."
                             type: string
                             nullable: true
                           paths:
-                            description: "More paths, in addition to `path`."
                             type: array
                             items:
                               type: string
                             nullable: true
                           format:
-                            description: "File format. By default it follows from the file extension."
                             type: string
                             enum:
                               - csv
@@ -957,7 +918,6 @@ spec:
                               - avro
                             nullable: true
                           compression:
-                            description: "Compression of text files. `auto` detects it from the first bytes. Default: auto."
                             type: string
                             enum:
                               - auto
@@ -966,168 +926,130 @@ spec:
                               - zstd
                             nullable: true
                           folderColumns:
-                            description: "Reads Hive partitions: a subfolder `column=value` adds that column, and overrides a column of the same name in its files. Default: true."
                             type: boolean
                             nullable: true
                           nameColumn:
-                            description: "Adds this column, with the file's name."
                             type: string
                             nullable: true
                           pathColumn:
-                            description: "Adds this column, with the file's absolute path or URL."
                             type: string
                             nullable: true
                           modifiedColumn:
-                            description: "Adds this column, with the file's modification time."
                             type: string
                             nullable: true
                           nullValues:
-                            description: "CSV: values that mean null, in addition to the empty field. Default: ['\\N']."
                             type: array
                             items:
                               type: string
                             nullable: true
                           header:
-                            description: "CSV: whether the first line has the column names. Default: true."
                             type: boolean
                             nullable: true
                           delimiter:
-                            description: "CSV: the character between fields; a tab for .tsv files. Semicolons, tabs and a `sep=` line are detected automatically. Default: ,."
                             type: string
                             nullable: true
                           quote:
-                            description: "CSV: the character around quoted fields. `''` turns quoting off. Default: \"."
                             type: string
                             nullable: true
                           escape:
-                            description: "CSV: the character that escapes a quote in a quoted field, in addition to doubling it: a backslash in MySQL and Hive exports."
                             type: string
                             nullable: true
                           skipLines:
-                            description: "CSV: number of lines to skip before the header, such as a title. Detected automatically when unambiguous. Default: 0."
                             type: integer
                             nullable: true
                           decimal:
-                            description: "CSV: the decimal separator. `,` is detected automatically when unambiguous. Default: .."
                             type: string
                             nullable: true
                           thousands:
-                            description: "CSV: the thousands separator: `,` `.` `'` or a space. Detected automatically when unambiguous."
                             type: string
                             nullable: true
                           trim:
-                            description: "CSV: removes spaces around values. Detected automatically when a space follows each delimiter. Default: false."
                             type: boolean
                             nullable: true
                           dateOrder:
-                            description: "CSV: whether the day or the month comes first in dates such as 01/02/2024. Detected automatically when unambiguous."
                             type: string
                             enum:
                               - dmy
                               - mdy
                             nullable: true
                           encoding:
-                            description: "Encoding of text files: `windows-1252`, `utf-16le` and others. UTF-16 is detected automatically. Default: utf-8."
                             type: string
                             nullable: true
                           lineEnds:
-                            description: "Line breaks: `lf` accepts \\n and \\r\\n, `cr` the \\r of classic Mac OS. Detected automatically. Default: lf."
                             type: string
                             enum:
                               - lf
                               - cr
                             nullable: true
                           multiline:
-                            description: "JSON: `true` reads an array of objects, or objects that span lines. CSV: whether quoted fields may contain line breaks; `true` reads each file in one piece, `false` takes each line as a record. Detected automatically."
                             type: boolean
                             nullable: true
                           comment:
-                            description: "Skips lines that begin with this text, such as `#`. One character for CSV."
                             type: string
                             nullable: true
                           footer:
-                            description: "Skips the last lines of each file if they match this regular expression."
                             type: string
                             nullable: true
                           footerLines:
-                            description: "Skips this many lines at the end of each file, not counting blank ones."
                             type: integer
                             nullable: true
                           recordStart:
-                            description: "Lines: a regular expression for the first line of a record. Other lines are added to the record before them."
                             type: string
                             nullable: true
                           recordTimeout:
-                            description: "With `follow` and `recordStart`: the last record ends when the file is unchanged for this long. Default: 5s."
                             type: string
                             nullable: true
                           decompressedLimit:
-                            description: "Maximum decompressed size of one file. Default: 1TiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           maxRatio:
-                            description: "Maximum ratio of decompressed to compressed size. It applies after the first 64 MiB. Default: 500."
                             type: integer
                             nullable: true
                           maxRecordBytes:
-                            description: "Maximum size of a text record. A longer one becomes a dead letter with its first 64 KiB. Default: 8MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           rangeBytes:
-                            description: "Size of the ranges into which large files are split for parallel reading. Default: 16MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           pollInterval:
-                            description: "Streaming: how often to check for new files and appended text. Default: 1s."
                             type: string
                             nullable: true
                           notifications:
-                            description: "Streaming from S3: learns of new objects from the bucket's event notifications, instead of listing it all the time."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               sqs:
-                                description: "The URL of an SQS queue that gets the events, directly or through SNS or EventBridge. The source deletes them."
                                 type: string
                                 nullable: true
                               listInterval:
-                                description: "How often everything is listed nevertheless, to find objects whose event was lost. Default: 1h."
                                 type: string
                                 nullable: true
                             nullable: true
                           follow:
-                            description: "Streaming: reads text that is appended to files, like `tail -F`. Default: false."
                             type: boolean
                             nullable: true
                           onReplace:
-                            description: "What happens when a file that was read is overwritten with other content. `error` stops the pipeline; `read` reads all of it as a new file, as an inbox needs that gets the same name every day. Default: error."
                             type: string
                             enum:
                               - error
                               - read
                             nullable: true
                           dropUnknown:
-                            description: "Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters. Default: false."
                             type: boolean
                             nullable: true
                           forgetAfter:
-                            description: "How long a deleted file is remembered. If it returns later, it is read again. Default: 30d."
                             type: string
                             nullable: true
                           readBefore:
-                            description: "The answer to `files-unclear` after an upgrade from 0.2.0: doubtful files that were modified before this time were read. It has no effect after that run."
                             type: string
                             nullable: true
                           endpoint:
-                            description: "Endpoint of the object store, if it is not the provider's default."
                             type: string
                             nullable: true
                           region:
-                            description: "Region of the bucket."
                             type: string
                             nullable: true
                           accessKeyId:
-                            description: "Access key id (S3) or account name (Azure)."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -1150,7 +1072,6 @@ spec:
                                 nullable: true
                             nullable: true
                           secretAccessKey:
-                            description: "Secret key (S3, Azure) or service account JSON (GCS)."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -1173,23 +1094,18 @@ spec:
                                 nullable: true
                             nullable: true
                           anonymous:
-                            description: "Sends requests without credentials. Default: false."
                             type: boolean
                             nullable: true
                           allowHttp:
-                            description: "Allows an unencrypted endpoint on another machine. Default: false."
                             type: boolean
                             nullable: true
                           caCert:
-                            description: "PEM file of CA certificates to trust in addition to the system's."
                             type: string
                             nullable: true
                           retryTimeout:
-                            description: "How long a request is retried while the server is unreachable or answers 5xx. Default: 1m."
                             type: string
                             nullable: true
                           machineIdentity:
-                            description: "Whether to use the machine's cloud identity when there are no other credentials. By default only on machines that are detected to run in that cloud."
                             type: boolean
                             nullable: true
                         nullable: true
@@ -1199,21 +1115,17 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           bufferBytes:
-                            description: "Memory for rows that wait to be read. A DoPut blocks while it is full. Default: 32MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           commitDelay:
-                            description: "When no batch has come for this long, the checkpoint for unacknowledged ones begins before its interval ends. A longer time makes fewer files. Default: 100ms."
                             type: string
                             nullable: true
                           optional:
-                            description: "Columns that a batch may lack; they are then null. With `schemaRef`, the schema's optional columns."
                             type: array
                             items:
                               type: string
                             nullable: true
                           compareResends:
-                            description: "Whether a producer's batch under a number that it has used before must have the same rows. If false, such a batch is acknowledged and dropped whatever it holds. Default: true."
                             type: boolean
                             nullable: true
                         nullable: true
@@ -1223,7 +1135,6 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           kind:
-                            description: "The data set. Default: records."
                             type: string
                             enum:
                               - records
@@ -1233,15 +1144,12 @@ spec:
                               - nexmark-bid
                             nullable: true
                           rows:
-                            description: "Number of rows. Required in job mode."
                             type: integer
                             nullable: true
                           seed:
-                            description: "The same seed gives the same rows. Default: 1."
                             type: integer
                             nullable: true
                           rowsPerSecond:
-                            description: "Rate of all subtasks together. Unlimited by default."
                             type: number
                             nullable: true
                         nullable: true
@@ -1251,21 +1159,17 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           endpoint:
-                            description: "`host:port` of the service. Give one of `endpoint`, `endpoints` and `service`."
                             type: string
                             nullable: true
                           endpoints:
-                            description: "`host:port` of each instance of the service."
                             type: array
                             items:
                               type: string
                             nullable: true
                           service:
-                            description: "The name that a service on the local machine reports. In a cluster the stage runs on the sidecar that has found it."
                             type: string
                             nullable: true
                           balance:
-                            description: "Which healthy instance gets a call: each in turn, the one with the fewest calls in flight, or the one that the row's `key` selects. Default: round-robin."
                             type: string
                             enum:
                               - round-robin
@@ -1273,58 +1177,46 @@ spec:
                               - key
                             nullable: true
                           key:
-                            description: "For `balance: key`: the columns that select the instance."
                             type: array
                             items:
                               type: string
                             nullable: true
                           proto:
-                            description: "The name of a plain gRPC service, such as `etl.source.SourceService`. It implies `protocol: plain`."
                             type: string
                             nullable: true
                           protocol:
-                            description: "What the service speaks; detected by default."
                             type: string
                             enum:
                               - flight
                               - plain
                             nullable: true
                           config:
-                            description: "With a connector to a service: the service's own settings, each a single value or a secret."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           timeout:
-                            description: "Deadline of one call. Reading a source and running an effect have none. Default: 30s."
                             type: string
                             nullable: true
                           maxInFlight:
-                            description: "Calls that each subtask of a transform has in flight. Default: 8."
                             type: integer
                             nullable: true
                           maxBatchRows:
-                            description: "Rows in one call. Default: 8192."
                             type: integer
                             nullable: true
                           maxAnswerBytes:
-                            description: "The largest answer to one call, and the most that a source may send between two positions. Default: 64MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           tls:
-                            description: "Connects with TLS. `{}` trusts the system's CA certificates."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               caCert:
-                                description: "PEM file of the CA certificates to trust. They replace the system's."
                                 type: string
                                 nullable: true
                               cert:
-                                description: "PEM file of the certificate and chain that Conveyor presents."
                                 type: string
                                 nullable: true
                               key:
-                                description: "The private key of `cert`, in PEM format and not encrypted."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -1348,7 +1240,6 @@ spec:
                                 nullable: true
                             nullable: true
                           token:
-                            description: "Bearer token, sent with each call."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -1371,7 +1262,6 @@ spec:
                                 nullable: true
                             nullable: true
                           insecure:
-                            description: "Allows sending secrets to another machine without TLS. Default: false."
                             type: boolean
                             nullable: true
                         nullable: true
@@ -1381,11 +1271,9 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           listen:
-                            description: "Address and port to listen on, such as `0.0.0.0:9000`. Requires `schema` or `bodyColumn`. Give either `listen` or `url`."
                             type: string
                             nullable: true
                           url:
-                            description: "The URL to request, with `http://` or `https://`. A lookup, or a sink that sends one row per request, fills in each `{column}`."
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               secret:
@@ -1407,7 +1295,6 @@ spec:
                                 nullable: true
                             nullable: true
                           format:
-                            description: "Format of the bodies. By default it follows from each `Content-Type`."
                             type: string
                             enum:
                               - json
@@ -1416,19 +1303,15 @@ spec:
                               - arrow
                             nullable: true
                           records:
-                            description: "Where the records are in a JSON body: a field name, or a path such as `/data/items` or `/1`. By default the body is a record or an array of records."
                             type: string
                             nullable: true
                           maxBodyBytes:
-                            description: "Maximum size of a body as it is transferred. Default: 16MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           maxDecompressedBytes:
-                            description: "Maximum size of a body after decompression, and of its rows in memory. Default: 64MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           token:
-                            description: "The bearer token that clients must send, or that is sent to `url`. It is read again for each request."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -1451,20 +1334,16 @@ spec:
                                 nullable: true
                             nullable: true
                           tokenHeader:
-                            description: "With `listen`: the header whose whole value is `token`."
                             type: string
                             nullable: true
                           basicAuth:
-                            description: "With `listen`: the user and password that clients must send."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               username:
-                                description: "The user name."
                                 type: string
                                 nullable: true
                               password:
-                                description: "The password."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -1488,12 +1367,10 @@ spec:
                                 nullable: true
                             nullable: true
                           signature:
-                            description: "With `listen`: the HMAC signature that requests must have."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               scheme:
-                                description: "The sender, `standard` for Standard Webhooks, or `hmac` for any other."
                                 type: string
                                 enum:
                                   - github
@@ -1505,7 +1382,6 @@ spec:
                                   - hmac
                                 nullable: true
                               secrets:
-                                description: "The signing secrets. One of them must match."
                                 type: array
                                 items:
                                   type: object
@@ -1530,19 +1406,15 @@ spec:
                                       nullable: true
                                 nullable: true
                               tolerance:
-                                description: "How far a signed timestamp may be from the current time. Default: 5m."
                                 type: string
                                 nullable: true
                               header:
-                                description: "With `hmac`: the header with the signature."
                                 type: string
                                 nullable: true
                               prefix:
-                                description: "With `hmac`: the text before the signature, such as `sha256=`."
                                 type: string
                                 nullable: true
                               algorithm:
-                                description: "With `hmac`: the hash function. Default: sha256."
                                 type: string
                                 enum:
                                   - sha1
@@ -1550,49 +1422,39 @@ spec:
                                   - sha512
                                 nullable: true
                               encoding:
-                                description: "With `hmac`: how the signature is written. Default: hex."
                                 type: string
                                 enum:
                                   - hex
                                   - base64
                                 nullable: true
                               timestampHeader:
-                                description: "With `hmac`: the header with `{timestamp}`, in Unix seconds."
                                 type: string
                                 nullable: true
                               signed:
-                                description: "With `hmac`: the text that is signed, such as `{timestamp}.{body}`. Default: {body}."
                                 type: string
                                 nullable: true
                             nullable: true
                           headerColumns:
-                            description: "With `listen`: adds columns with request headers, as `{header: column}`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           bodyColumn:
-                            description: "With `listen`: adds a column with the whole body."
                             type: string
                             nullable: true
                           forms:
-                            description: "With `listen`: also accepts URL-encoded forms. Default: false."
                             type: boolean
                             nullable: true
                           tls:
-                            description: "Certificates for `https`. With `listen` and `caCert`, every client needs a certificate from these CAs."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               caCert:
-                                description: "PEM file of the CA certificates to trust. They replace the system's."
                                 type: string
                                 nullable: true
                               cert:
-                                description: "PEM file of the certificate and chain that Conveyor presents."
                                 type: string
                                 nullable: true
                               key:
-                                description: "The private key of `cert`, in PEM format and not encrypted."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -1616,67 +1478,52 @@ spec:
                                 nullable: true
                             nullable: true
                           insecure:
-                            description: "Allows `listen` on other addresses than loopback without TLS and authentication, and sending credentials to a `url` on another machine without TLS. Default: false."
                             type: boolean
                             nullable: true
                           path:
-                            description: "With `listen`: the only path that accepts rows. By default every path does. Sources with different paths can share a port."
                             type: string
                             nullable: true
                           badRecords:
-                            description: "With `listen`: whether an invalid record becomes a dead letter, or its whole request is refused with 422. Default: dlq."
                             type: string
                             enum:
                               - dlq
                               - refuse
                             nullable: true
                           idempotencyHeader:
-                            description: "With `listen`: the header that identifies a retried request. Default: Idempotency-Key."
                             type: string
                             nullable: true
                           idempotencyField:
-                            description: "With `listen`: the field or path in the body that identifies a retried request."
                             type: string
                             nullable: true
                           idempotencyKeys:
-                            description: "With `listen`: how many of the latest idempotency keys are remembered. Each adds 22 bytes to a checkpoint. Default: 10000."
                             type: integer
                             nullable: true
                           requestsPerSecond:
-                            description: "With `listen`: requests above this rate get 429. Unlimited by default."
                             type: integer
                             nullable: true
                           bufferBytes:
-                            description: "With `listen`: memory for incoming bodies, and as much again for rows that wait to be read. Requests get 429 while it is full. Default: 32MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           maxConnections:
-                            description: "With `listen`: maximum number of open connections. Others wait. Default: 512."
                             type: integer
                             nullable: true
                           commitTimeout:
-                            description: "With `listen`: how long a request waits for its checkpoint before it gets 503. Default: 2m."
                             type: string
                             nullable: true
                           commitDelay:
-                            description: "With `listen`: how long a request waits for others to share its checkpoint, at most the checkpoint interval. A longer time makes fewer files. Default: 0s."
                             type: string
                             nullable: true
                           body:
-                            description: "With `url`: JSON to send with POST, such as a GraphQL query."
                             type: string
                             nullable: true
                           pollInterval:
-                            description: "With `url`: pause between two polls. Default: 1m."
                             type: string
                             nullable: true
                           paging:
-                            description: "With `url`: how to find the next page."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               by:
-                                description: "`link` follows the URL in `next` or in the `Link` header. `token` sends the value in `next`. `page` and `offset` count pages or records until a page is empty or not found."
                                 type: string
                                 enum:
                                   - link
@@ -1685,93 +1532,71 @@ spec:
                                   - offset
                                 nullable: true
                               next:
-                                description: "Where a JSON body has the next URL or token, written like `records`."
                                 type: string
                                 nullable: true
                               nextField:
-                                description: "Takes it from this field of the last record."
                                 type: string
                                 nullable: true
                               nextHeader:
-                                description: "Takes it from this header."
                                 type: string
                                 nullable: true
                               more:
-                                description: "Where a JSON body has a flag that is `false` on the last page, written like `records`."
                                 type: string
                                 nullable: true
                               param:
-                                description: "The query parameter, or `/path` in `body`, for the token, page or offset. By default the value of `by`."
                                 type: string
                                 nullable: true
                               first:
-                                description: "Number of the first page (1 by default) or offset of the first record (0 by default)."
                                 type: integer
                                 nullable: true
                               id:
-                                description: "The field that identifies a record, written like `records`. A page that begins with the same ids as the one before is a repeat, even if other fields have changed."
                                 type: string
                                 nullable: true
                               maxSimilarPages:
-                                description: "How many pages in a row may look like a repeat of the one before, with some fields changed, before that is an error. Default: 1000."
                                 type: integer
                                 nullable: true
                               maxEmptyPages:
-                                description: "How many empty pages in a row may name a next page before that is an error. Default: 1000."
                                 type: integer
                                 nullable: true
                               resume:
-                                description: "Whether a restart resumes at the saved page. Otherwise the interrupted poll starts over and delivers its rows twice. Default: true."
                                 type: boolean
                                 nullable: true
                             nullable: true
                           incremental:
-                            description: "With `url`: reads only new records. Without it each poll delivers all records."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               column:
-                                description: "The cursor: a field of each JSON record that increases, written like `records`. A number, a date or a timestamp."
                                 type: string
                                 nullable: true
                               next:
-                                description: "Where a JSON body has the next URL or token, written like `records`."
                                 type: string
                                 nullable: true
                               nextField:
-                                description: "Takes it from this field of the last record."
                                 type: string
                                 nullable: true
                               nextHeader:
-                                description: "Takes it from this header."
                                 type: string
                                 nullable: true
                               param:
-                                description: "The query parameter, or `/path` in `body`, that gets the cursor."
                                 type: string
                                 nullable: true
                               template:
-                                description: "A text around the cursor, such as `Modified ge {cursor}`."
                                 type: string
                                 nullable: true
                               start:
-                                description: "The value for the first poll."
                                 type: string
                                 nullable: true
                               id:
-                                description: "The field that distinguishes records with the same cursor value. By default their whole text is compared."
                                 type: string
                                 nullable: true
                               text:
-                                description: "Compares the values as text, byte by byte. Default: false."
                                 type: boolean
                                 nullable: true
                               lookBack:
-                                description: "Also finds records that appear this late."
                                 type: string
                                 nullable: true
                               unit:
-                                description: "For `lookBack`: the unit of a numeric `column`."
                                 type: string
                                 enum:
                                   - seconds
@@ -1780,33 +1605,26 @@ spec:
                                 nullable: true
                             nullable: true
                           allowPartial:
-                            description: "With `url`: continues if the server reports unread pages or incomplete records. Default: false."
                             type: boolean
                             nullable: true
                           dropUnknown:
-                            description: "With `url`: drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters. Default: false."
                             type: boolean
                             nullable: true
                           secretQuery:
-                            description: "Query parameters whose values are secrets, such as an API key. They are added to each request."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           oauth:
-                            description: "Gets bearer tokens for `url` with OAuth 2.0 client credentials."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               tokenUrl:
-                                description: "The token endpoint."
                                 type: string
                                 nullable: true
                               clientId:
-                                description: "The client's id."
                                 type: string
                                 nullable: true
                               clientSecret:
-                                description: "The client's secret."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -1829,43 +1647,35 @@ spec:
                                     nullable: true
                                 nullable: true
                               clientAuth:
-                                description: "Sends them as basic authentication, or in the body. Default: basic."
                                 type: string
                                 enum:
                                   - basic
                                   - body
                                 nullable: true
                               scopes:
-                                description: "Scopes to request."
                                 type: array
                                 items:
                                   type: string
                                 nullable: true
                               audience:
-                                description: "The API that the token is for."
                                 type: string
                                 nullable: true
                               form:
-                                description: "Other form fields, such as `resource`."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               secretForm:
-                                description: "Form fields whose values are secrets, such as `refresh_token`."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               caCert:
-                                description: "PEM file of the endpoint's CA."
                                 type: string
                                 nullable: true
                             nullable: true
                           username:
-                            description: "User name for basic authentication at `url`."
                             type: string
                             nullable: true
                           password:
-                            description: "Password for basic authentication at `url`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -1888,31 +1698,25 @@ spec:
                                 nullable: true
                             nullable: true
                           headers:
-                            description: "Additional headers for each request to `url`. A sink fills in each `{column}`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           secretHeaders:
-                            description: "Headers whose values are secrets, such as an API key."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           timeout:
-                            description: "Timeout of one request to `url`, including its response. Default: 30s."
                             type: string
                             nullable: true
                           retryOn:
-                            description: "Statuses from `url` that are retried. 500 includes unregistered 5xx statuses. `Retry-After` is respected. Default: [408, 425, 429, 500, 502, 503, 504]."
                             type: array
                             items:
                               type: integer
                             nullable: true
                           retryTimeout:
-                            description: "How long a request to `url` is retried before it fails. Default: 15m."
                             type: string
                             nullable: true
                           requestRate:
-                            description: "Most requests to `url` by one subtask, such as `5/s`, `100/m` or `1000/h`."
                             type: string
                             nullable: true
                         nullable: true
@@ -1922,33 +1726,27 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           brokers:
-                            description: "Bootstrap brokers, as `host:port`."
                             type: array
                             items:
                               type: string
                             nullable: true
                           topics:
-                            description: "The topics, or patterns with `*`. Partitions and matching topics that are added later are read too."
                             type: array
                             items:
                               type: string
                             nullable: true
                           exclude:
-                            description: "Topics or patterns that the patterns in `topics` skip."
                             type: array
                             items:
                               type: string
                             nullable: true
                           start:
-                            description: "Where to start a topic that has no saved offsets: `earliest`, `latest`, or a time such as `2026-03-01T09:00:00Z`. Default: earliest. Or offsets by partition: `{0: 17}` or `{orders/0: 17}`. Other partitions start at `earliest`."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           startGroup:
-                            description: "Starts at this consumer group's offsets. Partitions without one begin at `start`."
                             type: string
                             nullable: true
                           format:
-                            description: "Format of the record values. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes; `record` adds the rest of the record. Default: json."
                             type: string
                             enum:
                               - json
@@ -1958,38 +1756,31 @@ spec:
                               - record
                             nullable: true
                           envelope:
-                            description: "Reads change events as a change stream."
                             type: string
                             enum:
                               - debezium
                             nullable: true
                           encodings:
-                            description: "For events without a schema: how times and decimals are written, by column."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           unavailableValue:
-                            description: "Debezium's placeholder for a value that it lacks. `''` reads it as data. Default: __debezium_unavailable_value."
                             type: string
                             nullable: true
                           onIncompleteInsert:
-                            description: "What happens to an insert with that placeholder, if a sink applies the changes. It follows the delete of a row whose key has changed. Default: fail."
                             type: string
                             enum:
                               - fail
                               - dlq
                             nullable: true
                           dropUnknown:
-                            description: "Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters. Default: false."
                             type: boolean
                             nullable: true
                           registry:
-                            description: "A schema registry with Confluent's API and wire format."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               url:
-                                description: "Base URL of the API."
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   secret:
@@ -2011,19 +1802,15 @@ spec:
                                     nullable: true
                                 nullable: true
                               subject:
-                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
                                 type: string
                                 nullable: true
                               keySubject:
-                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
                                 type: string
                                 nullable: true
                               username:
-                                description: "User name or API key."
                                 type: string
                                 nullable: true
                               password:
-                                description: "The password or API secret. Without `username`, a bearer token."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -2046,20 +1833,16 @@ spec:
                                     nullable: true
                                 nullable: true
                               tls:
-                                description: "Certificates for an `https` URL."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   caCert:
-                                    description: "PEM file of the CA certificates to trust. They replace the system's."
                                     type: string
                                     nullable: true
                                   cert:
-                                    description: "PEM file of the certificate and chain that Conveyor presents."
                                     type: string
                                     nullable: true
                                   key:
-                                    description: "The private key of `cert`, in PEM format and not encrypted."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -2084,60 +1867,47 @@ spec:
                                 nullable: true
                             nullable: true
                           message:
-                            description: "Protobuf: the message whose fields become the columns. By default the first one in the schema."
                             type: string
                             nullable: true
                           keyColumn:
-                            description: "Adds a column with the record key: of the type that the registry has for keys, or else a string. `schema` can declare another type."
                             type: string
                             nullable: true
                           headerColumns:
-                            description: "Adds columns with record headers, as `{header: column}`. They are strings, unless `schema` declares another type."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           headersColumn:
-                            description: "Adds a column with all headers, as a list of `key` and `value`."
                             type: string
                             nullable: true
                           topicColumn:
-                            description: "Adds a column with the topic."
                             type: string
                             nullable: true
                           partitionColumn:
-                            description: "Adds a column with the partition."
                             type: string
                             nullable: true
                           offsetColumn:
-                            description: "Adds a column with the offset."
                             type: string
                             nullable: true
                           timestampColumn:
-                            description: "Adds a column with the record's timestamp."
                             type: string
                             nullable: true
                           tombstoneColumn:
-                            description: "Adds a column that is true for tombstones (records without a value). Without it they are filtered out, except with `format: raw`."
                             type: string
                             nullable: true
                           group:
-                            description: "The consumer group that offsets are committed to, for monitoring only: offsets that it already has are overwritten. `''` for none. Default: conveyor.NAMESPACE.PIPELINE.SOURCE."
                             type: string
                             nullable: true
                           onDataLoss:
-                            description: "What to do when unread records were deleted, a partition was truncated, or the topic was deleted and created again. Default: fail."
                             type: string
                             enum:
                               - fail
                               - continue
                             nullable: true
                           sasl:
-                            description: "SASL authentication."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               mechanism:
-                                description: "The mechanism that the broker's listener uses."
                                 type: string
                                 enum:
                                   - PLAIN
@@ -2147,11 +1917,9 @@ spec:
                                   - AWS_MSK_IAM
                                 nullable: true
                               username:
-                                description: "User name, or an AWS access key. Not used with `OAUTHBEARER`."
                                 type: string
                                 nullable: true
                               password:
-                                description: "The password, or the token for `OAUTHBEARER`. It is read again for each connection."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -2174,20 +1942,16 @@ spec:
                                     nullable: true
                                 nullable: true
                               oauth:
-                                description: "`OAUTHBEARER`: fetches and renews tokens."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   tokenUrl:
-                                    description: "The token endpoint."
                                     type: string
                                     nullable: true
                                   clientId:
-                                    description: "The client's id."
                                     type: string
                                     nullable: true
                                   clientSecret:
-                                    description: "The client's secret."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -2210,66 +1974,53 @@ spec:
                                         nullable: true
                                     nullable: true
                                   clientAuth:
-                                    description: "Sends them as basic authentication, or in the body. Default: basic."
                                     type: string
                                     enum:
                                       - basic
                                       - body
                                     nullable: true
                                   scopes:
-                                    description: "Scopes to request."
                                     type: array
                                     items:
                                       type: string
                                     nullable: true
                                   audience:
-                                    description: "The API that the token is for."
                                     type: string
                                     nullable: true
                                   form:
-                                    description: "Other form fields, such as `resource`."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     nullable: true
                                   secretForm:
-                                    description: "Form fields whose values are secrets, such as `refresh_token`."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     nullable: true
                                   caCert:
-                                    description: "PEM file of the endpoint's CA."
                                     type: string
                                     nullable: true
                                 nullable: true
                               extensions:
-                                description: "`OAUTHBEARER`: SASL extensions, such as `logicalCluster`."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               region:
-                                description: "`AWS_MSK_IAM`: the region, if the brokers' names lack it."
                                 type: string
                                 nullable: true
                               roleArn:
-                                description: "`AWS_MSK_IAM`: a role to assume with the process's credentials."
                                 type: string
                                 nullable: true
                             nullable: true
                           tls:
-                            description: "Encrypts the connections to the brokers. `{}` trusts the system's CAs."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               caCert:
-                                description: "PEM file of the CA certificates to trust. They replace the system's."
                                 type: string
                                 nullable: true
                               cert:
-                                description: "PEM file of the certificate and chain that Conveyor presents."
                                 type: string
                                 nullable: true
                               key:
-                                description: "The private key of `cert`, in PEM format and not encrypted."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -2293,59 +2044,46 @@ spec:
                                 nullable: true
                             nullable: true
                           retryTimeout:
-                            description: "How long a running pipeline retries unreachable brokers or an unreachable registry before it fails. Default: 15m."
                             type: string
                             nullable: true
                           properties:
-                            description: "Client properties, with Kafka's names. Only these are supported."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               isolation.level:
-                                description: "Whether records of open and aborted transactions are read. Default: read_committed."
                                 type: string
                                 enum:
                                   - read_committed
                                   - read_uncommitted
                                 nullable: true
                               fetch.max.bytes:
-                                description: "Bytes that a subtask requests from all brokers together. Default: 4MiB."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               max.partition.fetch.bytes:
-                                description: "Bytes of one partition in a fetch. By default its share, and at least 1MiB."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               fetch.min.bytes:
-                                description: "Bytes that a broker waits for before it responds. Default: 1."
                                 type: integer
                                 nullable: true
                               fetch.max.wait.ms:
-                                description: "How long a broker waits for `fetch.min.bytes`. Default: 500."
                                 type: integer
                                 nullable: true
                               client.id:
-                                description: "The client's name in the brokers' logs and quotas. Default: conveyor."
                                 type: string
                                 nullable: true
                               request.timeout.ms:
-                                description: "Timeout of one request. Default: 30000."
                                 type: integer
                                 nullable: true
                               socket.connection.setup.timeout.ms:
-                                description: "Timeout for connecting and authenticating. Default: 10000."
                                 type: integer
                                 nullable: true
                               metadata.max.age.ms:
-                                description: "How often to check for new partitions and topics. Default: 5000."
                                 type: integer
                                 nullable: true
                               send.buffer.bytes:
-                                description: "Size of a socket's send buffer."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               receive.buffer.bytes:
-                                description: "Size of a socket's receive buffer."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                             nullable: true
@@ -2356,15 +2094,12 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           url:
-                            description: "`nats://HOST:4222` or `tls://HOST:4222`. Separate several servers by commas."
                             type: string
                             nullable: true
                           user:
-                            description: "User name."
                             type: string
                             nullable: true
                           password:
-                            description: "The user's password."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -2387,7 +2122,6 @@ spec:
                                 nullable: true
                             nullable: true
                           token:
-                            description: "A token, instead of a user."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -2410,7 +2144,6 @@ spec:
                                 nullable: true
                             nullable: true
                           credentials:
-                            description: "The content of a `.creds` file, or an NKey seed."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -2433,20 +2166,16 @@ spec:
                                 nullable: true
                             nullable: true
                           tls:
-                            description: "Certificates. With this setting TLS is required."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               caCert:
-                                description: "PEM file of the CA certificates to trust. They replace the system's."
                                 type: string
                                 nullable: true
                               cert:
-                                description: "PEM file of the certificate and chain that Conveyor presents."
                                 type: string
                                 nullable: true
                               key:
-                                description: "The private key of `cert`, in PEM format and not encrypted."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -2470,47 +2199,38 @@ spec:
                                 nullable: true
                             nullable: true
                           insecure:
-                            description: "Allows sending a password or token to another machine without TLS. Default: false."
                             type: boolean
                             nullable: true
                           domain:
-                            description: "The JetStream domain, behind a leaf node."
                             type: string
                             nullable: true
                           stream:
-                            description: "The stream."
                             type: string
                             nullable: true
                           subjects:
-                            description: "Reads only these subjects, in which `*` and `>` are wildcards."
                             type: array
                             items:
                               type: string
                             nullable: true
                           consumer:
-                            description: "A durable pull consumer, which is created if it is missing. Required unless the stream's retention is `limits`."
                             type: string
                             nullable: true
                           start:
-                            description: "Where the first run, or a new consumer, starts. Default: earliest."
                             type: string
                             enum:
                               - earliest
                               - latest
                             nullable: true
                           lease:
-                            description: "`AckWait` of a created consumer. It is extended while the pipeline holds a message, so it is the delay after a crash. Default: 10s."
                             type: string
                             nullable: true
                           onDataLoss:
-                            description: "What to do when unread messages have expired, the stream was replaced, or `consumer` was deleted. Default: fail."
                             type: string
                             enum:
                               - fail
                               - continue
                             nullable: true
                           format:
-                            description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
                             type: string
                             enum:
                               - json
@@ -2519,12 +2239,10 @@ spec:
                               - raw
                             nullable: true
                           registry:
-                            description: "A schema registry with Confluent's API and wire format."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               url:
-                                description: "Base URL of the API."
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   secret:
@@ -2546,19 +2264,15 @@ spec:
                                     nullable: true
                                 nullable: true
                               subject:
-                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
                                 type: string
                                 nullable: true
                               keySubject:
-                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
                                 type: string
                                 nullable: true
                               username:
-                                description: "User name or API key."
                                 type: string
                                 nullable: true
                               password:
-                                description: "The password or API secret. Without `username`, a bearer token."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -2581,20 +2295,16 @@ spec:
                                     nullable: true
                                 nullable: true
                               tls:
-                                description: "Certificates for an `https` URL."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   caCert:
-                                    description: "PEM file of the CA certificates to trust. They replace the system's."
                                     type: string
                                     nullable: true
                                   cert:
-                                    description: "PEM file of the certificate and chain that Conveyor presents."
                                     type: string
                                     nullable: true
                                   key:
-                                    description: "The private key of `cert`, in PEM format and not encrypted."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -2619,36 +2329,28 @@ spec:
                                 nullable: true
                             nullable: true
                           message:
-                            description: "Protobuf: the message type. By default the first one in the schema."
                             type: string
                             nullable: true
                           idColumn:
-                            description: "The column with each message's id."
                             type: string
                             nullable: true
                           keyColumn:
-                            description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
                             type: string
                             nullable: true
                           timestampColumn:
-                            description: "Adds a column with the time at which the message was sent."
                             type: string
                             nullable: true
                           headerColumns:
-                            description: "Headers or message attributes, as `{header: column}`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           maxUnacknowledged:
-                            description: "Most messages that are received and not yet acknowledged. At half of it, a checkpoint starts early. Default: 8000."
                             type: integer
                             nullable: true
                           commitDelay:
-                            description: "Longest time that a message which was read waits for its checkpoint. A longer time makes fewer files. Default: 10s."
                             type: string
                             nullable: true
                           retryTimeout:
-                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
                             type: string
                             nullable: true
                         nullable: true
@@ -2658,17 +2360,14 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           tables:
-                            description: "With `mode: changes`: the tables, as `schema.table` or patterns such as `public.*`."
                             type: array
                             items:
                               type: string
                             nullable: true
                           query:
-                            description: "With `mode: query`: a `SELECT`."
                             type: string
                             nullable: true
                           url:
-                            description: "`postgres://USER@HOST:PORT/DATABASE`, or another connection string of libpq, without a password."
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               secret:
@@ -2690,42 +2389,34 @@ spec:
                                 nullable: true
                             nullable: true
                           mode:
-                            description: "What to read. By default `changes` if `tables` is given, and `query` if `query` is given."
                             type: string
                             enum:
                               - changes
                               - query
                             nullable: true
                           exclude:
-                            description: "Tables or patterns to leave out."
                             type: array
                             items:
                               type: string
                             nullable: true
                           separateTables:
-                            description: "Each table keeps its own columns, for a sink with `{_table}`. A pattern implies it. Default: false."
                             type: boolean
                             nullable: true
                           stringColumns:
-                            description: "With separate tables: columns to read as strings, as `schema.table.column` or patterns."
                             type: array
                             items:
                               type: string
                             nullable: true
                           snapshot:
-                            description: "With `mode: changes`: first reads the existing rows of each table, as inserts. Default: true."
                             type: boolean
                             nullable: true
                           slot:
-                            description: "With `mode: changes`: name of the replication slot. By default it is derived from the names of the pipeline and the source."
                             type: string
                             nullable: true
                           publication:
-                            description: "With `mode: changes`: an existing publication of the tables. By default one is created with the name of the slot."
                             type: string
                             nullable: true
                           schemaChanges:
-                            description: "With `mode: changes`: what to do when a table's columns change: stop (`halt`), continue with new columns in `_extra` (`evolve`), or turn its changes into dead letters (`dlq`). Default: halt."
                             type: string
                             enum:
                               - halt
@@ -2733,7 +2424,6 @@ spec:
                               - dlq
                             nullable: true
                           toast:
-                            description: "With `mode: changes`: what to do when an update omits a large unchanged (TOAST) value: read it from the table (`fetch`), stop (`halt`), or make a dead letter (`dlq`). Default: fetch."
                             type: string
                             enum:
                               - fetch
@@ -2741,33 +2431,26 @@ spec:
                               - dlq
                             nullable: true
                           heartbeat:
-                            description: "With `mode: changes`: how often the slot advances while the tables do not change, and new tables are found. Default: 10s."
                             type: string
                             nullable: true
                           ignoreUnsentChanges:
-                            description: "With `mode: changes`: only warns when rows change without PostgreSQL sending it, as when a partition is dropped. By default a separate table is then copied again, and a source with merged columns stops. Default: false."
                             type: boolean
                             nullable: true
                           incremental:
-                            description: "With `mode: query`: a column that increases with each new or changed row. Without it the query is read once."
                             type: string
                             nullable: true
                           key:
-                            description: "With `mode: query`: columns that distinguish rows with the same value of `incremental`. By default all columns."
                             type: array
                             items:
                               type: string
                             nullable: true
                           pollInterval:
-                            description: "With `mode: query`: pause between two polls. Default: 1s."
                             type: string
                             nullable: true
                           lateCommits:
-                            description: "With `mode: query`: how long to wait for open transactions, which may still commit lower values of `incremental`. Default: 10m."
                             type: string
                             nullable: true
                           password:
-                            description: "The user's password. It is read again for each connection."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -2790,20 +2473,16 @@ spec:
                                 nullable: true
                             nullable: true
                           tls:
-                            description: "Certificates. If given, connections to this machine use TLS too."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               caCert:
-                                description: "PEM file of the CA certificates to trust. They replace the system's."
                                 type: string
                                 nullable: true
                               cert:
-                                description: "PEM file of the certificate and chain that Conveyor presents."
                                 type: string
                                 nullable: true
                               key:
-                                description: "The private key of `cert`, in PEM format and not encrypted."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -2827,15 +2506,12 @@ spec:
                                 nullable: true
                             nullable: true
                           alwaysVerify:
-                            description: "Requires TLS and verifies the certificate and host name if the server is on another machine or `tls` is given, even with `sslmode` `prefer` or `require`. With `false`, these modes verify as little as in libpq. Default: true."
                             type: boolean
                             nullable: true
                           timeout:
-                            description: "How long to wait for one response from the server. Default: 10m."
                             type: string
                             nullable: true
                           retryTimeout:
-                            description: "How long a running pipeline retries while the server is unreachable, is out of resources, or refuses the login. Default: 15m."
                             type: string
                             nullable: true
                         nullable: true
@@ -2845,36 +2521,28 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           file:
-                            description: "The Python file."
                             type: string
                             nullable: true
                           function:
-                            description: "The name of the function or service in that file."
                             type: string
                             nullable: true
                           python:
-                            description: "The interpreter. By default the variable `CONVEYOR_PYTHON`, or else `python3`."
                             type: string
                             nullable: true
                           config:
-                            description: "With a connector to a service: the service's own settings, each a single value or a secret."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           timeout:
-                            description: "Deadline of one call. Reading a source and running an effect have none. Default: 30s."
                             type: string
                             nullable: true
                           maxInFlight:
-                            description: "Calls that each subtask of a transform has in flight. Default: 8."
                             type: integer
                             nullable: true
                           maxBatchRows:
-                            description: "Rows in one call. Default: 8192."
                             type: integer
                             nullable: true
                           maxAnswerBytes:
-                            description: "The largest answer to one call, and the most that a source may send between two positions. Default: 64MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                         nullable: true
@@ -2884,15 +2552,12 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           url:
-                            description: "`amqp://HOST:5672/VHOST` or `amqps://HOST:5671/VHOST`. Without a virtual host it is `/`."
                             type: string
                             nullable: true
                           user:
-                            description: "User name. Without it, the login is that of `tls.cert`, or else `guest`."
                             type: string
                             nullable: true
                           password:
-                            description: "The user's password, or an OAuth access token."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -2915,20 +2580,16 @@ spec:
                                 nullable: true
                             nullable: true
                           tls:
-                            description: "Certificates for `amqps`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               caCert:
-                                description: "PEM file of the CA certificates to trust. They replace the system's."
                                 type: string
                                 nullable: true
                               cert:
-                                description: "PEM file of the certificate and chain that Conveyor presents."
                                 type: string
                                 nullable: true
                               key:
-                                description: "The private key of `cert`, in PEM format and not encrypted."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -2952,19 +2613,15 @@ spec:
                                 nullable: true
                             nullable: true
                           insecure:
-                            description: "Allows sending the password to another machine without TLS. Default: false."
                             type: boolean
                             nullable: true
                           queue:
-                            description: "A classic or quorum queue, which must exist."
                             type: string
                             nullable: true
                           uniqueIds:
-                            description: "Says that producers give each message its own `message-id`. Messages with the same id and body are then read once. Default: false."
                             type: boolean
                             nullable: true
                           format:
-                            description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
                             type: string
                             enum:
                               - json
@@ -2973,12 +2630,10 @@ spec:
                               - raw
                             nullable: true
                           registry:
-                            description: "A schema registry with Confluent's API and wire format."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               url:
-                                description: "Base URL of the API."
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   secret:
@@ -3000,19 +2655,15 @@ spec:
                                     nullable: true
                                 nullable: true
                               subject:
-                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
                                 type: string
                                 nullable: true
                               keySubject:
-                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
                                 type: string
                                 nullable: true
                               username:
-                                description: "User name or API key."
                                 type: string
                                 nullable: true
                               password:
-                                description: "The password or API secret. Without `username`, a bearer token."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -3035,20 +2686,16 @@ spec:
                                     nullable: true
                                 nullable: true
                               tls:
-                                description: "Certificates for an `https` URL."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   caCert:
-                                    description: "PEM file of the CA certificates to trust. They replace the system's."
                                     type: string
                                     nullable: true
                                   cert:
-                                    description: "PEM file of the certificate and chain that Conveyor presents."
                                     type: string
                                     nullable: true
                                   key:
-                                    description: "The private key of `cert`, in PEM format and not encrypted."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -3073,36 +2720,28 @@ spec:
                                 nullable: true
                             nullable: true
                           message:
-                            description: "Protobuf: the message type. By default the first one in the schema."
                             type: string
                             nullable: true
                           idColumn:
-                            description: "The column with each message's id."
                             type: string
                             nullable: true
                           keyColumn:
-                            description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
                             type: string
                             nullable: true
                           timestampColumn:
-                            description: "Adds a column with the time at which the message was sent."
                             type: string
                             nullable: true
                           headerColumns:
-                            description: "Headers or message attributes, as `{header: column}`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           maxUnacknowledged:
-                            description: "Most messages that are received and not yet acknowledged. At half of it, a checkpoint starts early. Default: 8000."
                             type: integer
                             nullable: true
                           commitDelay:
-                            description: "Longest time that a message which was read waits for its checkpoint. A longer time makes fewer files. Default: 10s."
                             type: string
                             nullable: true
                           retryTimeout:
-                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
                             type: string
                             nullable: true
                         nullable: true
@@ -3112,15 +2751,12 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           url:
-                            description: "The queue's URL. Requests go to its host."
                             type: string
                             nullable: true
                           region:
-                            description: "The region, if the URL names none."
                             type: string
                             nullable: true
                           accessKeyId:
-                            description: "Access key id. By default credentials are found as for S3."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -3143,7 +2779,6 @@ spec:
                                 nullable: true
                             nullable: true
                           secretAccessKey:
-                            description: "Secret key."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -3166,31 +2801,24 @@ spec:
                                 nullable: true
                             nullable: true
                           roleArn:
-                            description: "The ARN of a role to assume."
                             type: string
                             nullable: true
                           machineIdentity:
-                            description: "Whether to use the machine's identity when there are no other credentials. By default only on machines that run in AWS."
                             type: boolean
                             nullable: true
                           allowHttp:
-                            description: "Allows an unencrypted URL on another machine. Default: false."
                             type: boolean
                             nullable: true
                           caCert:
-                            description: "PEM file of CA certificates to trust in addition to the system's."
                             type: string
                             nullable: true
                           lease:
-                            description: "The visibility timeout. It is extended while the pipeline holds a message, so it is the delay after a crash. Default: 1m."
                             type: string
                             nullable: true
                           unwrapSns:
-                            description: "Reads the message inside a notification of SNS, instead of the notification. Default: true."
                             type: boolean
                             nullable: true
                           format:
-                            description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
                             type: string
                             enum:
                               - json
@@ -3199,12 +2827,10 @@ spec:
                               - raw
                             nullable: true
                           registry:
-                            description: "A schema registry with Confluent's API and wire format."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               url:
-                                description: "Base URL of the API."
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   secret:
@@ -3226,19 +2852,15 @@ spec:
                                     nullable: true
                                 nullable: true
                               subject:
-                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
                                 type: string
                                 nullable: true
                               keySubject:
-                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
                                 type: string
                                 nullable: true
                               username:
-                                description: "User name or API key."
                                 type: string
                                 nullable: true
                               password:
-                                description: "The password or API secret. Without `username`, a bearer token."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -3261,20 +2883,16 @@ spec:
                                     nullable: true
                                 nullable: true
                               tls:
-                                description: "Certificates for an `https` URL."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   caCert:
-                                    description: "PEM file of the CA certificates to trust. They replace the system's."
                                     type: string
                                     nullable: true
                                   cert:
-                                    description: "PEM file of the certificate and chain that Conveyor presents."
                                     type: string
                                     nullable: true
                                   key:
-                                    description: "The private key of `cert`, in PEM format and not encrypted."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -3299,36 +2917,28 @@ spec:
                                 nullable: true
                             nullable: true
                           message:
-                            description: "Protobuf: the message type. By default the first one in the schema."
                             type: string
                             nullable: true
                           idColumn:
-                            description: "The column with each message's id."
                             type: string
                             nullable: true
                           keyColumn:
-                            description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
                             type: string
                             nullable: true
                           timestampColumn:
-                            description: "Adds a column with the time at which the message was sent."
                             type: string
                             nullable: true
                           headerColumns:
-                            description: "Headers or message attributes, as `{header: column}`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           maxUnacknowledged:
-                            description: "Most messages that are received and not yet acknowledged. At half of it, a checkpoint starts early. Default: 8000."
                             type: integer
                             nullable: true
                           commitDelay:
-                            description: "Longest time that a message which was read waits for its checkpoint. A longer time makes fewer files. Default: 10s."
                             type: string
                             nullable: true
                           retryTimeout:
-                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
                             type: string
                             nullable: true
                         nullable: true
@@ -3338,7 +2948,6 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           format:
-                            description: "Format of the text. Default: ndjson."
                             type: string
                             enum:
                               - ndjson
@@ -3346,21 +2955,17 @@ spec:
                               - lines
                             nullable: true
                           header:
-                            description: "CSV: whether the first line has the column names. Default: true."
                             type: boolean
                             nullable: true
                           delimiter:
-                            description: "CSV: the character between fields. Default: ,."
                             type: string
                             nullable: true
                           nullValues:
-                            description: "CSV: values that mean null, in addition to the empty field. Default: ['\\N']."
                             type: array
                             items:
                               type: string
                             nullable: true
                           maxRecordBytes:
-                            description: "Maximum size of a record. A longer one becomes a dead letter with its first 64 KiB. Default: 16MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                         nullable: true
@@ -5079,7 +4684,7 @@ spec:
                   x-kubernetes-preserve-unknown-fields: true
                   nullable: true
                 sinks:
-                  description: "Several sinks; a row goes to every sink whose condition is true."
+                  description: "Several sinks; a row goes to every sink whose condition is true. `kubectl explain etlsink.spec` describes their settings."
                   type: array
                   items:
                     x-kubernetes-preserve-unknown-fields: true
@@ -5101,11 +4706,9 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           name:
-                            description: "Name of the schema."
                             type: string
                             nullable: true
                           version:
-                            description: "Its version; the active one if omitted or 0."
                             type: integer
                             nullable: true
                         nullable: true
@@ -5127,15 +4730,12 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           maxRetries:
-                            description: "Retries after the first attempt; 3 by default."
                             type: integer
                             nullable: true
                           base:
-                            description: "Delay before the first retry, doubled for each further one; 100ms by default."
                             type: string
                             nullable: true
                           max:
-                            description: "Maximum delay between retries; 10s by default."
                             type: string
                             nullable: true
                         nullable: true
@@ -5145,7 +4745,6 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           bytesPerSecond:
-                            description: "Rate limit for each subtask, in bytes of memory."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                         nullable: true
@@ -5155,15 +4754,12 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           url:
-                            description: "The HTTP interface, as `https://HOST:8443` or `http://HOST:8123`. Query parameters are passed on as settings."
                             type: string
                             nullable: true
                           user:
-                            description: "User name. Default: default."
                             type: string
                             nullable: true
                           password:
-                            description: "The user's password. Without it, `tls.cert` is the login."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -5186,24 +4782,19 @@ spec:
                                 nullable: true
                             nullable: true
                           database:
-                            description: "The database of tables that are named without one. By default the user's."
                             type: string
                             nullable: true
                           tls:
-                            description: "Certificates for `https`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               caCert:
-                                description: "PEM file of the CA certificates to trust. They replace the system's."
                                 type: string
                                 nullable: true
                               cert:
-                                description: "PEM file of the certificate and chain that Conveyor presents."
                                 type: string
                                 nullable: true
                               key:
-                                description: "The private key of `cert`, in PEM format and not encrypted."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -5227,23 +4818,18 @@ spec:
                                 nullable: true
                             nullable: true
                           insecure:
-                            description: "Allows sending the password to another machine without TLS. Default: false."
                             type: boolean
                             nullable: true
                           timeout:
-                            description: "How long the server may be silent during a request. Default: 5m."
                             type: string
                             nullable: true
                           retryTimeout:
-                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
                             type: string
                             nullable: true
                           table:
-                            description: "The table, as `database.table`. `{_table}` or `database.{_table}` copies each table of the source."
                             type: string
                             nullable: true
                           mode:
-                            description: "`upsert` replaces the row with the same key. `changes` also deletes and truncates, as `_change` says. Default: append."
                             type: string
                             enum:
                               - append
@@ -5251,25 +4837,20 @@ spec:
                               - changes
                             nullable: true
                           key:
-                            description: "The sorting key of a created table, and the key of `upsert` and `changes`. For `upsert`, by default the table's sorting key."
                             type: array
                             items:
                               type: string
                             nullable: true
                           create:
-                            description: "Creates missing databases and tables. With `{_table}`, also alters tables as those of the source are altered. Default: true."
                             type: boolean
                             nullable: true
                           nullAsDefault:
-                            description: "Where a column cannot hold null: writes the default of a number, text or time, and an empty array, map or tuple. Otherwise the row becomes a dead letter. Default: false."
                             type: boolean
                             nullable: true
                           ledger:
-                            description: "The table that records which checkpoints are written. By default `conveyor_ledger` in the database of `table`."
                             type: string
                             nullable: true
                           inDoubt:
-                            description: "What to do with an interrupted insert that the server may no longer recognize. Set it only for the start that needs it. Default: fail."
                             type: string
                             enum:
                               - fail
@@ -5277,7 +4858,6 @@ spec:
                               - skip
                             nullable: true
                           replayOverwrites:
-                            description: "With `upsert` and `changes`: writes a replayed row although the table may have a newer one. By default it stays a dead letter. Default: false."
                             type: boolean
                             nullable: true
                         nullable: true
@@ -5292,41 +4872,33 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           run:
-                            description: "The program and its arguments; no shell is involved. It must listen on 127.0.0.1, on the port in `CONVEYOR_SERVICE_PORT`."
                             type: array
                             items:
                               type: string
                             nullable: true
                           dir:
-                            description: "Its working directory; by default Conveyor's."
                             type: string
                             nullable: true
                           protocol:
-                            description: "What the service speaks; detected by default."
                             type: string
                             enum:
                               - flight
                               - plain
                             nullable: true
                           config:
-                            description: "With a connector to a service: the service's own settings, each a single value or a secret."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           timeout:
-                            description: "Deadline of one call. Reading a source and running an effect have none. Default: 30s."
                             type: string
                             nullable: true
                           maxInFlight:
-                            description: "Calls that each subtask of a transform has in flight. Default: 8."
                             type: integer
                             nullable: true
                           maxBatchRows:
-                            description: "Rows in one call. Default: 8192."
                             type: integer
                             nullable: true
                           maxAnswerBytes:
-                            description: "The largest answer to one call, and the most that a source may send between two positions. Default: 64MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                         nullable: true
@@ -5336,7 +4908,6 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           limit:
-                            description: "Number of rows to print. The others are only counted. Default: 10."
                             type: integer
                             nullable: true
                         nullable: true
@@ -5346,11 +4917,9 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           path:
-                            description: "Folder or URL prefix. In job mode a file name (out/x.parquet) writes a single file. `out/{_table}` writes a folder for each table."
                             type: string
                             nullable: true
                           format:
-                            description: "File format. By default it follows from the extension of `path`, if there is one. Default: ndjson."
                             type: string
                             enum:
                               - csv
@@ -5361,7 +4930,6 @@ spec:
                               - avro
                             nullable: true
                           compression:
-                            description: "Text: `none`, `gzip` or `zstd`. Parquet and Avro: `zstd` (default), `snappy` or `none`. Arrow IPC: `none` (default), `lz4` or `zstd`."
                             type: string
                             enum:
                               - none
@@ -5371,49 +4939,38 @@ spec:
                               - lz4
                             nullable: true
                           rollSize:
-                            description: "Closes a file when it reaches this size. Default: 128MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           rollTime:
-                            description: "Closes a file when it has been open this long. Every checkpoint also closes all files."
                             type: string
                             nullable: true
                           partitionBy:
-                            description: "Columns that become Hive partitions: folders named `column=value`. Each subtask writes one file for each value and checkpoint."
                             type: array
                             items:
                               type: string
                             nullable: true
                           maxRowGroupRows:
-                            description: "Maximum number of rows in a Parquet row group. Default: 1048576."
                             type: integer
                             nullable: true
                           maxRowGroupBytes:
-                            description: "Closes a Parquet row group when it uses this much memory. Each subtask holds one for each open file. Larger row groups compress better. Default: 16MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           nullValue:
-                            description: "CSV: the text that is written for null. Default: \"\"."
                             type: string
                             nullable: true
                           header:
-                            description: "CSV: whether the first line has the column names. Default: true."
                             type: boolean
                             nullable: true
                           delimiter:
-                            description: "CSV: the character between fields; a tab for .tsv files. Default: ,."
                             type: string
                             nullable: true
                           quote:
-                            description: "CSV: the character around fields that need quoting. Default: \"."
                             type: string
                             nullable: true
                           spreadsheet:
-                            description: "CSV: writes files for spreadsheet programs. Each begins with a byte order mark, and text that would be taken for a formula gets a `'` in front. Default: false."
                             type: boolean
                             nullable: true
                           existing:
-                            description: "What to do with existing output. For a single file: fail, append to it, or replace it. For a folder: after `--reset`, `replace` deletes this pipeline's old files once the new ones are written. With `replace`, each run of a job replaces its report. Default: error."
                             type: string
                             enum:
                               - error
@@ -5421,19 +4978,15 @@ spec:
                               - replace
                             nullable: true
                           bytesPerSecond:
-                            description: "Rate limit for each subtask."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           endpoint:
-                            description: "Endpoint of the object store, if it is not the provider's default."
                             type: string
                             nullable: true
                           region:
-                            description: "Region of the bucket."
                             type: string
                             nullable: true
                           accessKeyId:
-                            description: "Access key id (S3) or account name (Azure)."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -5456,7 +5009,6 @@ spec:
                                 nullable: true
                             nullable: true
                           secretAccessKey:
-                            description: "Secret key (S3, Azure) or service account JSON (GCS)."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -5479,23 +5031,18 @@ spec:
                                 nullable: true
                             nullable: true
                           anonymous:
-                            description: "Sends requests without credentials. Default: false."
                             type: boolean
                             nullable: true
                           allowHttp:
-                            description: "Allows an unencrypted endpoint on another machine. Default: false."
                             type: boolean
                             nullable: true
                           caCert:
-                            description: "PEM file of CA certificates to trust in addition to the system's."
                             type: string
                             nullable: true
                           retryTimeout:
-                            description: "How long a request is retried while the server is unreachable or answers 5xx. Default: 1m."
                             type: string
                             nullable: true
                           machineIdentity:
-                            description: "Whether to use the machine's cloud identity when there are no other credentials. By default only on machines that are detected to run in that cloud."
                             type: boolean
                             nullable: true
                         nullable: true
@@ -5505,21 +5052,17 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           endpoint:
-                            description: "`host:port` of the service. Give one of `endpoint`, `endpoints` and `service`."
                             type: string
                             nullable: true
                           endpoints:
-                            description: "`host:port` of each instance of the service."
                             type: array
                             items:
                               type: string
                             nullable: true
                           service:
-                            description: "The name that a service on the local machine reports. In a cluster the stage runs on the sidecar that has found it."
                             type: string
                             nullable: true
                           balance:
-                            description: "Which healthy instance gets a call: each in turn, the one with the fewest calls in flight, or the one that the row's `key` selects. Default: round-robin."
                             type: string
                             enum:
                               - round-robin
@@ -5527,58 +5070,46 @@ spec:
                               - key
                             nullable: true
                           key:
-                            description: "For `balance: key`: the columns that select the instance."
                             type: array
                             items:
                               type: string
                             nullable: true
                           proto:
-                            description: "The name of a plain gRPC service, such as `etl.source.SourceService`. It implies `protocol: plain`."
                             type: string
                             nullable: true
                           protocol:
-                            description: "What the service speaks; detected by default."
                             type: string
                             enum:
                               - flight
                               - plain
                             nullable: true
                           config:
-                            description: "With a connector to a service: the service's own settings, each a single value or a secret."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           timeout:
-                            description: "Deadline of one call. Reading a source and running an effect have none. Default: 30s."
                             type: string
                             nullable: true
                           maxInFlight:
-                            description: "Calls that each subtask of a transform has in flight. Default: 8."
                             type: integer
                             nullable: true
                           maxBatchRows:
-                            description: "Rows in one call. Default: 8192."
                             type: integer
                             nullable: true
                           maxAnswerBytes:
-                            description: "The largest answer to one call, and the most that a source may send between two positions. Default: 64MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           tls:
-                            description: "Connects with TLS. `{}` trusts the system's CA certificates."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               caCert:
-                                description: "PEM file of the CA certificates to trust. They replace the system's."
                                 type: string
                                 nullable: true
                               cert:
-                                description: "PEM file of the certificate and chain that Conveyor presents."
                                 type: string
                                 nullable: true
                               key:
-                                description: "The private key of `cert`, in PEM format and not encrypted."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -5602,7 +5133,6 @@ spec:
                                 nullable: true
                             nullable: true
                           token:
-                            description: "Bearer token, sent with each call."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -5625,7 +5155,6 @@ spec:
                                 nullable: true
                             nullable: true
                           insecure:
-                            description: "Allows sending secrets to another machine without TLS. Default: false."
                             type: boolean
                             nullable: true
                         nullable: true
@@ -5635,7 +5164,6 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           url:
-                            description: "The URL to request, with `http://` or `https://`. A lookup, or a sink that sends one row per request, fills in each `{column}`."
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               secret:
@@ -5657,7 +5185,6 @@ spec:
                                 nullable: true
                             nullable: true
                           method:
-                            description: "HTTP method. Default: POST."
                             type: string
                             enum:
                               - POST
@@ -5665,7 +5192,6 @@ spec:
                               - PATCH
                             nullable: true
                           format:
-                            description: "The body: an array of objects (`json`), one object per line (`ndjson`), or a single row (`object`). Default: json."
                             type: string
                             enum:
                               - json
@@ -5673,20 +5199,16 @@ spec:
                               - object
                             nullable: true
                           envelope:
-                            description: "JSON around the body. The sink fills in `{rows}`."
                             type: string
                             nullable: true
                           bulk:
-                            description: "Writes to Elasticsearch's `_bulk`, and fills in each `_id` from `key`, or else from the row's id."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               index:
-                                description: "The index, which may contain `{column}`. By default the one in `url`."
                                 type: string
                                 nullable: true
                               action:
-                                description: "`index` replaces a document. Data streams need `create`. Default: index."
                                 type: string
                                 enum:
                                   - index
@@ -5694,32 +5216,26 @@ spec:
                                 nullable: true
                             nullable: true
                           compression:
-                            description: "`Content-Encoding` of the bodies. Default: none."
                             type: string
                             enum:
                               - none
                               - gzip
                             nullable: true
                           batchRows:
-                            description: "Maximum number of rows in a request. Default: 500."
                             type: integer
                             nullable: true
                           batchBytes:
-                            description: "Maximum size of a request before compression. A larger row is sent alone. Default: 1MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           key:
-                            description: "Key columns. Rows with equal keys are sent in order."
                             type: array
                             items:
                               type: string
                             nullable: true
                           concurrency:
-                            description: "Requests in flight for each subtask. Default: 1."
                             type: integer
                             nullable: true
                           idempotency:
-                            description: "`request`: a retried request keeps its idempotency key. `row`: one row per request, with a key that also survives a restart. Default: request."
                             type: string
                             enum:
                               - request
@@ -5727,44 +5243,35 @@ spec:
                               - none
                             nullable: true
                           idempotencyHeader:
-                            description: "The header for the idempotency key. Default: Idempotency-Key."
                             type: string
                             nullable: true
                           idField:
-                            description: "Adds a field with this name to each row, with an id that survives a restart."
                             type: string
                             nullable: true
                           rejectOn:
-                            description: "Statuses that mean a row is invalid. The request is split in halves until the invalid rows are found; they become dead letters. Default: [400, 409, 413, 422]."
                             type: array
                             items:
                               type: integer
                             nullable: true
                           results:
-                            description: "For servers whose 2xx response has an array with a result for each row, in row order."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               list:
-                                description: "Where the response has the array: a field name, or a path such as `/data/items`. By default the response is the array."
                                 type: string
                                 nullable: true
                               status:
-                                description: "The field of a result that has its HTTP status, `true` or `false`, or a word such as `created` or `failed`. Default: status."
                                 type: string
                                 nullable: true
                             nullable: true
                           ignoreResponseBody:
-                            description: "Without `results` or `bulk`: counts any 2xx response as a success, even if its body seems to report a failure. Default: false."
                             type: boolean
                             nullable: true
                           secretQuery:
-                            description: "Query parameters whose values are secrets, such as an API key. They are added to each request."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           token:
-                            description: "Bearer token. Secrets are read again for each request."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -5787,20 +5294,16 @@ spec:
                                 nullable: true
                             nullable: true
                           oauth:
-                            description: "Gets bearer tokens for `url` with OAuth 2.0 client credentials."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               tokenUrl:
-                                description: "The token endpoint."
                                 type: string
                                 nullable: true
                               clientId:
-                                description: "The client's id."
                                 type: string
                                 nullable: true
                               clientSecret:
-                                description: "The client's secret."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -5823,43 +5326,35 @@ spec:
                                     nullable: true
                                 nullable: true
                               clientAuth:
-                                description: "Sends them as basic authentication, or in the body. Default: basic."
                                 type: string
                                 enum:
                                   - basic
                                   - body
                                 nullable: true
                               scopes:
-                                description: "Scopes to request."
                                 type: array
                                 items:
                                   type: string
                                 nullable: true
                               audience:
-                                description: "The API that the token is for."
                                 type: string
                                 nullable: true
                               form:
-                                description: "Other form fields, such as `resource`."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               secretForm:
-                                description: "Form fields whose values are secrets, such as `refresh_token`."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               caCert:
-                                description: "PEM file of the endpoint's CA."
                                 type: string
                                 nullable: true
                             nullable: true
                           username:
-                            description: "User name for basic authentication at `url`."
                             type: string
                             nullable: true
                           password:
-                            description: "Password for basic authentication at `url`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -5882,30 +5377,24 @@ spec:
                                 nullable: true
                             nullable: true
                           headers:
-                            description: "Additional headers for each request to `url`. A sink fills in each `{column}`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           secretHeaders:
-                            description: "Headers whose values are secrets, such as an API key."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           tls:
-                            description: "Certificates for `https`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               caCert:
-                                description: "PEM file of the CA certificates to trust. They replace the system's."
                                 type: string
                                 nullable: true
                               cert:
-                                description: "PEM file of the certificate and chain that Conveyor presents."
                                 type: string
                                 nullable: true
                               key:
-                                description: "The private key of `cert`, in PEM format and not encrypted."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -5929,25 +5418,20 @@ spec:
                                 nullable: true
                             nullable: true
                           insecure:
-                            description: "Allows sending credentials to another machine without TLS. Default: false."
                             type: boolean
                             nullable: true
                           timeout:
-                            description: "Timeout of one request to `url`, including its response. Default: 30s."
                             type: string
                             nullable: true
                           retryOn:
-                            description: "Statuses from `url` that are retried. 500 includes unregistered 5xx statuses. `Retry-After` is respected. Default: [408, 425, 429, 500, 502, 503, 504]."
                             type: array
                             items:
                               type: integer
                             nullable: true
                           retryTimeout:
-                            description: "How long a request to `url` is retried before it fails. Default: 15m."
                             type: string
                             nullable: true
                           requestRate:
-                            description: "Most requests to `url` by one subtask, such as `5/s`, `100/m` or `1000/h`."
                             type: string
                             nullable: true
                         nullable: true
@@ -5957,27 +5441,22 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           brokers:
-                            description: "Bootstrap brokers, as `host:port`."
                             type: array
                             items:
                               type: string
                             nullable: true
                           topic:
-                            description: "The topic. The sink fills in one `{column}`, such as `{_topic}` or `{_table}`. With `topicColumn`, the topic for rows in which that column is null."
                             type: string
                             nullable: true
                           key:
-                            description: "The column for the record key: its bytes if it is binary, otherwise its text. It selects the partition as the Java producer does."
                             type: string
                             nullable: true
                           keyColumns:
-                            description: "Or a key that is a record of these columns, in `format`."
                             type: array
                             items:
                               type: string
                             nullable: true
                           format:
-                            description: "Format of the record values. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes; `record` copies whole records. Default: json."
                             type: string
                             enum:
                               - json
@@ -5987,26 +5466,21 @@ spec:
                               - record
                             nullable: true
                           envelope:
-                            description: "Writes a change stream as change events."
                             type: string
                             enum:
                               - debezium
                             nullable: true
                           embedSchema:
-                            description: "Whether JSON change events carry their schema. Default: true."
                             type: boolean
                             nullable: true
                           message:
-                            description: "Protobuf with `registry.version`: the message to write. By default the first."
                             type: string
                             nullable: true
                           registry:
-                            description: "A schema registry with Confluent's API and wire format."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               url:
-                                description: "Base URL of the API."
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   secret:
@@ -6028,23 +5502,18 @@ spec:
                                     nullable: true
                                 nullable: true
                               subject:
-                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
                                 type: string
                                 nullable: true
                               version:
-                                description: "Writes with this existing version of the subject, or `latest`, and registers nothing."
                                 type: string
                                 nullable: true
                               keySubject:
-                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
                                 type: string
                                 nullable: true
                               username:
-                                description: "User name or API key."
                                 type: string
                                 nullable: true
                               password:
-                                description: "The password or API secret. Without `username`, a bearer token."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -6067,20 +5536,16 @@ spec:
                                     nullable: true
                                 nullable: true
                               tls:
-                                description: "Certificates for an `https` URL."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   caCert:
-                                    description: "PEM file of the CA certificates to trust. They replace the system's."
                                     type: string
                                     nullable: true
                                   cert:
-                                    description: "PEM file of the certificate and chain that Conveyor presents."
                                     type: string
                                     nullable: true
                                   key:
-                                    description: "The private key of `cert`, in PEM format and not encrypted."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -6105,42 +5570,33 @@ spec:
                                 nullable: true
                             nullable: true
                           valueColumns:
-                            description: "The columns of the record value. By default all except the header, topic, partition and tombstone columns, and with `format: raw` the key column."
                             type: array
                             items:
                               type: string
                             nullable: true
                           headerColumns:
-                            description: "Record headers from columns, as `{header: column}`, encoded like `key`. A null omits the header."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           headersColumn:
-                            description: "The column with a list of headers, each a `key` and a `value`."
                             type: string
                             nullable: true
                           timestampColumn:
-                            description: "The column with each record's timestamp."
                             type: string
                             nullable: true
                           topicColumn:
-                            description: "The column with each row's topic. The topic must exist."
                             type: string
                             nullable: true
                           partitionColumn:
-                            description: "The column with each row's partition."
                             type: string
                             nullable: true
                           tombstoneColumn:
-                            description: "A column that is true for rows to write as tombstones (records without a value)."
                             type: string
                             nullable: true
                           idHeader:
-                            description: "Adds a header with this name and the row's id, so that consumers can detect duplicates."
                             type: string
                             nullable: true
                           compression:
-                            description: "Compression of record batches. Default: none."
                             type: string
                             enum:
                               - none
@@ -6150,28 +5606,22 @@ spec:
                               - zstd
                             nullable: true
                           createTopic:
-                            description: "Creates `topic` if it does not exist. Default: true."
                             type: boolean
                             nullable: true
                           partitions:
-                            description: "Number of partitions of a created topic. By default as in the copied topic, or else the brokers decide."
                             type: integer
                             nullable: true
                           ledgerTopic:
-                            description: "The compacted topic that records which checkpoints are written. It is created if it does not exist, and sinks may share it. Default: conveyor-ledger."
                             type: string
                             nullable: true
                           transactionalIdPrefix:
-                            description: "Prefix of the transactional id. Namespace, pipeline, sink and topic follow it. Default: conveyor."
                             type: string
                             nullable: true
                           sasl:
-                            description: "SASL authentication."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               mechanism:
-                                description: "The mechanism that the broker's listener uses."
                                 type: string
                                 enum:
                                   - PLAIN
@@ -6181,11 +5631,9 @@ spec:
                                   - AWS_MSK_IAM
                                 nullable: true
                               username:
-                                description: "User name, or an AWS access key. Not used with `OAUTHBEARER`."
                                 type: string
                                 nullable: true
                               password:
-                                description: "The password, or the token for `OAUTHBEARER`. It is read again for each connection."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -6208,20 +5656,16 @@ spec:
                                     nullable: true
                                 nullable: true
                               oauth:
-                                description: "`OAUTHBEARER`: fetches and renews tokens."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   tokenUrl:
-                                    description: "The token endpoint."
                                     type: string
                                     nullable: true
                                   clientId:
-                                    description: "The client's id."
                                     type: string
                                     nullable: true
                                   clientSecret:
-                                    description: "The client's secret."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -6244,66 +5688,53 @@ spec:
                                         nullable: true
                                     nullable: true
                                   clientAuth:
-                                    description: "Sends them as basic authentication, or in the body. Default: basic."
                                     type: string
                                     enum:
                                       - basic
                                       - body
                                     nullable: true
                                   scopes:
-                                    description: "Scopes to request."
                                     type: array
                                     items:
                                       type: string
                                     nullable: true
                                   audience:
-                                    description: "The API that the token is for."
                                     type: string
                                     nullable: true
                                   form:
-                                    description: "Other form fields, such as `resource`."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     nullable: true
                                   secretForm:
-                                    description: "Form fields whose values are secrets, such as `refresh_token`."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     nullable: true
                                   caCert:
-                                    description: "PEM file of the endpoint's CA."
                                     type: string
                                     nullable: true
                                 nullable: true
                               extensions:
-                                description: "`OAUTHBEARER`: SASL extensions, such as `logicalCluster`."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               region:
-                                description: "`AWS_MSK_IAM`: the region, if the brokers' names lack it."
                                 type: string
                                 nullable: true
                               roleArn:
-                                description: "`AWS_MSK_IAM`: a role to assume with the process's credentials."
                                 type: string
                                 nullable: true
                             nullable: true
                           tls:
-                            description: "Encrypts the connections to the brokers. `{}` trusts the system's CAs."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               caCert:
-                                description: "PEM file of the CA certificates to trust. They replace the system's."
                                 type: string
                                 nullable: true
                               cert:
-                                description: "PEM file of the certificate and chain that Conveyor presents."
                                 type: string
                                 nullable: true
                               key:
-                                description: "The private key of `cert`, in PEM format and not encrypted."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -6327,48 +5758,37 @@ spec:
                                 nullable: true
                             nullable: true
                           retryTimeout:
-                            description: "How long a running pipeline retries unreachable brokers or an unreachable registry before it fails. Default: 15m."
                             type: string
                             nullable: true
                           properties:
-                            description: "Client properties, with Kafka's names. Only these are supported."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               transaction.timeout.ms:
-                                description: "Time limit of a transaction. A checkpoint that takes over a quarter of it is written in several. If a pipeline is killed and not restarted, consumers are blocked this long. Default: 300000."
                                 type: integer
                                 nullable: true
                               batch.size:
-                                description: "Size of a record batch before compression. Default: 1000000."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               max.request.size:
-                                description: "Maximum size of a record before compression. The topic's own limit applies after it. Default: 64MiB."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               client.id:
-                                description: "The client's name in the brokers' logs and quotas. Default: conveyor."
                                 type: string
                                 nullable: true
                               request.timeout.ms:
-                                description: "Timeout of one request. Default: 30000."
                                 type: integer
                                 nullable: true
                               socket.connection.setup.timeout.ms:
-                                description: "Timeout for connecting and authenticating. Default: 10000."
                                 type: integer
                                 nullable: true
                               metadata.max.age.ms:
-                                description: "How often to check for new partitions and topics. Default: 5000."
                                 type: integer
                                 nullable: true
                               send.buffer.bytes:
-                                description: "Size of a socket's send buffer."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               receive.buffer.bytes:
-                                description: "Size of a socket's receive buffer."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                             nullable: true
@@ -6379,15 +5799,12 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           url:
-                            description: "`nats://HOST:4222` or `tls://HOST:4222`. Separate several servers by commas."
                             type: string
                             nullable: true
                           user:
-                            description: "User name."
                             type: string
                             nullable: true
                           password:
-                            description: "The user's password."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -6410,7 +5827,6 @@ spec:
                                 nullable: true
                             nullable: true
                           token:
-                            description: "A token, instead of a user."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -6433,7 +5849,6 @@ spec:
                                 nullable: true
                             nullable: true
                           credentials:
-                            description: "The content of a `.creds` file, or an NKey seed."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -6456,20 +5871,16 @@ spec:
                                 nullable: true
                             nullable: true
                           tls:
-                            description: "Certificates. With this setting TLS is required."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               caCert:
-                                description: "PEM file of the CA certificates to trust. They replace the system's."
                                 type: string
                                 nullable: true
                               cert:
-                                description: "PEM file of the certificate and chain that Conveyor presents."
                                 type: string
                                 nullable: true
                               key:
-                                description: "The private key of `cert`, in PEM format and not encrypted."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -6493,19 +5904,15 @@ spec:
                                 nullable: true
                             nullable: true
                           insecure:
-                            description: "Allows sending a password or token to another machine without TLS. Default: false."
                             type: boolean
                             nullable: true
                           domain:
-                            description: "The JetStream domain, behind a leaf node."
                             type: string
                             nullable: true
                           subject:
-                            description: "The subject of rows without a `keyColumn`."
                             type: string
                             nullable: true
                           format:
-                            description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
                             type: string
                             enum:
                               - json
@@ -6514,12 +5921,10 @@ spec:
                               - raw
                             nullable: true
                           registry:
-                            description: "A schema registry with Confluent's API and wire format."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               url:
-                                description: "Base URL of the API."
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   secret:
@@ -6541,23 +5946,18 @@ spec:
                                     nullable: true
                                 nullable: true
                               subject:
-                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
                                 type: string
                                 nullable: true
                               version:
-                                description: "Writes with this existing version of the subject, or `latest`, and registers nothing."
                                 type: string
                                 nullable: true
                               keySubject:
-                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
                                 type: string
                                 nullable: true
                               username:
-                                description: "User name or API key."
                                 type: string
                                 nullable: true
                               password:
-                                description: "The password or API secret. Without `username`, a bearer token."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -6580,20 +5980,16 @@ spec:
                                     nullable: true
                                 nullable: true
                               tls:
-                                description: "Certificates for an `https` URL."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   caCert:
-                                    description: "PEM file of the CA certificates to trust. They replace the system's."
                                     type: string
                                     nullable: true
                                   cert:
-                                    description: "PEM file of the certificate and chain that Conveyor presents."
                                     type: string
                                     nullable: true
                                   key:
-                                    description: "The private key of `cert`, in PEM format and not encrypted."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -6618,30 +6014,24 @@ spec:
                                 nullable: true
                             nullable: true
                           message:
-                            description: "Protobuf: the message type. By default the first one in the schema."
                             type: string
                             nullable: true
                           idColumn:
-                            description: "The column with each message's id."
                             type: string
                             nullable: true
                           keyColumn:
-                            description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
                             type: string
                             nullable: true
                           headerColumns:
-                            description: "Headers or message attributes, as `{header: column}`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           valueColumns:
-                            description: "The columns of the body. By default all but the headers, and with `format: raw` the id and the key."
                             type: array
                             items:
                               type: string
                             nullable: true
                           retryTimeout:
-                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
                             type: string
                             nullable: true
                         nullable: true
@@ -6651,7 +6041,6 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           url:
-                            description: "`postgres://USER@HOST:PORT/DATABASE`, or another connection string of libpq, without a password."
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               secret:
@@ -6673,11 +6062,9 @@ spec:
                                 nullable: true
                             nullable: true
                           table:
-                            description: "The table, as `schema.table`. `{_table}` or `schema.{_table}` copies each table of the source."
                             type: string
                             nullable: true
                           mode:
-                            description: "`upsert` replaces the row with the same key. `changes` also deletes and truncates, as `changeColumn` says. Default: append."
                             type: string
                             enum:
                               - append
@@ -6685,33 +6072,26 @@ spec:
                               - changes
                             nullable: true
                           key:
-                            description: "The columns of a unique index. By default the table's primary key. They become the primary key of a created table."
                             type: array
                             items:
                               type: string
                             nullable: true
                           changeColumn:
-                            description: "With `mode: changes`: the column that says `insert`, `update`, `delete` or `truncate`. Default: _change."
                             type: string
                             nullable: true
                           create:
-                            description: "Creates the table if it does not exist. With `{_table}`, also alters tables as those of the source are altered. Default: true."
                             type: boolean
                             nullable: true
                           ledger:
-                            description: "The table that records which checkpoints are written. By default `conveyor_ledger` in the schema of `table`."
                             type: string
                             nullable: true
                           setAsideRefused:
-                            description: "Rows that are rejected only at their commit, too late to become dead letters, go to the table `LEDGER_refused` instead of stopping the pipeline. Default: false."
                             type: boolean
                             nullable: true
                           replayOverwrites:
-                            description: "Writes a replayed row even if the table may have a newer one with its key. By default it stays a dead letter. Default: false."
                             type: boolean
                             nullable: true
                           password:
-                            description: "The user's password. It is read again for each connection."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -6734,20 +6114,16 @@ spec:
                                 nullable: true
                             nullable: true
                           tls:
-                            description: "Certificates. If given, connections to this machine use TLS too."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               caCert:
-                                description: "PEM file of the CA certificates to trust. They replace the system's."
                                 type: string
                                 nullable: true
                               cert:
-                                description: "PEM file of the certificate and chain that Conveyor presents."
                                 type: string
                                 nullable: true
                               key:
-                                description: "The private key of `cert`, in PEM format and not encrypted."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -6771,15 +6147,12 @@ spec:
                                 nullable: true
                             nullable: true
                           alwaysVerify:
-                            description: "Requires TLS and verifies the certificate and host name if the server is on another machine or `tls` is given, even with `sslmode` `prefer` or `require`. With `false`, these modes verify as little as in libpq. Default: true."
                             type: boolean
                             nullable: true
                           timeout:
-                            description: "How long to wait for one response from the server. Default: 10m."
                             type: string
                             nullable: true
                           retryTimeout:
-                            description: "How long a running pipeline retries while the server is unreachable, is out of resources, or refuses the login. Default: 15m."
                             type: string
                             nullable: true
                         nullable: true
@@ -6789,36 +6162,28 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           file:
-                            description: "The Python file."
                             type: string
                             nullable: true
                           function:
-                            description: "The name of the function or service in that file."
                             type: string
                             nullable: true
                           python:
-                            description: "The interpreter. By default the variable `CONVEYOR_PYTHON`, or else `python3`."
                             type: string
                             nullable: true
                           config:
-                            description: "With a connector to a service: the service's own settings, each a single value or a secret."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           timeout:
-                            description: "Deadline of one call. Reading a source and running an effect have none. Default: 30s."
                             type: string
                             nullable: true
                           maxInFlight:
-                            description: "Calls that each subtask of a transform has in flight. Default: 8."
                             type: integer
                             nullable: true
                           maxBatchRows:
-                            description: "Rows in one call. Default: 8192."
                             type: integer
                             nullable: true
                           maxAnswerBytes:
-                            description: "The largest answer to one call, and the most that a source may send between two positions. Default: 64MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                         nullable: true
@@ -6828,15 +6193,12 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           url:
-                            description: "`amqp://HOST:5672/VHOST` or `amqps://HOST:5671/VHOST`. Without a virtual host it is `/`."
                             type: string
                             nullable: true
                           user:
-                            description: "User name. Without it, the login is that of `tls.cert`, or else `guest`."
                             type: string
                             nullable: true
                           password:
-                            description: "The user's password, or an OAuth access token."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -6859,20 +6221,16 @@ spec:
                                 nullable: true
                             nullable: true
                           tls:
-                            description: "Certificates for `amqps`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               caCert:
-                                description: "PEM file of the CA certificates to trust. They replace the system's."
                                 type: string
                                 nullable: true
                               cert:
-                                description: "PEM file of the certificate and chain that Conveyor presents."
                                 type: string
                                 nullable: true
                               key:
-                                description: "The private key of `cert`, in PEM format and not encrypted."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -6896,27 +6254,21 @@ spec:
                                 nullable: true
                             nullable: true
                           insecure:
-                            description: "Allows sending the password to another machine without TLS. Default: false."
                             type: boolean
                             nullable: true
                           queue:
-                            description: "A queue, which must exist."
                             type: string
                             nullable: true
                           exchange:
-                            description: "An exchange, instead of `queue`."
                             type: string
                             nullable: true
                           routingKey:
-                            description: "With `exchange`: the routing key of rows without a `keyColumn`."
                             type: string
                             nullable: true
                           maxMessageBytes:
-                            description: "The server's `max_message_size`. A larger row becomes a dead letter. Default: 16MiB."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           format:
-                            description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
                             type: string
                             enum:
                               - json
@@ -6925,12 +6277,10 @@ spec:
                               - raw
                             nullable: true
                           registry:
-                            description: "A schema registry with Confluent's API and wire format."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               url:
-                                description: "Base URL of the API."
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   secret:
@@ -6952,23 +6302,18 @@ spec:
                                     nullable: true
                                 nullable: true
                               subject:
-                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
                                 type: string
                                 nullable: true
                               version:
-                                description: "Writes with this existing version of the subject, or `latest`, and registers nothing."
                                 type: string
                                 nullable: true
                               keySubject:
-                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
                                 type: string
                                 nullable: true
                               username:
-                                description: "User name or API key."
                                 type: string
                                 nullable: true
                               password:
-                                description: "The password or API secret. Without `username`, a bearer token."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -6991,20 +6336,16 @@ spec:
                                     nullable: true
                                 nullable: true
                               tls:
-                                description: "Certificates for an `https` URL."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   caCert:
-                                    description: "PEM file of the CA certificates to trust. They replace the system's."
                                     type: string
                                     nullable: true
                                   cert:
-                                    description: "PEM file of the certificate and chain that Conveyor presents."
                                     type: string
                                     nullable: true
                                   key:
-                                    description: "The private key of `cert`, in PEM format and not encrypted."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -7029,30 +6370,24 @@ spec:
                                 nullable: true
                             nullable: true
                           message:
-                            description: "Protobuf: the message type. By default the first one in the schema."
                             type: string
                             nullable: true
                           idColumn:
-                            description: "The column with each message's id."
                             type: string
                             nullable: true
                           keyColumn:
-                            description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
                             type: string
                             nullable: true
                           headerColumns:
-                            description: "Headers or message attributes, as `{header: column}`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           valueColumns:
-                            description: "The columns of the body. By default all but the headers, and with `format: raw` the id and the key."
                             type: array
                             items:
                               type: string
                             nullable: true
                           retryTimeout:
-                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
                             type: string
                             nullable: true
                         nullable: true
@@ -7062,15 +6397,12 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           url:
-                            description: "The queue's URL. Requests go to its host."
                             type: string
                             nullable: true
                           region:
-                            description: "The region, if the URL names none."
                             type: string
                             nullable: true
                           accessKeyId:
-                            description: "Access key id. By default credentials are found as for S3."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -7093,7 +6425,6 @@ spec:
                                 nullable: true
                             nullable: true
                           secretAccessKey:
-                            description: "Secret key."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
@@ -7116,27 +6447,21 @@ spec:
                                 nullable: true
                             nullable: true
                           roleArn:
-                            description: "The ARN of a role to assume."
                             type: string
                             nullable: true
                           machineIdentity:
-                            description: "Whether to use the machine's identity when there are no other credentials. By default only on machines that run in AWS."
                             type: boolean
                             nullable: true
                           allowHttp:
-                            description: "Allows an unencrypted URL on another machine. Default: false."
                             type: boolean
                             nullable: true
                           caCert:
-                            description: "PEM file of CA certificates to trust in addition to the system's."
                             type: string
                             nullable: true
                           group:
-                            description: "FIFO: the message group of rows without a `keyColumn`. Default: conveyor."
                             type: string
                             nullable: true
                           format:
-                            description: "Format of the bodies. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes. Default: json."
                             type: string
                             enum:
                               - json
@@ -7145,12 +6470,10 @@ spec:
                               - raw
                             nullable: true
                           registry:
-                            description: "A schema registry with Confluent's API and wire format."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               url:
-                                description: "Base URL of the API."
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   secret:
@@ -7172,23 +6495,18 @@ spec:
                                     nullable: true
                                 nullable: true
                               subject:
-                                description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
                                 type: string
                                 nullable: true
                               version:
-                                description: "Writes with this existing version of the subject, or `latest`, and registers nothing."
                                 type: string
                                 nullable: true
                               keySubject:
-                                description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
                                 type: string
                                 nullable: true
                               username:
-                                description: "User name or API key."
                                 type: string
                                 nullable: true
                               password:
-                                description: "The password or API secret. Without `username`, a bearer token."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -7211,20 +6529,16 @@ spec:
                                     nullable: true
                                 nullable: true
                               tls:
-                                description: "Certificates for an `https` URL."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   caCert:
-                                    description: "PEM file of the CA certificates to trust. They replace the system's."
                                     type: string
                                     nullable: true
                                   cert:
-                                    description: "PEM file of the certificate and chain that Conveyor presents."
                                     type: string
                                     nullable: true
                                   key:
-                                    description: "The private key of `cert`, in PEM format and not encrypted."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -7249,30 +6563,24 @@ spec:
                                 nullable: true
                             nullable: true
                           message:
-                            description: "Protobuf: the message type. By default the first one in the schema."
                             type: string
                             nullable: true
                           idColumn:
-                            description: "The column with each message's id."
                             type: string
                             nullable: true
                           keyColumn:
-                            description: "The column with each message's subject (NATS), routing key (RabbitMQ) or group (SQS)."
                             type: string
                             nullable: true
                           headerColumns:
-                            description: "Headers or message attributes, as `{header: column}`."
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           valueColumns:
-                            description: "The columns of the body. By default all but the headers, and with `format: raw` the id and the key."
                             type: array
                             items:
                               type: string
                             nullable: true
                           retryTimeout:
-                            description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
                             type: string
                             nullable: true
                         nullable: true
@@ -7282,7 +6590,6 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           format:
-                            description: "Format of the text. Default: ndjson."
                             type: string
                             enum:
                               - ndjson
@@ -7290,15 +6597,12 @@ spec:
                               - lines
                             nullable: true
                           header:
-                            description: "CSV: whether the first line has the column names. Default: true."
                             type: boolean
                             nullable: true
                           delimiter:
-                            description: "CSV: the character between fields. Default: ,."
                             type: string
                             nullable: true
                           nullValue:
-                            description: "CSV: the text that is written for null. Default: \"\"."
                             type: string
                             nullable: true
                         nullable: true

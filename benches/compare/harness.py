@@ -15,7 +15,7 @@ import urllib.request
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 ENGINES = ROOT / "benches" / "compare" / "engines"
-PEERS = {"duckdb": "duckdb==2.0.0", "polars": "polars==2.1.0", "datafusion": "datafusion==55.0.0"}
+PEERS = {"duckdb": "duckdb==2.0.0", "polars": "polars==2.1.0", "datafusion": "datafusion==55.0.0", "tpchgen": "tpchgen-cli==4.0.0"}
 
 
 def say(text):

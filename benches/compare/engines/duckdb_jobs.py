@@ -1,4 +1,4 @@
-"""DuckDB's part of jobs.py: `run SQL FORMAT PARTITION FOLDER INPUT...` or `compare FORMAT FOLDER FOLDER`."""
+"""DuckDB's part of analytics.py: `run SQL FORMAT PARTITION FOLDER INPUT...` or `compare FORMAT FOLDER FOLDER`."""
 
 import pathlib
 import sys

@@ -1,4 +1,4 @@
-"""Makes the inputs of jobs.py: `job_inputs.py FOLDER SCALE ORDER`. ORDER is `generated` or `shuffled`."""
+"""Makes the inputs of analytics.py: `job_inputs.py FOLDER SCALE ORDER`. ORDER is `generated` or `shuffled`."""
 
 import json
 import pathlib

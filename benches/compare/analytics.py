@@ -1,8 +1,8 @@
 """Joins, aggregates, nested JSON and other ordinary jobs, in Conveyor and in DuckDB:
 
-    python3 benches/compare/jobs.py
+    python3 benches/compare/analytics.py
 
-Runs the jobs of jobs.toml in both engines in turn, and fails if their results differ. Conveyor has its default settings.
+Runs the jobs of analytics.toml in both engines in turn, and fails if their results differ. Conveyor has its default settings.
 """
 
 import argparse

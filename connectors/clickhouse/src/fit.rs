@@ -1,5 +1,7 @@
 //! Converts a column to exactly the values of a ClickHouse type. The server would wrap, round or zero the others.
 
+mod json;
+
 use std::borrow::Cow;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
@@ -40,7 +42,7 @@ pub(crate) fn fit(column: &ArrayRef, to: &Type) -> Option<Fitted> {
         Type::Uuid => "00000000-0000-0000-0000-000000000000",
         Type::Ipv4 => "0.0.0.0",
         Type::Ipv6 => "::",
-        Type::Json => "{}",
+        Type::Json(_) => "{}",
         Type::Enum(labels) => labels.first()?,
         _ => return Some((fitted, misfits.into_iter().chain(with(Misfit::Null)).collect())),
     };
@@ -146,9 +148,7 @@ fn scalars(column: &ArrayRef, to: &Type) -> Option<ArrayRef> {
                 text.parse().or_else(|_| text.parse::<Ipv4Addr>().map(|old| old.to_ipv6_mapped())).ok()?;
             Some(address.segments().map(|part| format!("{part:04x}")).join(":").into())
         }),
-        Type::Json => texts(column, |text| {
-            serde_json::from_str::<serde_json::Map<_, _>>(text).ok().map(|_| text.into())
-        }),
+        Type::Json(paths) => json::objects(&exact(column, DataType::Utf8)?, paths),
         Type::Enum(labels) => {
             texts(column, |text| labels.iter().any(|label| label == text).then(|| text.into()))
         }

@@ -35,7 +35,8 @@ pub(crate) enum Type {
     Uuid,
     Ipv4,
     Ipv6,
-    Json,
+    /// With its typed paths.
+    Json(Vec<(String, Type)>),
     Enum(Vec<String>),
     Date,
     Date32,
@@ -70,7 +71,13 @@ impl Type {
             ("UUID", _) => Self::Uuid,
             ("IPv4", _) => Self::Ipv4,
             ("IPv6", _) => Self::Ipv6,
-            ("JSON", _) => Self::Json,
+            ("JSON", all) => {
+                let typed = all
+                    .iter()
+                    .filter(|one| !one.starts_with("SKIP ") && split(one, '=').len() == 1)
+                    .map(member);
+                Self::Json(typed.filter_map(|(path, kind)| Some((path?, kind))).collect())
+            }
             ("Enum8" | "Enum16", all) => Self::Enum(
                 all.iter().map(|one| Some(unquoted(split(one, '=').first()?))).collect::<Option<_>>()?,
             ),

@@ -29,7 +29,7 @@ use crate::sql::{TableName, list, literal, quoted};
 use crate::table::{DELETED, Table, VERSION, unfit};
 use crate::types::Type;
 
-const INSERT_SETTINGS: [(&str, &str); 9] = [
+const INSERT_SETTINGS: [(&str, &str); 11] = [
     ("async_insert", "0"),
     ("insert_deduplicate", "1"),
     ("deduplicate_blocks_in_dependent_materialized_views", "1"),
@@ -37,6 +37,9 @@ const INSERT_SETTINGS: [(&str, &str); 9] = [
     ("input_format_arrow_allow_missing_columns", "0"),
     // The only nulls left for such columns are those of deletes and of `nullAsDefault`.
     ("input_format_null_as_default", "1"),
+    // A text in a `JSON` column stays as it is.
+    ("input_format_try_infer_dates", "0"),
+    ("input_format_try_infer_datetimes", "0"),
     ("max_partitions_per_insert_block", "0"),
     // Tokens count for each block, so a repeat must be divided in the same way.
     ("max_insert_block_size", "1000000000"),

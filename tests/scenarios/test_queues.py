@@ -100,6 +100,18 @@ def test_latest_is_saved_and_other_subjects_may_expire(server, job):
     assert job.numbers() == [*range(10, 20), *range(40, 50)]
 
 
+def test_a_lost_consumer_continues_with_all_that_the_stream_has(server, job):
+    queue = Nats(server("nats"))
+    job.define(queue.source(consumer="c", start="latest", onDataLoss="continue")).run()
+    queue.publish(numbered(0, 5))
+    job.run()
+    queue.api("CONSUMER.DELETE", suffix=".c")
+    queue.api("STREAM.PURGE")
+    queue.publish(numbered(5, 10))
+    job.run()
+    assert job.numbers() == list(range(10))
+
+
 def test_a_consumer_that_is_gone_or_drops_messages_is_refused(server, job):
     queue = Nats(server("nats"))
     queue.publish(numbered(0, 5))

@@ -128,7 +128,7 @@ impl Config {
         stream.place(connection, stream.start()).await
     }
 
-    async fn create(&self, connection: &Connection, after: Option<Place>) -> Result<Value> {
+    async fn create(&self, connection: &Connection, after: Option<Place>, has_read: bool) -> Result<Value> {
         let mut config = match after {
             // Subjects are filtered here, since only a gap in all sequences shows that messages have expired.
             Some(place) => json!({
@@ -137,7 +137,7 @@ impl Config {
             }),
             None => json!({
                 "description": CREATED, "durable_name": self.consumer, "ack_policy": "explicit", "ack_wait": self.lease.as_nanos() as u64, "max_ack_pending": -1,
-                "deliver_policy": if self.start == Beginning::Latest { "new" } else { "all" },
+                "deliver_policy": if self.start == Beginning::Latest && !has_read { "new" } else { "all" },
             }),
         };
         match (&self.subjects[..], after) {
@@ -229,7 +229,7 @@ impl Subscription for Config {
         }
         let info = match existing {
             Some(info) => info,
-            None => self.create(&connection, after).await?,
+            None => self.create(&connection, after, start.after.is_some()).await?,
         };
         let consumer = format!("{}.{}", self.stream, info["name"].as_str().unwrap_or_default());
         let lease = Duration::from_nanos(number(&info["config"]["ack_wait"]));

@@ -70,6 +70,8 @@ def test_a_pipeline_is_applied_watched_and_deleted(api, job):
     for method, phase in ("Pause", "paused"), ("Resume", "running"), ("Drain", "paused"):
         assert api(f"{method}Pipeline", name="numbers")["name"] == "numbers"
         until(lambda: api("GetPipeline", name="numbers")["phase"] == phase)
+    renamed = PIPELINE.replace("name: in", "name: other")
+    assert api("Plan", manifest=renamed)["pipelines"][0]["changes"]["stateLoss"]
     assert "FailedPrecondition" in api("DeleteObject", kind="Sink", name="numbers")
     assert api("DeletePipeline", name="numbers") == api("DeleteObject", kind="Sink", name="numbers") == {}
     sees('"deleted"')

@@ -83,6 +83,15 @@ struct Api(Router);
 impl Api {
     async fn submit(&self, request: Request<ApplyRequest>, validate_only: bool) -> Answer<ApplyResponse> {
         let (caller, asked) = Caller::of(&self.0, request);
+        if validate_only
+            && asked.pipeline.is_none()
+            && asked.plan_sha256.is_none()
+            && !asked.accept_state_loss
+            && !asked.reset
+        {
+            let body = json!({"manifest": asked.manifest, "values": asked.values});
+            return answer(caller.send(Method::POST, "/v1/plan", None, Some(body)).await?);
+        }
         let mut body = json!({"manifest": asked.manifest, "acceptStateLoss": asked.accept_state_loss, "reset": asked.reset});
         if let Some(one) = asked.pipeline {
             (body["values"], body["planSha256"]) = (json!(asked.values), json!(asked.plan_sha256));

@@ -55,7 +55,7 @@ impl Selected {
 pub(crate) struct Relation {
     pub(crate) client: Client,
     query: String,
-    /// For use after `FROM`. Its columns are named with [`column`].
+    /// For use after `FROM`. Its columns are named with [`column()`].
     pub(crate) from: String,
     /// Names and types.
     pub(crate) columns: Vec<(String, String)>,

@@ -1,5 +1,9 @@
 """The sink under lost answers and with values that do not fit; queries and lookups."""
 
+import itertools
+import json
+from decimal import Decimal
+
 import pytest
 from rigs import forward, numbered, serve
 
@@ -130,6 +134,21 @@ def test_values_arrive_exactly_or_are_dead_letters(ch, job, other):
         assert ch(f"SELECT * APPLY toString FROM {table}") == [[case[3] for case in VALUES]]
 
 
+def test_lists_in_json_arrive_exactly_or_are_dead_letters(ch, job):
+    ch(f"CREATE TABLE t (n Int64, j JSON) ENGINE = MergeTree ORDER BY n {WINDOW} = 100")
+    atoms = [1, -1, 2**53 + 1, 2**64 - 1, 1.5, True, "a", "1"]
+    items = [*atoms, *([atom] for atom in atoms), *({"k": atom} for atom in atoms), None, []]
+    pairs = list(itertools.product(items, repeat=2))
+    texts = [json.dumps({"c": pair}) for pair in pairs]
+    job.add({"n": n, "j": text} for n, text in enumerate(texts))
+    job.define(sink=ch.at()).run()
+    parsed = lambda text: repr(json.loads(text, parse_float=Decimal))
+    stored = {int(n): text for n, text in ch("SELECT n, toString(j) FROM t")}
+    assert [(texts[n], text) for n, text in stored.items() if parsed(text) != parsed(texts[n])] == []
+    assert len(stored) + len(job.dead_letters()) == len(texts)
+    assert all(n in stored for n, (a, b) in enumerate(pairs) if a is b)
+
+
 def test_the_server_finds_rows_that_break_its_rules(ch, job):
     columns = "n Int64 DEFAULT 7, e Enum8('a' = 1, 'b' = 2) DEFAULT 'b', x Nested(a Int8, b Int8), m MATERIALIZED 1"
     ch(f"CREATE TABLE t ({columns}, CONSTRAINT c CHECK n <> 3, CONSTRAINT d CHECK m > 0) ENGINE = MergeTree ORDER BY n {WINDOW} = 10")
@@ -195,6 +214,16 @@ def test_late_rows_and_changed_results_stop_the_source(ch, job, other):
     job.fails("1 unread rows")
     job.define(ch.at(incremental="at", lag="1ms", skipLateRows=True)).run()
     assert job.numbers() == list(range(5001))
+
+
+def test_a_table_that_is_filled_again_stops_the_source(ch, job):
+    ch("CREATE TABLE t ENGINE = MergeTree ORDER BY n AS SELECT toInt64(number) AS n FROM numbers(6)")
+    job.define(ch.at(incremental="n", lag="1ms")).run()
+    ch("DELETE FROM t WHERE n = 0")
+    job.run()
+    ch("TRUNCATE TABLE t")
+    ch("INSERT INTO t VALUES (1), (2)")
+    job.fails("2 possibly unread rows")
 
 
 def test_a_widened_column_is_not_cut(ch, job):

@@ -47,6 +47,15 @@ fn tagged(text: &str) -> String {
     out
 }
 
+/// The digits of a tagged number.
+fn number(value: &Value) -> Option<&str> {
+    value.as_str()?.strip_prefix('n')
+}
+
+fn flattened(value: &Value) -> Vec<&Value> {
+    value.as_array().map_or_else(|| vec![value], |items| items.iter().flat_map(flattened).collect())
+}
+
 /// For each type, the rows and texts of the values that must fit it.
 #[derive(Default)]
 struct Leaves<'t>(Vec<(&'t Type, Vec<usize>, Vec<String>)>);
@@ -54,12 +63,7 @@ struct Leaves<'t>(Vec<(&'t Type, Vec<usize>, Vec<String>)>);
 impl<'t> Leaves<'t> {
     fn untyped(&mut self, row: usize, path: &str, value: &Value, paths: &'t [(String, Type)]) -> Option<()> {
         static FLOAT: Type = Type::Number(DataType::Float64);
-        let is_float = |value: &Value| {
-            value
-                .as_str()
-                .and_then(|text| text.strip_prefix('n'))
-                .is_some_and(|number| number.parse::<i64>().is_err() && number.parse::<u64>().is_err())
-        };
+        let is_float = |number: &str| number.parse::<i64>().is_err() && number.parse::<u64>().is_err();
         match value {
             _ if let Some((_, kind)) = paths.iter().find(|(typed, _)| path.get(1..) == Some(typed)) => {
                 self.typed(row, value, kind)
@@ -67,17 +71,26 @@ impl<'t> Leaves<'t> {
             Value::Object(members) => members.iter().try_for_each(|(key, value)| {
                 self.untyped(row, &format!("{path}.{}", &key[1..]), value, paths)
             }),
-            Value::Array(items) => {
-                // One float makes floats of all numbers in a list.
-                let has_float = items.iter().any(is_float);
-                items.iter().try_for_each(|item| {
-                    match has_float && item.as_str().is_some_and(|text| text.starts_with('n')) {
-                        true => self.typed(row, item, &FLOAT),
-                        false => self.untyped(row, "", item, &[]),
-                    }
+            Value::Array(_) => {
+                // The server converts the items of a list, and of the lists in it, to a common type.
+                let items = flattened(value);
+                let numbers = || items.iter().filter_map(|item| number(item));
+                let scalars = items.iter().filter(|item| item.is_boolean() || item.is_string());
+                let mut kinds = scalars.map(|item| (item.is_boolean(), number(item).is_some()));
+                let has = |is: fn(&Value) -> bool| items.iter().copied().any(is);
+                if kinds.next().is_some_and(|first| kinds.any(|kind| kind != first))
+                    || has(Value::is_null) && has(Value::is_object)
+                {
+                    return None;
+                }
+                let are_integers = numbers().all(|one| one.parse::<i64>().is_ok())
+                    || numbers().all(|one| one.parse::<u64>().is_ok());
+                items.iter().try_for_each(|item| match number(item) {
+                    Some(_) if !are_integers => self.typed(row, item, &FLOAT),
+                    _ => self.untyped(row, "", item, &[]),
                 })
             }
-            _ if is_float(value) => self.typed(row, value, &FLOAT),
+            _ if number(value).is_some_and(is_float) => self.typed(row, value, &FLOAT),
             _ => Some(()),
         }
     }

@@ -122,11 +122,17 @@ impl Poller {
         };
         let old = up_to(&self.place.after);
         if self.place.up_to.is_none() {
+            let last = literal(self.place.after.as_deref().unwrap_or_default());
+            let reached = if self.place.after.is_some() {
+                format!("{cursor} >= CAST(unhex({last}), {kind})")
+            } else {
+                "1".to_owned()
+            };
             let query = format!(
-                "SELECT countIf({old}), count(), hex(toString(CAST(maxIf({cursor}, NOT {old}), {kind}))) FROM {}",
+                "SELECT countIf({old}), countIf({reached}), count(), hex(toString(CAST(maxIf({cursor}, NOT {old}), {kind}))) FROM {}",
                 self.relation.from
             );
-            let (before, all, greatest): (u64, u64, Option<String>) =
+            let (before, reached, all, greatest): (u64, u64, u64, Option<String>) =
                 self.relation.client.row(&query).await?;
             self.relation.check_types().await?;
             let query =
@@ -134,9 +140,14 @@ impl Poller {
             if std::mem::replace(&mut self.place.query, query) != query {
                 self.place.before = before;
             }
+            // Fewer rows, all before the position: the table may have been emptied and filled again.
+            if reached == 0 && before < self.place.before {
+                self.check_late(&name, before, "possibly unread")?;
+            }
             self.check_late(
                 &name,
                 before.saturating_sub(self.place.before) + if greatest.is_none() { all - before } else { 0 },
+                "unread",
             )?;
             (self.place.before, self.place.expected) = (before, Some(all - before));
             if all == before || greatest.is_none() {
@@ -163,9 +174,10 @@ impl Poller {
         Ok(())
     }
 
-    fn check_late(&self, name: &str, rows: u64) -> Result<()> {
-        let message =
-            format!("{rows} unread rows have a `{name}` that is null, or not greater than the last one read");
+    fn check_late(&self, name: &str, rows: u64, which: &str) -> Result<()> {
+        let message = format!(
+            "{rows} {which} rows have a `{name}` that is null, or not greater than the last one read"
+        );
         match rows {
             0 => {}
             _ if self.config.skip_late_rows => tracing::warn!("{message}"),

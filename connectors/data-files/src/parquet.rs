@@ -1,6 +1,5 @@
-//! Reading Parquet: types, pruning, the checks before a page is decoded, and a fast path for flat columns.
+//! Parquet metadata: types, pruning, and the checks before a page is decoded.
 
-pub mod flat;
 pub mod hints;
 pub mod intervals;
 pub mod legacy;

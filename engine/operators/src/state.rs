@@ -21,7 +21,6 @@ mod chunks;
 mod disk;
 mod kind;
 mod merge;
-mod packed;
 mod step;
 mod stored;
 mod table;

@@ -27,7 +27,6 @@ mod days;
 mod digits;
 mod exact;
 mod expr;
-mod fast;
 mod fence;
 mod functions;
 mod growth;

@@ -1,4 +1,4 @@
-//! Immutable Arrow batches by kind and time slot.
+//! Immutable Arrow batches by kind and time slot. They are serialized only to be spilled or checkpointed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
@@ -11,13 +11,10 @@ use bytes::Bytes;
 use conveyor_model::{Result, credit};
 
 use super::disk::Folder;
-use super::kind::{Codec, trim, write_chunk};
-use super::packed::pack;
+use super::kind::{Codec, read_chunk, write_chunk};
 
 /// Least size of a spill file before the next is begun. Disk space is freed a file at a time.
 const FILE_BYTES: u64 = 1 << 20;
-/// Memory for the entries that list a packed chunk.
-const PACKED_OVERHEAD: usize = 256;
 
 /// Names a chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -73,7 +70,6 @@ impl HashRange {
 #[derive(Clone)]
 pub(super) enum Content {
     Memory(RecordBatch),
-    Packed(Bytes),
     Disk { file: Arc<SpillFile>, at: u64, len: usize },
 }
 
@@ -88,7 +84,6 @@ impl Content {
     pub(super) fn serialized(&self) -> Result<Bytes> {
         match self {
             Self::Memory(rows) => write_chunk(rows),
-            Self::Packed(bytes) => Ok(bytes.clone()),
             Self::Disk { file, at, len } => {
                 let mut bytes = vec![0; *len];
                 file.file.read_exact_at(&mut bytes, *at).map_err(|e| file.folder.failed(e))?;
@@ -100,7 +95,7 @@ impl Content {
     pub(super) fn rows(&self, codec: &Codec) -> Result<RecordBatch> {
         match self {
             Self::Memory(rows) => Ok(rows.clone()),
-            Self::Packed(_) | Self::Disk { .. } => codec.read(self.serialized()?),
+            Self::Disk { .. } => codec.migrate(&read_chunk(&self.serialized()?)?),
         }
     }
 }
@@ -109,24 +104,11 @@ pub(super) struct Chunk {
     pub(super) content: Content,
     /// A range that has all its keys.
     pub(super) range: HashRange,
-    /// Size of its rows when they are unpacked.
+    /// Size of its rows.
     pub(super) row_bytes: usize,
-    /// Size as it is held, with the overhead of a chunk.
+    /// Size with the overhead of a chunk.
     pub(super) bytes: usize,
-    pub(super) rows: u64,
-}
-
-impl Chunk {
-    pub(super) fn new(rows: &RecordBatch, range: HashRange, codec: &Codec, packs: bool) -> Result<Self> {
-        let cost = |rows: &RecordBatch| rows.columns().iter().map(|c| credit::column_cost(c) as usize).sum();
-        let rows = if packs { rows.clone() } else { trim(rows)? };
-        let (row_bytes, count) = (cost(&rows), rows.num_rows() as u64);
-        let (bytes, content) = match packs.then(|| pack(&rows, row_bytes)).transpose()? {
-            Some(packed) => (packed.len() + PACKED_OVERHEAD, Content::Packed(packed)),
-            None => (row_bytes + codec.overhead, Content::Memory(rows)),
-        };
-        Ok(Self { content, range, row_bytes, bytes, rows: count })
-    }
+    rows: u64,
 }
 
 /// The chunks of one state.
@@ -175,9 +157,10 @@ impl Chunks {
         self.all.range(first..first.max(ChunkId { kind, slot: *slots.end(), number: u64::MAX }))
     }
 
-    pub(super) fn insert(&mut self, id: ChunkId, chunk: Chunk) {
-        let (bytes, count) = (chunk.bytes, chunk.rows);
-        self.all.insert(id, chunk);
+    pub(super) fn insert(&mut self, id: ChunkId, range: HashRange, rows: RecordBatch, overhead: usize) {
+        let row_bytes = rows.columns().iter().map(|c| credit::column_cost(c) as usize).sum::<usize>();
+        let (bytes, count) = (row_bytes + overhead, rows.num_rows() as u64);
+        self.all.insert(id, Chunk { content: Content::Memory(rows), range, row_bytes, bytes, rows: count });
         self.resident.insert(id.number, id);
         self.unsaved.insert(id);
         self.rows[id.kind] += count;
@@ -214,7 +197,7 @@ impl Chunks {
     fn in_sparse_files(&self) -> Vec<ChunkId> {
         let spilled = self.all.iter().filter_map(|(id, chunk)| match &chunk.content {
             Content::Disk { file, len, .. } => Some((*id, file, *len as u64)),
-            Content::Memory(_) | Content::Packed(_) => None,
+            Content::Memory(_) => None,
         });
         let mut used = HashMap::<_, u64>::new();
         for (_, file, len) in spilled.clone() {

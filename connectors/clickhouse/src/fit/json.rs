@@ -98,7 +98,11 @@ impl<'t> Leaves<'t> {
     /// `None` if the value does not have the type's shape.
     fn typed(&mut self, row: usize, value: &Value, kind: &'t Type) -> Option<()> {
         match (kind, value) {
-            (_, Value::Null) | (Type::String | Type::Number(DataType::Boolean), Value::Bool(_)) => Some(()),
+            // The server would put the default in place of a null or of a missing member.
+            (_, Value::Null) => matches!(kind, Type::Nullable(_)).then_some(()),
+            (Type::Tuple(all), Value::Array(items)) if items.len() != all.len() => None,
+            (Type::Tuple(all), Value::Object(members)) if members.len() != all.len() => None,
+            (Type::String | Type::Number(DataType::Boolean), Value::Bool(_)) => Some(()),
             (Type::Nullable(inner), _) => self.typed(row, value, inner),
             (Type::Json(paths), _) => self.untyped(row, "", value, paths),
             (Type::String, _) => self.untyped(row, "", value, &[]),

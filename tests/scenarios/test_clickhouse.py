@@ -116,6 +116,7 @@ VALUES = [
     ("JSON(d Date, m.n Decimal(5, 2))", "string", *['{"d":"2020-01-02","m":{"n":1.25},"t":"2020-01-02T03:04:05Z"}'] * 2, ['{"d":"2200-01-01"}', '{"m.n":1.239}']),
     ("JSON(l Array(UInt8), m Map(String, Int8), n Array(Nullable(Int8)), t Tuple(a Int8, b Int8))", "string",
      *['{"l":[1],"m":{"x":1},"n":[null],"t":{"a":1,"b":2}}'] * 2, ['{"l":[1,null]}', '{"l":null}', '{"m":{"x":null}}', '{"t":[1]}', '{"t":{"a":1}}']),
+    ("JSON(n String, s String)", "string", '{"n":7,"s":"1.10"}', '{"n":"7","s":"1.10"}', ['{"s":1.10}', '{"s":[1.10]}']),
     ("Array(LowCardinality(String))", "list<string>", ["a"], "['a']", [["a", None], None]),
     ("Map(String, UInt8)", "map<string, int64>", {"a": 1}, "{'a':1}", [{"a": 256}]),
     ("Tuple(b UInt8, a Nullable(String))", "struct<a: string, b: int64>", {"a": None, "b": 1}, "(1,NULL)", [{"a": "", "b": -1}]),

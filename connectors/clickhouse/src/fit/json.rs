@@ -105,7 +105,11 @@ impl<'t> Leaves<'t> {
             (Type::String | Type::Number(DataType::Boolean), Value::Bool(_)) => Some(()),
             (Type::Nullable(inner), _) => self.typed(row, value, inner),
             (Type::Json(paths), _) => self.untyped(row, "", value, paths),
-            (Type::String, _) => self.untyped(row, "", value, &[]),
+            // The server prints other values anew: 1.10 would become "1.1".
+            (Type::String, _) => {
+                let is_plain = |text: &str| text.parse::<i64>().is_ok_and(|whole| whole.to_string() == text);
+                (value.is_string() && number(value).is_none_or(is_plain)).then_some(())
+            }
             (Type::Array(item), Value::Array(items)) => {
                 items.iter().try_for_each(|one| self.typed(row, one, item))
             }

@@ -101,16 +101,20 @@ impl Poller {
         drop(self.out.send((rows, self.place.clone())).await);
     }
 
+    async fn read_once(&mut self) -> Result<()> {
+        // A sort of the whole table would not fit the server's memory.
+        let order = list(self.relation.order.iter().map(column));
+        let clauses = match &self.config.selected.table {
+            Some(_) if order.is_empty() => "SETTINGS max_threads = 1".to_owned(),
+            Some(_) => format!("ORDER BY {order}, conveyor_hash"),
+            None => String::new(),
+        };
+        self.read(&clauses).await.map(|()| self.place.done = true)
+    }
+
     async fn poll(&mut self) -> Result<()> {
         let Some(name) = self.config.incremental.clone() else {
-            // A sort of the whole table would not fit the server's memory.
-            let order = list(self.relation.order.iter().map(column));
-            let clauses = match &self.config.selected.table {
-                Some(_) if order.is_empty() => "SETTINGS max_threads = 1".to_owned(),
-                Some(_) => format!("ORDER BY {order}, conveyor_hash"),
-                None => String::new(),
-            };
-            return self.read(&clauses).await.map(|()| self.place.done = true);
+            return self.read_once().await;
         };
         let (cursor, kind) =
             (column(&name), literal(&Type::parse(self.relation.type_of(&name)?).readable().0));
@@ -122,12 +126,8 @@ impl Poller {
         };
         let old = up_to(&self.place.after);
         if self.place.up_to.is_none() {
-            let last = literal(self.place.after.as_deref().unwrap_or_default());
-            let reached = if self.place.after.is_some() {
-                format!("{cursor} >= CAST(unhex({last}), {kind})")
-            } else {
-                "1".to_owned()
-            };
+            let at_least = |text: &str| format!("{cursor} >= CAST(unhex({}), {kind})", literal(text));
+            let reached = self.place.after.as_deref().map_or("1".to_owned(), at_least);
             let query = format!(
                 "SELECT countIf({old}), countIf({reached}), count(), hex(toString(CAST(maxIf({cursor}, NOT {old}), {kind}))) FROM {}",
                 self.relation.from

@@ -20,7 +20,7 @@ pub(crate) struct Allocator;
 
 #[inline]
 fn is_medium(bytes: usize) -> bool {
-    cfg!(all(target_os = "linux", target_env = "gnu")) && (MEDIUM_BYTES..LARGE_BYTES).contains(&bytes)
+    cfg!(all(target_os = "linux", target_env = "gnu")) && matches!(bytes, MEDIUM_BYTES..LARGE_BYTES)
 }
 
 /// Makes glibc reuse medium blocks instead of mapping each anew, in few arenas. Call it before any thread starts.

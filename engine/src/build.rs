@@ -336,7 +336,7 @@ impl Builder<'_> {
             lookups: &lookups,
             secrets: self.components.secrets.as_ref(),
             clock: self.shared.clock.clone(),
-            room: self.shared.config.room.clone(),
+            room: self.shared.config.room.clone().at_level(self.shared.level),
         };
         let (mut operators, registry) = (operators::build_chain(steps, &context)?, &self.components.registry);
         let markers =

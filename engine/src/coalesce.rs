@@ -40,7 +40,8 @@ impl Coalescer {
         if batch.is_empty() {
             return Ok(());
         }
-        if self.held.is_empty() && batch.num_rows() * 2 >= self.target_rows {
+        // A third, so that both halves of a batch that was divided by key pass.
+        if self.held.is_empty() && batch.num_rows() * 3 >= self.target_rows {
             out.push(batch);
             return Ok(());
         }

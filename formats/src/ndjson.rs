@@ -43,7 +43,7 @@ pub(crate) use encoder::record;
 pub use encoder::texts;
 pub(crate) use members::MemberIndex;
 pub use nested::quote_nested;
-pub(crate) use nested::{nested_array, readable, unplanned_members, value_in_text};
+pub(crate) use nested::{Nested, push_text, readable, unplanned_members};
 pub use split::{JsonSplitter, is_list};
 pub(crate) use tree::{Json, JsonField};
 pub(crate) use value::{EncodeError, Value, writable};

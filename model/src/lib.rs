@@ -20,6 +20,8 @@ pub mod counters;
 pub mod credit;
 pub mod dataset;
 pub mod dead_letter;
+#[doc(hidden)]
+pub mod distinct;
 pub mod dropped;
 pub mod edge;
 pub mod epoch;
@@ -50,6 +52,8 @@ pub mod runs;
 pub mod secret;
 pub mod service;
 pub mod settings;
+#[doc(hidden)]
+pub mod simd;
 pub mod simulation;
 pub mod sink;
 pub mod source;

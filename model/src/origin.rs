@@ -58,7 +58,10 @@ impl RowIds {
     }
 
     fn pick(&self, rows: impl Iterator<Item = usize> + Clone) -> Self {
-        let at = rows.clone().map(|r| self.get(r).0).collect();
+        let at = match self {
+            RowIds::Range { start, .. } => rows.clone().map(|r| start + r as u64).collect(),
+            RowIds::Listed { at, .. } => rows.clone().map(|r| at[r]).collect(),
+        };
         let sub = match self {
             RowIds::Listed { sub: Some(sub), .. } => Some(rows.map(|r| sub[r]).collect()),
             _ => None,
@@ -203,6 +206,14 @@ impl Origin {
     /// Consecutive repeats get increasing `sub` numbers, starting at the row's own.
     #[must_use]
     pub fn take(&self, indices: &[u32]) -> Self {
+        let rows = indices.iter().map(|&index| index as usize);
+        if let ([only], [_, later @ ..]) = (&self.segments[..], indices)
+            && !indices.iter().zip(later).fold(false, |repeats, (a, b)| repeats | (a == b))
+            && !matches!(only.rows, RowIds::Listed { sub: Some(_), .. })
+        {
+            return self
+                .selection(vec![Segment { rows: only.rows.pick(rows.clone()), ..only.clone() }], rows);
+        }
         let starts: Vec<usize> = self
             .segments
             .iter()
@@ -234,7 +245,7 @@ impl Origin {
         if !run.is_empty() {
             segments.push(self.listed(run_of, run));
         }
-        self.selection(segments, indices.iter().map(|&index| index as usize))
+        self.selection(segments, rows)
     }
 
     /// The rows at `indices`, in that order, with consecutive rows of one record numbered from 0 in `sub`.

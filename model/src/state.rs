@@ -40,7 +40,7 @@ pub trait StateStore: Send + Sync {
         snapshot: Bytes,
     ) -> Result<StateRef>;
 
-    /// Like `put`, for staged rows. All of a sink's data passes here, so it may use a faster checksum.
+    /// Like `put`, for staged rows and large state. All of a pipeline's data may pass here, so it may use a faster checksum.
     ///
     /// # Errors
     /// If the upload fails.

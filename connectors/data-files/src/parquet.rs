@@ -1,5 +1,6 @@
-//! Parquet metadata: types, pruning, and the checks before a page is decoded.
+//! Reading Parquet: types, pruning, the checks before a page is decoded, and a fast path for flat columns.
 
+pub mod flat;
 pub mod hints;
 pub mod intervals;
 pub mod legacy;

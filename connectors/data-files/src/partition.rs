@@ -6,6 +6,7 @@ use std::fmt::Write;
 use arrow::array::{Array, ArrayRef, UInt32Array};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::distinct::Distinct;
 use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
 
@@ -61,43 +62,46 @@ pub struct Groups {
 /// # Errors
 /// If a column's type has no text form.
 pub fn group(names: &[&str], columns: &[ArrayRef], fits: impl Fn(&str) -> bool) -> Result<Groups> {
+    let rows = columns.first().map_or(0, Array::len);
+    let (codes, firsts) = match Distinct::of(columns, rows / 4) {
+        Some(distinct) => (distinct.codes, distinct.firsts.values().to_vec()),
+        None => ((0..rows as u32).collect(), (0..rows as u32).collect()),
+    };
     let options = FormatOptions::default();
     let unprintable =
         |e| Error::runtime(codes::PARTITION_FAILED, "a partition column cannot be shown as text").because(e);
     let formatters = columns.iter().map(|c| ArrayFormatter::try_new(c, &options).map_err(unprintable));
     let formatters = formatters.collect::<Result<Vec<_>>>()?;
-    let rows = columns.first().map_or(0, Array::len);
-    let mut groups: Vec<(String, Vec<u32>)> = Vec::new();
-    let mut known: HashMap<String, usize> = HashMap::new();
-    let mut refused = Refused::new();
-    let (mut folder, mut value) = (String::new(), String::new());
-    'rows: for row in 0..rows {
+    let (mut groups, mut known) = (Vec::<(String, Vec<u32>)>::new(), HashMap::new());
+    let (mut folder, mut value, each) = (String::new(), String::new(), rows / firsts.len().max(1));
+    let group_of = |row: u32| {
         folder.clear();
         for ((name, column), formatter) in names.iter().zip(columns).zip(&formatters) {
             if !folder.is_empty() {
                 folder.push('/');
             }
             value.clear();
-            if let Err(error) = formatter.value(row).write(&mut value) {
-                refused
-                    .push((row, unusable(format!("it cannot be formatted as text: {error}")).column(name)));
-                continue 'rows;
-            }
-            segment(name, column.is_valid(row).then_some(&*value), &mut folder);
+            let written = formatter.value(row as usize).write(&mut value);
+            written
+                .map_err(|error| unusable(format!("it cannot be formatted as text: {error}")).column(name))?;
+            segment(name, column.is_valid(row as usize).then_some(&*value), &mut folder);
         }
-        let index = match known.get(&folder) {
-            Some(&index) => index,
-            None if !fits(&folder) => {
-                refused.push((row, too_long(&folder, names)));
-                continue;
-            }
+        match known.get(&folder) {
+            Some(&index) => Ok(index),
+            None if !fits(&folder) => Err(too_long(&folder, names)),
             None => {
                 known.insert(folder.clone(), groups.len());
-                groups.push((folder.clone(), Vec::new()));
-                groups.len() - 1
+                groups.push((folder.clone(), Vec::with_capacity(each + each / 2)));
+                Ok(groups.len() - 1)
             }
-        };
-        groups[index].1.push(u32::try_from(row).expect("a batch has fewer rows than 2^32"));
+        }
+    };
+    let (of_code, mut refused) = (Vec::from_iter(firsts.into_iter().map(group_of)), Refused::new());
+    for (row, code) in codes.into_iter().enumerate() {
+        match &of_code[code as usize] {
+            Ok(index) => groups[*index].1.push(row as u32),
+            Err(error) => refused.push((row, error.clone())),
+        }
     }
     let folders = groups.into_iter().map(|(folder, rows)| (folder, UInt32Array::from(rows))).collect();
     Ok(Groups { folders, refused })

@@ -11,8 +11,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray as _, StringViewArray};
+use arrow::compute::take_arrays;
 use arrow::datatypes::DataType;
 use arrow_row::{RowConverter, SortField};
+use conveyor_model::distinct::Distinct;
 use conveyor_model::floats::canonical;
 use conveyor_model::{Error, Result};
 
@@ -21,6 +23,10 @@ use crate::codes;
 use index::{Index, Keys};
 use words::Words;
 
+/// In place of the group of an unknown key.
+pub(crate) const ABSENT: u32 = u32::MAX;
+/// With up to so many groups, each distinct key of a batch is looked up only once.
+const FEW: usize = 256;
 /// Stands for null among text; it is not UTF-8.
 const NULL_TEXT: &[u8] = &[0xff];
 
@@ -67,8 +73,40 @@ impl GroupTable {
 
     /// Sets `groups` to the group of each row, adding new keys.
     pub(crate) fn assign(&mut self, keys: &[ArrayRef], rows: usize, groups: &mut Vec<u32>) -> Result<()> {
+        self.look_up(keys, rows, groups, true)
+    }
+
+    /// The group of each row, or [`ABSENT`]. There must be a key column.
+    pub(crate) fn find(&mut self, keys: &[ArrayRef]) -> Result<Vec<u32>> {
+        let mut groups = Vec::new();
+        self.look_up(keys, keys[0].len(), &mut groups, false).map(|()| groups)
+    }
+
+    /// Makes room for so many more groups.
+    pub(crate) fn reserve(&mut self, groups: usize) {
+        self.index.reserve(groups);
+    }
+
+    fn look_up(&mut self, keys: &[ArrayRef], rows: usize, groups: &mut Vec<u32>, adds: bool) -> Result<()> {
+        let is_costly = !matches!(&self.form, Form::Words(words) if words.width <= 2);
+        if is_costly
+            && rows >= 4 * FEW
+            && self.len() <= FEW
+            && let Some(mut distinct) = Distinct::of(keys, FEW)
+        {
+            self.look_up(
+                &take_arrays(keys, &distinct.firsts, None).map_err(kernel)?,
+                distinct.firsts.len(),
+                groups,
+                adds,
+            )?;
+            distinct.codes.iter_mut().for_each(|code| *code = groups[*code as usize]);
+            *groups = distinct.codes;
+            return Ok(());
+        }
         let keys: Vec<_> = keys.iter().map(canonical).collect();
         self.widen(&keys, groups)?;
+        self.index.adds = adds;
         groups.clear();
         groups.resize(rows, 0);
         match &mut self.form {
@@ -192,7 +230,8 @@ mod tests {
 
     #[test]
     fn groups_keep_their_numbers_when_nulls_and_long_text_arrive() {
-        let batches: [Vec<Option<i64>>; 4] = [
+        let batches: [Vec<Option<i64>>; 5] = [
+            (0..3000).map(|n| Some(n * n % 31)).collect(),
             (-20_000..20_000).map(Some).collect(),
             vec![Some(3), None, Some(0), None],
             vec![Some(1 << 50), Some(3), None],

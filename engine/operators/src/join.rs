@@ -2,7 +2,7 @@
 //!
 //! Each batch becomes a *run*: chunks of the step's state, sorted by the hash of the key and then by time. A new run
 //! is paired with the other input's runs of fitting times, so every pair is found once. A window join is an interval
-//! join of length zero, and so is a join of whole inputs, whose rows all have the time zero. An as-of join uses the
+//! join of length zero, and so is a join of whole inputs in a cluster that is too old for [`whole`]. An as-of join uses the
 //! same runs, but looks a left row up only when the watermark has passed it.
 //!
 //! Work that would read much from disk for few new rows waits for more rows, or under a watermark for the barrier.
@@ -16,6 +16,7 @@ mod output;
 mod pairs;
 mod run;
 mod side;
+mod whole;
 
 use std::collections::VecDeque;
 
@@ -25,7 +26,7 @@ use conveyor_model::runs::{LaterRuns, Role};
 use conveyor_model::step::{Extension, Step};
 use conveyor_model::step_status::StepStatus;
 use conveyor_model::windows::{self, TimeCondition};
-use conveyor_model::{Batch, Result, Watermark, credit};
+use conveyor_model::{Batch, Result, Watermark, credit, level};
 
 use self::chunk::Chunk;
 use self::input::Input;
@@ -107,15 +108,19 @@ pub(crate) fn build(
 ) -> Result<Box<dyn Operator>> {
     let join: windows::Join = extension.settings()?;
     let inputs = [Input::new(step, &join, LEFT)?, Input::new(step, &join, RIGHT)?];
+    let output = Output::new(step, &join, &inputs)?;
+    if Mode::of(&join) == Mode::Whole && context.room.level() >= level::FOURTH {
+        return whole::build(inputs, output, join.retention.max_bytes, context);
+    }
     let sides = [inputs[LEFT].empty_side(&join)?, inputs[RIGHT].empty_side(&join)?];
     let kinds = sides.iter().zip(["left", "right"]).flat_map(|(side, name)| side.shape.kinds(name)).collect();
     Ok(Box::new(Join {
         mode: Mode::of(&join),
         by_watermark: join.retention.by_watermark && join.times.is_some(),
-        output: Output::new(step, &join, &inputs[RIGHT].values_schema)?,
+        output,
         inputs,
         sides,
-        store: Store::new(StepState::new(FORM, kinds, join.retention.max_bytes, context)?),
+        store: Store::new(StepState::new(FORM, kinds, join.retention.max_bytes, context)?.unpacked()),
         keeping: Keeping::default(),
         work: VecDeque::new(),
         is_saved: true,
@@ -310,7 +315,7 @@ impl Operator for Join {
     fn on_watermark(&mut self, watermark: Watermark, _: &mut Emitter) -> Result<()> {
         let is_end = watermark == Watermark::MAX;
         if is_end {
-            self.prepare_end()?;
+            self.prepare_end();
         }
         if is_end || self.by_watermark {
             self.store.state.advance(watermark);

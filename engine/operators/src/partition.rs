@@ -13,8 +13,8 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch};
-use arrow::datatypes::Schema;
+use arrow::array::{ArrayRef, AsArray as _, RecordBatch};
+use arrow::datatypes::{Int64Type, Schema};
 use arrow_row::{RowConverter, Rows, SortField};
 use conveyor_model::floats::canonical;
 use conveyor_model::{Error, Result};
@@ -22,6 +22,7 @@ use conveyor_model::{Error, Result};
 use crate::codes;
 
 /// Hashes one key in row encoding (`arrow_row`, default order).
+#[inline]
 pub fn hash_key(key: &[u8]) -> u64 {
     let mut hash = fold(SEED ^ key.len() as u64);
     let (words, rest) = key.as_chunks::<8>();
@@ -39,11 +40,13 @@ pub fn hash_key(key: &[u8]) -> u64 {
 const SEED: u64 = 0x243f_6a88_85a3_08d3;
 const K: u64 = 0x9e37_79b9_7f4a_7c15;
 
+#[inline]
 fn fold(word: u64) -> u64 {
     let product = u128::from(word) * u128::from(K);
     (product >> 64) as u64 ^ product as u64
 }
 
+#[inline]
 fn finish(mut hash: u64) -> u64 {
     hash = (hash ^ (hash >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
     hash = (hash ^ (hash >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
@@ -51,6 +54,7 @@ fn finish(mut hash: u64) -> u64 {
 }
 
 /// The subtask out of `parallelism` that a hash belongs to.
+#[inline]
 pub fn subtask_of(hash: u64, parallelism: u32) -> u32 {
     // Multiply-shift on the upper half spreads evenly without a division.
     (((hash >> 32) * u64::from(parallelism)) >> 32) as u32
@@ -111,7 +115,21 @@ impl KeyEncoder {
 
     /// The hash of every row's key.
     pub fn hash(&self, rows: &RecordBatch) -> Result<Vec<u64>> {
-        Ok(self.encode(rows)?.iter().map(|row| hash_key(row.data())).collect())
+        self.hash_columns(&Vec::from_iter(self.columns.iter().map(|&i| rows.column(i).clone())))
+    }
+
+    /// The same for keys given as the key columns, in order.
+    pub fn hash_columns(&self, columns: &[ArrayRef]) -> Result<Vec<u64>> {
+        if let [only] = columns
+            && let Some(numbers) = only.as_primitive_opt::<Int64Type>().filter(|_| only.null_count() == 0)
+        {
+            // The encoding is a 1, then the big-endian number with its sign bit flipped.
+            let encoded = numbers.values().iter().map(|number| (number ^ i64::MIN).swap_bytes() as u64);
+            return Ok(encoded
+                .map(|bytes| finish(fold(fold(fold(SEED ^ 9) ^ (bytes << 8 | 1)) ^ bytes >> 56)))
+                .collect());
+        }
+        Ok(self.encode_columns(columns)?.iter().map(|row| hash_key(row.data())).collect())
     }
 }
 

@@ -12,7 +12,7 @@ use arrow::ipc::reader::{FileReaderBuilder, StreamReader};
 use arrow::ipc::writer::{FileWriter, IpcWriteOptions, StreamWriter};
 use bytes::Bytes;
 use conveyor_model::nested::MAX_LEVELS;
-use conveyor_model::{Error, Result};
+use conveyor_model::{Error, Result, credit};
 
 use crate::codes;
 
@@ -52,7 +52,13 @@ impl Snapshot {
         metadata.insert(FORM.to_owned(), self.form.to_owned());
         let schema = Arc::new(self.schema.as_ref().clone().with_metadata(metadata));
         let options = IpcWriteOptions::default().try_with_compression(compression)?;
-        let mut writer = StreamWriter::try_new_with_options(Vec::new(), &schema, options.clone())?;
+        let size = if compression.is_none() {
+            self.rows.iter().map(credit::cost).sum::<u64>() as usize + 4096
+        } else {
+            0
+        };
+        let mut writer =
+            StreamWriter::try_new_with_options(Vec::with_capacity(size), &schema, options.clone())?;
         for rows in &self.rows {
             writer.write(&rows.clone().with_schema(schema.clone())?)?;
         }

@@ -21,6 +21,7 @@ mod chunks;
 mod disk;
 mod kind;
 mod merge;
+mod packed;
 mod step;
 mod stored;
 mod table;

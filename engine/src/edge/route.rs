@@ -8,7 +8,7 @@ use conveyor_model::plan::{Edge, Node, Partition};
 use conveyor_model::windows::Join;
 use conveyor_model::{Batch, Error, Result};
 
-use crate::partition::{KeyEncoder, hash_key, subtask_of};
+use crate::partition::{KeyEncoder, subtask_of};
 use crate::{codes, topology};
 
 pub(super) enum Route {
@@ -49,21 +49,22 @@ impl Route {
     /// The rows for each channel, in order within a channel.
     /// Fails if the batch has another schema.
     pub(super) fn split(&mut self, batch: Batch, channels: usize) -> Result<Vec<(usize, Batch)>> {
-        let keys = match self {
+        let hashes = match self {
             Route::Turn(next) => {
                 let to = *next % channels;
                 *next = to + 1;
                 return Ok(vec![(to, batch)]);
             }
-            Route::Key(encoder) => encoder.encode(batch.rows())?,
+            Route::Key(encoder) => encoder.hash(batch.rows())?,
             Route::JoinKey(encoder, columns) => {
                 let cast = columns.iter().map(|(at, field)| fit(batch.rows().column(*at), field.data_type()));
-                encoder.encode_columns(&cast.collect::<Result<Vec<ArrayRef>, _>>().map_err(failed)?)?
+                encoder.hash_columns(&cast.collect::<Result<Vec<ArrayRef>, _>>().map_err(failed)?)?
             }
         };
-        let mut indices: Vec<Vec<u32>> = vec![Vec::new(); channels];
-        for (row, key) in keys.iter().enumerate() {
-            indices[subtask_of(hash_key(key.data()), channels as u32) as usize].push(row as u32);
+        let mut indices: Vec<Vec<u32>> =
+            (0..channels).map(|_| Vec::with_capacity(hashes.len() / channels * 5 / 4)).collect();
+        for (row, hash) in hashes.into_iter().enumerate() {
+            indices[subtask_of(hash, channels as u32) as usize].push(row as u32);
         }
         if let Some(to) = indices.iter().position(|rows| rows.len() == batch.num_rows()) {
             return Ok(vec![(to, batch)]);

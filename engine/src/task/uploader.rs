@@ -11,8 +11,8 @@ use conveyor_epoch::Backoff;
 use conveyor_model::manifest::TaskAck;
 use conveyor_model::plan::Retry;
 use conveyor_model::progress::Report;
-use conveyor_model::state::StateRef;
-use conveyor_model::{Epoch, Error, Kind, Result, TaskId};
+use conveyor_model::state::{StateRef, StateStore};
+use conveyor_model::{Epoch, Error, Kind, Result, TaskId, level};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
@@ -338,9 +338,10 @@ impl Store {
 
     async fn put(&self, series: &str, bytes: Bytes) -> Result<StateRef> {
         let mut backoff = Backoff::new(Retry::default());
-        let Shared { plan, incarnation, state, .. } = self.shared.as_ref();
+        let Shared { plan, incarnation, state, level, .. } = self.shared.as_ref();
         loop {
-            match state.put(&plan.pipeline, *incarnation, self.task, series, bytes.clone()).await {
+            let put = if *level >= level::FOURTH { StateStore::put_rows } else { StateStore::put };
+            match put(state.as_ref(), &plan.pipeline, *incarnation, self.task, series, bytes.clone()).await {
                 Ok(reference) => return Ok(reference),
                 Err(error) => tokio::time::sleep(backoff.after(error.at(&self.name))?).await,
             }

@@ -9,6 +9,7 @@ use arrow::datatypes::{
     DecimalType, FieldRef, Schema,
 };
 use arrow::error::ArrowError;
+use conveyor_model::simd::magnitude_bits;
 
 use super::any_leaf;
 
@@ -17,7 +18,9 @@ pub(super) fn overflows(column: &ArrayRef) -> bool {
     any_leaf(column, &|leaf| match leaf.data_type() {
         DataType::Decimal32(precision, _) => exceeds::<Decimal32Type>(leaf, *precision),
         DataType::Decimal64(precision, _) => exceeds::<Decimal64Type>(leaf, *precision),
-        DataType::Decimal128(precision, _) => exceeds::<Decimal128Type>(leaf, *precision),
+        DataType::Decimal128(precision, _) => {
+            !is_small(leaf, *precision) && exceeds::<Decimal128Type>(leaf, *precision)
+        }
         DataType::Decimal256(precision, _) => exceeds::<Decimal256Type>(leaf, *precision),
         DataType::Dictionary(..)
         | DataType::RunEndEncoded(..)
@@ -27,6 +30,12 @@ pub(super) fn overflows(column: &ArrayRef) -> bool {
         }
         _ => false,
     })
+}
+
+/// A fast test that is true for most decimals that fit.
+fn is_small(leaf: &ArrayRef, precision: u8) -> bool {
+    magnitude_bits(leaf.as_primitive::<Decimal128Type>().values())
+        .is_some_and(|bits| 1 << bits < 10_u64.saturating_pow(precision.into()))
 }
 
 fn exceeds<T: DecimalType>(leaf: &ArrayRef, precision: u8) -> bool {

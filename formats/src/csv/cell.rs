@@ -5,7 +5,7 @@ use conveyor_model::dead_letter::RowError;
 use super::CsvOptions;
 use super::fields::unquote;
 use super::misfit::misfit;
-use crate::ndjson::value_in_text;
+use crate::ndjson::push_text;
 use crate::text::column::{Cell, Column, Kind, Span, decimal, parse_temporal};
 use crate::text::date::{self, DateOrder};
 use crate::text::number::{float, integer, rare_float, single, spelled, whole};
@@ -101,12 +101,12 @@ pub(super) fn resolve(
     match cell {
         // Nested values are JSON, as the encoder writes them.
         Cell::Text(span) if slot.kind == Kind::Other => {
-            column.push_other(value_in_text(slot, span.of(text).trim_ascii())?);
+            push_text(slot, column, span.of(text).trim_ascii())?;
         }
         Cell::Escaped(span) if slot.kind == Kind::Other => {
             let mut plain = Vec::new();
             unquote(csv, span.of(text), &mut plain);
-            column.push_other(value_in_text(slot, plain.trim_ascii())?);
+            push_text(slot, column, plain.trim_ascii())?;
         }
         Cell::Text(span) => {
             check_utf8(slot, span.of(text))?;

@@ -430,6 +430,7 @@ impl Record {
         self.csv.null_values.iter().any(|n| n.as_bytes() == value)
     }
 
+    #[inline(always)]
     fn hold(&self, slot: &Slot, cell: &Cell, text: &[u8]) -> Option<bool> {
         match cell {
             Cell::Escaped(span) => {

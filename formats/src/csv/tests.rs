@@ -261,16 +261,27 @@ fn any_line() -> impl Strategy<Value = Vec<u8>> {
         b"\xEF\xBB\xBF1",
         b"\x1a",
         b"1,5",
+        b"\"\"",
+        b"\"b\"\"\"",
+        b"a\"\"b",
+        b"\"b\"c",
+        b"\"b\"\r",
+        b"b\\",
     ];
     let values =
         (-20..20_i64, "[a-c]{0,15}", -999..999, 0..60_usize, prop::sample::select(ODD), any::<bool>());
-    let record = values.prop_map(|(id, name, amount, place, odd, has_return)| {
-        let right = format!("{id};{name};{amount}.25;true;2024-01-02;2024-01-02T03:04:05Z");
-        let fields =
-            right.split(';').zip(0..).map(|(field, at)| if at == place { odd } else { field.as_bytes() });
-        [fields.collect::<Vec<_>>().join(&b';'), if has_return { b"\r".to_vec() } else { Vec::new() }]
-            .concat()
-    });
+    let record = (values, prop_oneof![Just(0), Just(63), 0..64]).prop_map(
+        |((id, name, amount, place, odd, has_return), quoted)| {
+            let right = format!("{id};{name};{amount}.25;true;2024-01-02;2024-01-02T03:04:05Z");
+            let fields =
+                right.split(';').zip(0..).map(|(field, at)| if at == place { odd } else { field.as_bytes() });
+            let fields = fields.zip(0..).map(|(field, at)| {
+                if quoted >> at & 1 == 1 { [b"\"", field, b"\""].concat() } else { field.to_vec() }
+            });
+            [fields.collect::<Vec<_>>().join(&b';'), if has_return { b"\r".to_vec() } else { Vec::new() }]
+                .concat()
+        },
+    );
     let others =
         ["", ";;;;;", ";;", "id;name;amount;ok;day;ts", "1;a;1\n;;"].map(|line| line.as_bytes().to_vec());
     prop_oneof![50 => record, 1 => prop::sample::select(others.to_vec())]
@@ -280,8 +291,8 @@ proptest! {
     #[test]
     fn blocks_give_what_single_lines_give(
         lines in prop::collection::vec(any_line(), 0..40),
-        columns in prop::sample::subsequence(vec!["ts", "id", "name", "absent", "amount", "ok"], 0..6),
-        (setting, conditions, batch_rows) in (0..8, 0..3_usize, 1..60_usize),
+        columns in prop::sample::subsequence(vec!["ts", "id", "name", "absent", "amount", "ok", "day"], 0..7),
+        (setting, conditions, batch_rows) in (0..12, 0..4_usize, 1..60_usize),
     ) {
         let format = csv(|csv| {
             csv.delimiter = b';';
@@ -291,13 +302,17 @@ proptest! {
                 2 => csv.decimal = b',',
                 3 => csv.unclear = vec![2],
                 4 => csv.quote = None,
+                5 => csv.escape = Some(b'\\'),
+                6 => csv.quotes_all = true,
+                7 => csv.multiline = Multiline::Always,
+                8 => csv.multiline = Multiline::Never,
                 _ => {}
             }
         });
         let mut fields = flat().fields().to_vec();
         fields.extend(schema(&[("absent", DataType::Int64)]).fields().iter().cloned());
         let above = |column: &str, value| Condition::Compare { column: column.into(), op: Comparison::Gt, value };
-        let tests = [above("id", Literal::Int(-10)), above("amount", Literal::Float(0.0))];
+        let tests = [above("id", Literal::Int(-10)), above("amount", Literal::Float(0.0)), above("name", Literal::Text("b\"".into()))];
         let options = DecodeOptions {
             projection: columns.into_iter().map(String::from).collect(),
             predicate: Predicate { all: tests[..conditions].to_vec() },

@@ -248,8 +248,8 @@ impl Line {
                     (slot, value)
                 }
                 None => match self.key(text, at, place, at == start)? {
-                    Some((slot, value)) => {
-                        place += 1;
+                    Some((next, slot, value)) => {
+                        place = next;
                         (slot, value)
                     }
                     None => return Ok(true),
@@ -328,7 +328,7 @@ impl Line {
             let (next, slot, value) = match self.keys.predict(text, at, place) {
                 Some(found) => found,
                 None => match self.key(text, at, place, false)? {
-                    Some((slot, value)) => (place + 1, slot, value),
+                    Some(found) => found,
                     None => return Ok(()),
                 },
             };
@@ -342,7 +342,7 @@ impl Line {
         }
     }
 
-    /// Reads a mispredicted key, returning its slot and the start of its value; `None` at the object's end.
+    /// Reads a mispredicted key, with the result of [`Keys::predict`]; `None` at the object's end.
     #[cold]
     fn key(
         &mut self,
@@ -350,7 +350,7 @@ impl Line {
         start: usize,
         place: usize,
         first: bool,
-    ) -> Result<Option<(usize, usize)>, LineError> {
+    ) -> Result<Option<(usize, usize, usize)>, LineError> {
         let mut at = blanks(text, start);
         match (byte(text, at), first) {
             (b'{', true) | (b',', false) => {}
@@ -385,8 +385,7 @@ impl Line {
             return Err(LineError::syntax(at, "expected `:`"));
         }
         at = blanks(text, at + 1);
-        self.keys.learn(place, &text[start..at], slot);
-        Ok(Some((slot, at)))
+        Ok(Some((self.keys.learn(place, &text[start..at], slot), slot, at)))
     }
 
     /// Evaluates the conditions still undecided: those on missing columns, and on values that their columns

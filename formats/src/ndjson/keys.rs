@@ -1,7 +1,6 @@
 //! Predicts the next key: a file's records usually have the same keys in the same order and spelling.
 
-use std::collections::HashMap;
-
+use ahash::HashMap;
 use arrow::datatypes::Schema;
 use memchr::memmem::Finder;
 
@@ -22,6 +21,8 @@ const MAX_TEXT: usize = 256;
 
 /// Positions after the expected one that are tried before a lookup, since keys may be omitted.
 const LOOK_AHEAD: usize = 2;
+/// With more steps than this, a mispredicted key is not searched among them.
+const MAX_ORDERED: usize = 256;
 
 /// The text between two values, as seen in an earlier record: `,"key":`, `, "key": ` or, for the first value,
 /// `{"key":`.
@@ -34,7 +35,7 @@ pub(super) struct Step {
 }
 
 impl Step {
-    fn new(text: &[u8], slot: usize) -> Self {
+    pub(super) fn new(text: &[u8], slot: usize) -> Self {
         let mut head = [0; 16];
         let n = text.len().min(16);
         head[..n].copy_from_slice(&text[..n]);
@@ -59,6 +60,12 @@ impl Pattern<'_> {
     /// The offset after the text, if that is at `at` with no further space before the value.
     #[inline(always)]
     pub(super) fn value_start(&self, input: &[u8], at: usize) -> Option<usize> {
+        self.end(input, at).filter(|start| byte(input, *start) > b' ')
+    }
+
+    /// The offset after the text, if that is at `at`.
+    #[inline(always)]
+    pub(super) fn end(&self, input: &[u8], at: usize) -> Option<usize> {
         let is_there = match sixteen(input, at) {
             Some(chunk) if self.text.len() <= 16 => (u128::from_le_bytes(chunk) ^ self.head) & self.mask == 0,
             _ => {
@@ -66,8 +73,7 @@ impl Pattern<'_> {
                 input[at..].starts_with(self.text)
             }
         };
-        let start = at + self.text.len();
-        (is_there && byte(input, start) > b' ').then_some(start)
+        is_there.then_some(at + self.text.len())
     }
 }
 
@@ -153,15 +159,37 @@ impl Keys {
         None
     }
 
-    /// Records that `text` appeared at position `place` and led to `slot`.
-    pub(super) fn learn(&mut self, place: usize, text: &[u8], slot: usize) {
+    /// Records that `text` appeared at position `place` and led to `slot`, and returns the next position. Keys that some
+    /// records omit keep their steps, so that the order settles.
+    pub(super) fn learn(&mut self, place: usize, text: &[u8], slot: usize) -> usize {
         if text.len() > MAX_TEXT || place > self.steps.len() || place >= self.slots.len() + MAX_LEARNED {
-            return;
+            return place + 1;
         }
-        let step = Step::new(text, slot);
-        match self.steps.get_mut(place) {
-            Some(known) => *known = step,
-            None => self.steps.push(step),
+        let is_ordered = place > 0 && self.steps.len() < MAX_ORDERED;
+        let is_same = |step: &Step| step.slot == slot && (slot < UNWANTED || *step.text == *text);
+        let at = match is_ordered.then(|| self.steps[1..].iter().position(is_same)).flatten().map(|at| at + 1)
+        {
+            Some(later) if later >= place => later,
+            Some(earlier) => {
+                self.steps[earlier..place].rotate_left(1);
+                place - 1
+            }
+            // Unplanned keys replace each other, since they may differ in each record.
+            None if self
+                .steps
+                .get(place)
+                .is_some_and(|step| !is_ordered || [step.slot, slot] == [UNPLANNED; 2]) =>
+            {
+                place
+            }
+            None => {
+                self.steps.insert(place, Step::new(text, slot));
+                place
+            }
+        };
+        if *self.steps[at].text != *text {
+            self.steps[at] = Step::new(text, slot);
         }
+        at + 1
     }
 }

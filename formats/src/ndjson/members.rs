@@ -1,23 +1,22 @@
 //! Indexes the members of nested types for constant-time lookup.
 
-use std::collections::HashMap;
-
+use ahash::HashMap;
 use arrow::datatypes::{DataType, Fields};
 use conveyor_model::types::map_values;
 
 /// A struct's member indices by name.
 #[derive(Debug, Default)]
-pub(super) struct Places(HashMap<Box<str>, usize>);
+pub(super) struct Places(HashMap<Box<[u8]>, usize>);
 
 impl Places {
     pub(super) fn of(fields: &Fields) -> Self {
-        Self(fields.iter().enumerate().map(|(at, field)| (field.name().as_str().into(), at)).collect())
+        Self(fields.iter().enumerate().map(|(at, field)| (field.name().as_bytes().into(), at)).collect())
     }
 
     /// The index of `name` in `fields`. Members usually come in the planned order, so `guess` is tried first.
-    pub(super) fn find(&self, fields: &Fields, name: &str, guess: usize) -> Option<usize> {
+    pub(super) fn find(&self, fields: &Fields, name: &[u8], guess: usize) -> Option<usize> {
         match fields.get(guess) {
-            Some(field) if field.name() == name => Some(guess),
+            Some(field) if field.name().as_bytes() == name => Some(guess),
             _ => self.0.get(name).copied(),
         }
     }

@@ -35,9 +35,7 @@ pub(super) fn resolve(slot: &Slot, cell: Cell, column: &mut Column, text: &[u8])
                 RowError::new(code, format!("column `{}`: {what}", slot.name)).column(&slot.name)
             })?;
         }
-        Cell::Raw(span) if slot.kind == Kind::Other => {
-            column.push_other(nested::value(slot, span.of(text))?);
-        }
+        Cell::Raw(span) if slot.kind == Kind::Other => nested::push(slot, column, text, span)?,
         Cell::Raw(span) => match parse_temporal(slot.kind, span.of(text)) {
             Some(cell) => drop(column.push(&cell, text)),
             None => return Err(misfit(slot, span.of(text))),

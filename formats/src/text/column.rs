@@ -18,7 +18,7 @@ use super::number::{NumberError, number_end, scaled};
 use super::time;
 use super::views::Texts;
 use crate::codes;
-use crate::ndjson::Json;
+use crate::ndjson::{Json, Nested};
 
 /// How the text of a column is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -195,21 +195,25 @@ enum Values {
     Wide(Vec<i128>),
     Float(Vec<f64>),
     Text(Texts),
-    Other(Vec<Option<Json>>),
+    Other(Box<Nested>),
 }
 
 /// A column being built.
 #[derive(Debug)]
 pub(crate) struct Column {
     data_type: DataType,
+    pub(crate) kind: Kind,
     values: Values,
     nulls: NullBufferBuilder,
+    /// The nested values that have members which the type lacks, with their rows.
+    pub(crate) unplanned: Vec<(usize, Json)>,
 }
 
 impl Column {
     /// An empty column.
     pub(crate) fn new(data_type: &DataType) -> Self {
-        let values = match Kind::of(data_type) {
+        let kind = Kind::of(data_type);
+        let values = match kind {
             Kind::Bool => Values::Bool(Vec::new()),
             Kind::Int(..) | Kind::Timestamp(_) | Kind::Local(_) | Kind::Date | Kind::Time(_) => {
                 Values::Int(Vec::new())
@@ -217,9 +221,20 @@ impl Column {
             Kind::Unsigned | Kind::Decimal(..) => Values::Wide(Vec::new()),
             Kind::Float | Kind::Single => Values::Float(Vec::new()),
             Kind::Text => Values::Text(Texts::default()),
-            Kind::Other => Values::Other(Vec::new()),
+            Kind::Other => Values::Other(Box::new(Nested::new(data_type))),
         };
-        Self { data_type: data_type.clone(), values, nulls: NullBufferBuilder::new(0) }
+        Self {
+            data_type: data_type.clone(),
+            kind,
+            values,
+            nulls: NullBufferBuilder::new(0),
+            unplanned: Vec::new(),
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn len(&self) -> usize {
+        self.nulls.len()
     }
 
     /// Reserves space for `rows` rows.
@@ -230,7 +245,7 @@ impl Column {
             Values::Wide(v) => v.reserve(rows),
             Values::Float(v) => v.reserve(rows),
             Values::Text(v) => v.reserve(rows),
-            Values::Other(v) => v.reserve(rows),
+            Values::Other(_) => {}
         }
     }
 
@@ -253,6 +268,7 @@ impl Column {
         }
         if self.nulls.len() > rows {
             self.nulls.truncate(rows);
+            self.unplanned.truncate(self.unplanned.partition_point(|(row, _)| *row < rows));
         }
     }
 
@@ -264,7 +280,7 @@ impl Column {
             Values::Wide(v) => v.push(0),
             Values::Float(v) => v.push(0.0),
             Values::Text(v) => v.push(b""),
-            Values::Other(v) => v.push(None),
+            Values::Other(v) => v.end_row(self.nulls.len()),
         }
         self.nulls.append_null();
     }
@@ -350,22 +366,23 @@ impl Column {
         Ok(())
     }
 
-    /// Appends a nested value.
-    pub(crate) fn push_other(&mut self, value: Json) {
-        if let Values::Other(v) = &mut self.values {
-            v.push(Some(value));
+    /// The builder of a nested column. A row's parts are appended to it, and then [`Column::end_nested`] is called.
+    #[inline(always)]
+    pub(crate) fn nested(&mut self) -> Option<&mut Nested> {
+        if let Values::Other(nested) = &mut self.values { Some(nested) } else { None }
+    }
+
+    #[inline(always)]
+    pub(crate) fn end_nested(&mut self) {
+        if let Values::Other(nested) = &mut self.values {
+            nested.end_row(self.nulls.len());
             self.nulls.append_non_null();
         }
     }
 
-    /// The values appended with [`Column::push_other`], and nulls.
-    pub(crate) fn others(&self) -> &[Option<Json>] {
-        if let Values::Other(values) = &self.values { values } else { &[] }
-    }
-
     /// The array of the rows so far; the column is empty again.
     pub(crate) fn finish(&mut self) -> Result<ArrayRef> {
-        let nulls = self.nulls.finish();
+        let (rows, nulls) = (self.len(), self.nulls.finish());
         let array: ArrayRef = match &mut self.values {
             Values::Bool(v) => {
                 let array = BooleanArray::new(v.as_slice().into(), nulls);
@@ -384,11 +401,7 @@ impl Column {
                 Arc::new(Float64Array::new(values.into(), nulls))
             }
             Values::Text(v) => Arc::new(v.finish(nulls)?),
-            Values::Other(v) => {
-                let values = std::mem::take(v);
-                let values: Vec<_> = values.iter().map(Option::as_ref).collect();
-                return crate::ndjson::nested_array(&self.data_type, &values);
-            }
+            Values::Other(v) => v.finish(nulls, rows)?,
         };
         convert(array, &self.data_type)
     }

@@ -47,8 +47,8 @@ pub(crate) struct Slot {
     pub(crate) warner: UnplannedWarner,
     /// A record with such a member is rejected.
     pub(crate) rejects_unplanned: bool,
-    /// Whether a value of this call had such a member.
-    pub(crate) has_unplanned: std::cell::Cell<bool>,
+    /// Whether nested values take the fast path.
+    pub(crate) is_direct: bool,
 }
 
 /// The needed columns, and the output of one `decode` call.
@@ -113,7 +113,7 @@ impl Records {
                 members,
                 warner,
                 rejects_unplanned: required.as_ref().is_some_and(|of| !of.except.members_of.contains(name)),
-                has_unplanned: false.into(),
+                is_direct: super::simd::level().is_some(),
             });
             Ok(slots.len() - 1)
         };
@@ -248,10 +248,10 @@ impl Records {
 
     /// Everything gathered since [`Records::begin`].
     pub(crate) fn finish(&mut self, consumed: usize, overlong: bool) -> Result<Decoded> {
-        for (slot, column) in &self.columns {
-            let slot = &self.slots[*slot];
-            if slot.has_unplanned.take() {
-                self.unplanned.add_members(&slot.name, unplanned_members(slot, column.others()));
+        for (slot, column) in &mut self.columns {
+            let (slot, values) = (&self.slots[*slot], std::mem::take(&mut column.unplanned));
+            if !values.is_empty() {
+                self.unplanned.add_members(&slot.name, unplanned_members(slot, &values));
             }
         }
         let columns: Result<Vec<_>> = self.columns.iter_mut().map(|(_, c)| c.finish()).collect();

@@ -89,3 +89,15 @@ impl Iterator for Bits {
         Some(index as usize)
     }
 }
+
+/// The bits from each odd quote up to, but without, the next one. `before` is all ones if the step begins between them.
+#[inline(always)]
+pub(crate) fn between(quotes: u64, before: u64) -> u64 {
+    [1, 2, 4, 8, 16, 32].into_iter().fold(quotes, |mask, shift| mask ^ mask << shift) ^ before
+}
+
+/// All ones if the last bit is set.
+#[inline(always)]
+pub(crate) fn carry(mask: u64) -> u64 {
+    (mask >> 63).wrapping_neg()
+}

@@ -252,7 +252,7 @@ impl Held {
         array: &GenericByteViewArray<T>,
         buffers: &mut Vec<(usize, usize)>,
     ) {
-        self.used += bytes_used(array);
+        self.used += if array.data_buffers().is_empty() { 0 } else { bytes_used(array) };
         let known = |buffer: &Buffer| (buffer.data_ptr().as_ptr().addr(), buffer.capacity());
         buffers.extend(array.data_buffers().iter().map(known));
         // The list of buffers takes memory too. Each slice has all of it, so joining slices multiplies it.

@@ -21,13 +21,15 @@ use datafusion_sql::sqlparser::ast;
 use crate::error::ExprError;
 use crate::functions::{CONFIG, check_stable, planner};
 use crate::numbers::Numbers;
-use crate::{bounded, codes, fence, lints, pattern, workarounds, zones};
+use crate::{bounded, codes, fast, fence, lints, pattern, workarounds, zones};
 
 pub(crate) struct Compiled {
     /// Typed and simplified, over the whole input.
     pub(crate) logical: Logical,
     /// Over the columns of `schema`, in their order.
     pub(crate) physical: Arc<dyn PhysicalExpr>,
+    /// The same with faster kernels, for batches in which no row fails.
+    pub(crate) fast: Arc<dyn PhysicalExpr>,
     /// The columns that its value depends on, a projection of the input.
     pub(crate) schema: SchemaRef,
     /// Their indices in the input.
@@ -177,7 +179,8 @@ pub(crate) fn finish(
     let data_type = physical.data_type(&schema).map_err(plan_error)?;
     let nullable = physical.nullable(&schema).map_err(plan_error)?;
     let constant = bounded::largest_constant(&physical);
-    Ok(Compiled { logical, physical, schema, indices, columns, data_type, nullable, constant, doubt })
+    let fast = fast::with_narrow_decimals(Arc::clone(&physical), &schema).map_err(plan_error)?;
+    Ok(Compiled { logical, physical, fast, schema, indices, columns, data_type, nullable, constant, doubt })
 }
 
 /// The names of the columns in an expression.

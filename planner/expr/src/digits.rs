@@ -3,6 +3,7 @@
 use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DECIMAL256_MAX_PRECISION, Decimal128Type, Decimal256Type};
 use arrow_schema::DataType;
+use conveyor_model::simd::magnitude_bits;
 use datafusion_common::{DFSchema, Result, exec_err};
 use datafusion_expr::{Expr as Logical, ExprSchemable};
 
@@ -28,6 +29,11 @@ impl Rule for DigitCheck {
 
     fn check(values: &ArrayRef) -> Result<()> {
         let (digits, fits) = match *values.data_type() {
+            DataType::Decimal128(DECIMAL128_MAX_PRECISION, _)
+                if magnitude_bits(values.as_primitive::<Decimal128Type>().values()).is_some() =>
+            {
+                return Ok(());
+            }
             DataType::Decimal128(n, _) => {
                 (n, values.as_primitive::<Decimal128Type>().validate_decimal_precision(n))
             }

@@ -17,6 +17,7 @@ use crate::bounded::{self, MAX_TOGETHER, Oversize, TooMuch};
 use crate::checked::Node;
 use crate::compile::{Compiled, finish, logical};
 use crate::error::ExprError;
+use crate::fast::ByDay;
 use crate::{parse, pushdown};
 
 /// A SQL expression over the columns of one schema. Cheap to clone.
@@ -30,6 +31,7 @@ struct Inner {
     input: SchemaRef,
     boolean: bool,
     compiled: Compiled,
+    by_day: Option<ByDay>,
     /// The slow path that finds failing rows; built on the first failure.
     checked: OnceLock<Node>,
 }
@@ -96,7 +98,16 @@ impl Expr {
     ) -> Result<Expr, ExprError> {
         let compiled = finish(logical, sql, input, boolean)?;
         let (sql, input) = (sql.to_owned(), Arc::clone(input));
-        Ok(Expr { inner: Arc::new(Inner { sql, input, boolean, compiled, checked: OnceLock::new() }) })
+        Ok(Expr {
+            inner: Arc::new(Inner {
+                sql,
+                input,
+                boolean,
+                by_day: ByDay::of(&compiled),
+                compiled,
+                checked: OnceLock::new(),
+            }),
+        })
     }
 
     /// Type of the values.
@@ -220,8 +231,11 @@ impl Expr {
         let columns = compiled.indices.iter().map(|&i| Arc::clone(rows.column(i))).collect();
         let used = record_batch(Arc::clone(&compiled.schema), columns, rows.num_rows())
             .expect("the batch has the schema that the expression was compiled against");
+        if let Some(values) = self.inner.by_day.as_ref().and_then(|days| days.evaluate(compiled, &used)) {
+            return Ok(Evaluated { values, failures: Vec::new() });
+        }
         bounded::begin(rows.num_rows());
-        match run(&compiled.physical, &used, &compiled.data_type) {
+        match run(&compiled.fast, &used, &compiled.data_type) {
             Ok(values) => Ok(Evaluated { values, failures: Vec::new() }),
             Err(error) if bounded::refused(&error) == Some(Oversize::Together) => Err(TooMuch),
             Err(_) => {

@@ -27,6 +27,7 @@ mod days;
 mod digits;
 mod exact;
 mod expr;
+mod fast;
 mod fence;
 mod functions;
 mod growth;

@@ -6,6 +6,7 @@
 
 mod blocks;
 mod dictionary;
+mod flat;
 
 use std::sync::Arc;
 
@@ -25,10 +26,11 @@ use parquet::basic::{Compression, ZstdLevel};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::WriterProperties;
-use parquet::file::writer::SerializedFileWriter;
-use parquet::schema::types::{Type, TypePtr};
+use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
+use parquet::schema::types::{SchemaDescriptor, Type, TypePtr};
 
 use self::blocks::Blocks;
+use self::flat::FlatWriter;
 use super::{Codec, FLUSH, ZSTD_LEVEL, failed, unfit};
 use crate::parquet::intervals;
 
@@ -63,16 +65,15 @@ pub struct ParquetEncoder {
 /// Makes the writers of columns.
 struct Columns {
     fields: Vec<(FieldRef, TypePtr)>,
+    codec: Compression,
     plain: Arc<WriterProperties>,
     with_dictionary: Arc<WriterProperties>,
 }
 
-/// The writers of a column's leaves.
-struct ColumnWriter {
-    field: FieldRef,
-    leaves: Vec<ArrowColumnWriter>,
-    /// Memory that they use without rows, mainly dictionary tables.
-    empty_bytes: usize,
+enum ColumnWriter {
+    Flat(Box<FlatWriter>),
+    /// The library's writer of each leaf, and the memory that they use without rows, mainly for dictionary tables.
+    Leaves(FieldRef, Vec<ArrowColumnWriter>, usize),
 }
 
 impl Columns {
@@ -84,29 +85,74 @@ impl Columns {
     ) -> impl Iterator<Item = Result<ColumnWriter, ParquetError>> {
         self.fields.iter().enumerate().map(move |(at, (field, stored))| {
             let mut parts = held.iter().map(|(rows, _)| rows.column(at));
-            let properties =
-                if dictionary::pays(parts.clone(), rows) { &self.with_dictionary } else { &self.plain };
-            // The library only creates writers for all columns of a file, so each column poses as a file.
-            let alone = Type::group_type_builder("column").with_fields(vec![stored.clone()]).build()?;
-            let alone = SerializedFileWriter::new(std::io::sink(), Arc::new(alone), properties.clone())?;
-            let leaves = ArrowRowGroupWriterFactory::new(&alone, Arc::new(Schema::new([field.clone()])))
-                .create_column_writers(0)?;
-            let mut writer = ColumnWriter { field: field.clone(), leaves, empty_bytes: 0 };
-            writer.empty_bytes = writer.memory();
+            let mut writer = self.writer(field, stored, dictionary::pays(parts.clone(), rows))?;
             parts.try_for_each(|part| writer.write(part))?;
             Ok(writer)
         })
+    }
+
+    fn writer(
+        &self,
+        field: &FieldRef,
+        stored: &TypePtr,
+        has_dictionary: bool,
+    ) -> Result<ColumnWriter, ParquetError> {
+        // The library only creates writers for all columns of a file, so each column poses as a file.
+        let alone = Arc::new(Type::group_type_builder("column").with_fields(vec![stored.clone()]).build()?);
+        if let Some(flat) = FlatWriter::new(
+            field.data_type(),
+            SchemaDescriptor::new(alone.clone()).column(0),
+            self.codec,
+            has_dictionary,
+        ) {
+            return Ok(ColumnWriter::Flat(Box::new(flat)));
+        }
+        let properties = if has_dictionary { &self.with_dictionary } else { &self.plain };
+        let alone = SerializedFileWriter::new(std::io::sink(), alone, properties.clone())?;
+        let leaves = ArrowRowGroupWriterFactory::new(&alone, Arc::new(Schema::new([field.clone()])))
+            .create_column_writers(0)?;
+        let empty_bytes = leaves.iter().map(ArrowColumnWriter::memory_size).sum();
+        Ok(ColumnWriter::Leaves(field.clone(), leaves, empty_bytes))
     }
 }
 
 impl ColumnWriter {
     fn write(&mut self, values: &ArrayRef) -> Result<(), ParquetError> {
-        let values = compute_leaves(&self.field, values)?;
-        self.leaves.iter_mut().zip(&values).try_for_each(|(leaf, values)| leaf.write(values))
+        match self {
+            Self::Flat(flat) => flat.write(values),
+            Self::Leaves(field, leaves, _) => leaves
+                .iter_mut()
+                .zip(&compute_leaves(field, values)?)
+                .try_for_each(|(leaf, values)| leaf.write(values)),
+        }
     }
 
     fn memory(&self) -> usize {
-        self.leaves.iter().map(ArrowColumnWriter::memory_size).sum::<usize>().saturating_sub(self.empty_bytes)
+        match self {
+            Self::Flat(flat) => flat.memory(),
+            Self::Leaves(_, leaves, empty) => {
+                leaves.iter().map(ArrowColumnWriter::memory_size).sum::<usize>().saturating_sub(*empty)
+            }
+        }
+    }
+
+    /// About its size in the file.
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Flat(flat) => flat.bytes(),
+            Self::Leaves(_, leaves, _) => {
+                leaves.iter().map(ArrowColumnWriter::get_estimated_total_bytes).sum()
+            }
+        }
+    }
+
+    fn close(self, group: &mut SerializedRowGroupWriter<'_, Blocks>) -> Result<(), ParquetError> {
+        match self {
+            Self::Flat(flat) => flat.close().and_then(|(bytes, column)| group.append_column(&bytes, column)),
+            Self::Leaves(_, leaves, _) => {
+                leaves.into_iter().try_for_each(|leaf| leaf.close()?.append_to_row_group(group))
+            }
+        }
     }
 }
 
@@ -131,7 +177,7 @@ impl ParquetEncoder {
         let fields = fit.schema().fields().iter().cloned().zip(stored).collect();
         let row_group_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         Ok(Box::new(Self {
-            columns: Columns { fields, plain: properties(false), with_dictionary: properties(true) },
+            columns: Columns { fields, codec, plain: properties(false), with_dictionary: properties(true) },
             is_wide: file.schema_descr().num_columns() * WRITER_BYTES / WRITERS_SHARE > row_group_bytes,
             file,
             fit,
@@ -146,11 +192,13 @@ impl ParquetEncoder {
     fn write(&mut self, mut rows: RecordBatch) -> Result<(), ParquetError> {
         while rows.num_rows() > 0 {
             let taken = rows.num_rows().min(self.row_group_rows - self.rows);
-            self.append(rows.slice(0, taken))?;
+            let rest = (taken < rows.num_rows()).then(|| rows.slice(taken, rows.num_rows() - taken));
+            self.append(if rest.is_some() { rows.slice(0, taken) } else { rows })?;
             if self.rows == self.row_group_rows || self.open_bytes() > self.row_group_bytes {
                 self.close_row_group()?;
             }
-            rows = rows.slice(taken, rows.num_rows() - taken);
+            let Some(rest) = rest else { break };
+            rows = rest;
         }
         Ok(())
     }
@@ -195,9 +243,7 @@ impl ParquetEncoder {
         let unopened = (!held.is_empty()).then(|| self.columns.writers(&held, rows));
         let mut group = self.file.next_row_group()?;
         for writer in self.writers.drain(..).map(Ok).chain(unopened.into_iter().flatten()) {
-            for leaf in writer?.leaves {
-                leaf.close()?.append_to_row_group(&mut group)?;
-            }
+            writer?.close(&mut group)?;
         }
         group.close().map(drop)
     }
@@ -261,8 +307,7 @@ impl Encoder for ParquetEncoder {
     }
 
     fn buffered(&self) -> usize {
-        let leaves = self.writers.iter().flat_map(|writer| &writer.leaves);
-        let encoded: usize = leaves.map(ArrowColumnWriter::get_estimated_total_bytes).sum();
+        let encoded: usize = self.writers.iter().map(ColumnWriter::bytes).sum();
         // In a file, a text has a length of 4 bytes instead of a view of 16.
         let texts =
             self.columns.fields.iter().filter(|(field, _)| *field.data_type() == DataType::Utf8View).count();

@@ -1,7 +1,9 @@
 //! Reads a file in chunks from a position, prefetching one chunk so that I/O and parsing overlap.
 
 use std::fs::File;
+use std::io;
 use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -53,8 +55,50 @@ async fn get_into(
         true => Ok(bytes),
         false => Err(super::store::file_changed(&file.url)),
     };
+    whole(match request(file, range.clone(), grows).await? {
+        Response::Local(handle) => read_local(file, handle, range, spares.clone()).await?,
+        Response::Remote(bytes) => bytes,
+    })
+}
+
+/// Folds a range of a file that may grow, piece by piece with their offsets. Local pieces stay in the processor's cache.
+pub(crate) async fn fold(
+    file: &SourceFile,
+    range: Range<u64>,
+    mut value: u64,
+    add: fn(u64, u64, &[u8]) -> u64,
+) -> Result<u64> {
+    const PIECE: usize = 128 << 10;
+    let (changed, length) = (|| super::store::file_changed(&file.url), range.end - range.start);
+    let handle = match request(file, range.clone(), true).await? {
+        Response::Local(handle) => handle,
+        Response::Remote(bytes) if bytes.len() as u64 == length => {
+            return Ok(add(value, range.start, &bytes));
+        }
+        Response::Remote(_) => return Err(changed()),
+    };
+    let read = spawn_blocking(move || {
+        let mut piece = Vec::new();
+        for start in range.clone().step_by(PIECE) {
+            piece.resize(PIECE.min((range.end - start) as usize), 0);
+            handle.read_exact_at(&mut piece, start)?;
+            value = add(value, start, &piece);
+        }
+        Ok(value)
+    });
+    read.await.map_err(stopped)?.map_err(|e: io::Error| {
+        if e.kind() == io::ErrorKind::UnexpectedEof { changed() } else { io_error(e, &file.url) }
+    })
+}
+
+enum Response {
+    Local(Arc<File>),
+    Remote(Bytes),
+}
+
+async fn request(file: &SourceFile, range: Range<u64>, grows: bool) -> Result<Response> {
     if let Some(handle) = &file.handle {
-        return whole(read_local(file, handle.clone(), range, spares.clone()).await?);
+        return Ok(Response::Local(handle.clone()));
     }
     let options = GetOptions {
         range: Some(GetRange::Bounded(range)),
@@ -63,13 +107,10 @@ async fn get_into(
         ..GetOptions::default()
     };
     let found = file.store.objects.get_opts(&file.path, options).await;
-    let bytes = match found.map_err(|e| lost(e, file))? {
-        GetResult { payload: GetResultPayload::File(handle, _), range, .. } => {
-            read_local(file, Arc::new(handle), range, spares.clone()).await?
-        }
-        other => other.bytes().await.map_err(|e| lost(e, file))?,
-    };
-    whole(bytes)
+    Ok(match found.map_err(|e| lost(e, file))? {
+        GetResult { payload: GetResultPayload::File(handle, _), .. } => Response::Local(Arc::new(handle)),
+        other => Response::Remote(other.bytes().await.map_err(|e| lost(e, file))?),
+    })
 }
 
 fn lost(error: object_store::Error, file: &SourceFile) -> Error {

@@ -194,11 +194,12 @@ async fn sum_of_file(file: &SourceFile) -> Result<Option<u64>> {
 }
 
 async fn sum_of_range(file: &SourceFile, range: Range<u64>) -> Result<u64> {
-    let (mut sum, mut next) = (0, range.start);
-    while next < range.end {
-        let bytes = chunks::get(file, next..range.end.min(next + PIECE), true).await?;
-        sum = plus(sum, sum_at(next, &bytes));
-        next += bytes.len() as u64;
+    let mut sum = 0;
+    for start in range.clone().step_by(PIECE as usize) {
+        sum = chunks::fold(file, start..range.end.min(start + PIECE), sum, |sum, at, bytes| {
+            plus(sum, sum_at(at, bytes))
+        })
+        .await?;
     }
     Ok(sum)
 }

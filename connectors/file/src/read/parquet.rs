@@ -1,6 +1,8 @@
 //! Reads Parquet with projection, row group and page pruning, and exact row filtering. A row's position is
 //! its index in the file.
 
+mod ranges;
+
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -9,8 +11,8 @@ use arrow::buffer::ScalarBuffer;
 use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use arrow::error::ArrowError;
 use async_trait::async_trait;
-use bytes::Bytes;
-use conveyor_data_files::parquet::{PAGE_BYTES, hints, intervals, legacy, pages, prune};
+use conveyor_data_files::parquet::flat::{FlatReader, Scan, Test};
+use conveyor_data_files::parquet::{hints, intervals, prune};
 use conveyor_formats::columnar::{Columns, ROW};
 use conveyor_formats::convert::{Meaning, canonical_field};
 use conveyor_formats::guard::{corrupt, guarded, guarded_async};
@@ -20,89 +22,23 @@ use conveyor_model::dropped::Unplanned;
 use conveyor_model::origin::RowIds;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::{Error, Result};
-use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt};
+use futures::StreamExt;
 use parquet::arrow::arrow_reader::{
     ArrowPredicateFn, ArrowReaderMetadata, ArrowReaderOptions, RowFilter, RowSelection,
 };
-use parquet::arrow::async_reader::{
-    AsyncFileReader, ParquetRecordBatchStream, ParquetRecordBatchStreamBuilder,
-};
+use parquet::arrow::async_reader::{ParquetRecordBatchStream, ParquetRecordBatchStreamBuilder};
 use parquet::arrow::{ProjectionMask, RowNumber};
-use parquet::basic::Compression;
 use parquet::errors::ParquetError;
-use parquet::file::metadata::{PageIndexPolicy, ParquetMetaData, ParquetMetaDataReader, RowGroupMetaData};
+use parquet::file::metadata::{PageIndexPolicy, RowGroupMetaData};
 
+use self::ranges::{Ranges, gzip_columns};
 use super::split::Split;
 use super::{Next, SplitReader};
-use crate::base::chunks::get;
 use crate::base::listing::SourceFile;
 use crate::base::store::file_changed;
-use crate::codes;
 
 /// Approximate memory limit for one decoded batch, unless a single row is larger.
 const BATCH_BYTES: u64 = 16 << 20;
-
-/// Serves byte ranges to the Parquet library, only from the listed version and within its size.
-struct Ranges {
-    file: Arc<SourceFile>,
-    /// When reading pages: the byte ranges of gzip-compressed columns.
-    gzip: Option<Vec<Range<u64>>>,
-}
-
-impl AsyncFileReader for Ranges {
-    fn get_bytes(&mut self, range: Range<u64>) -> BoxFuture<'_, parquet::errors::Result<Bytes>> {
-        let file = &self.file;
-        let gzip = self.gzip.as_ref().map(|all| all.iter().any(|r| r.contains(&range.start)));
-        async move {
-            if range.start > range.end || range.end > file.size {
-                let outside = format!("bytes {}..{} are outside the file", range.start, range.end);
-                return Err(ParquetError::General(outside));
-            }
-            let bytes = get(file, range, false).await.map_err(|e| ParquetError::External(Box::new(e)))?;
-            match gzip.map_or(Ok(()), |gzip| pages::check(&bytes, gzip)) {
-                Ok(()) => Ok(bytes),
-                Err(size) => Err(ParquetError::External(Box::new(page_too_large(&file.url, size)))),
-            }
-        }
-        .boxed()
-    }
-
-    fn get_metadata<'a>(
-        &'a mut self,
-        options: Option<&'a ArrowReaderOptions>,
-    ) -> BoxFuture<'a, parquet::errors::Result<Arc<ParquetMetaData>>> {
-        let size = self.file.size;
-        async move {
-            let reader = ParquetMetaDataReader::new().with_arrow_reader_options(options);
-            let found = match reader.load_and_finish(&mut *self, size).await {
-                Ok(found) => found,
-                Err(e @ ParquetError::External(_)) => return Err(e),
-                Err(e) => legacy::essential(self, size).await.ok_or(e)?,
-            };
-            Ok(Arc::new(legacy::corrected(found, self, size).await?))
-        }
-        .boxed()
-    }
-}
-
-fn page_too_large(url: &str, size: u64) -> Error {
-    let message = format!("a page decompresses to {size} bytes or more; the limit is {PAGE_BYTES}");
-    Error::bad_input(codes::DECOMPRESSION_LIMIT, message)
-        .in_split(url)
-        .help("if the file is valid, write it with smaller pages")
-}
-
-/// The byte ranges of a file's gzip-compressed columns.
-fn gzip_columns(metadata: &ParquetMetaData) -> Vec<Range<u64>> {
-    let columns = metadata.row_groups().iter().flat_map(|group| group.columns());
-    let gzip = columns.filter(|column| matches!(column.compression(), Compression::GZIP(_)));
-    gzip.map(|column| {
-        let (start, length) = column.byte_range();
-        start..start.saturating_add(length)
-    })
-    .collect()
-}
 
 /// The store's own error if that is what stopped the decoder, `file-corrupt` otherwise.
 fn broken(url: &str, message: &str, e: ParquetError) -> Error {
@@ -113,6 +49,10 @@ fn broken(url: &str, message: &str, e: ParquetError) -> Error {
         },
         e => corrupt(url, message).because(e),
     }
+}
+
+fn unreadable(split: &Split, e: ParquetError) -> Error {
+    broken(&split.file.url, "the rest of the Parquet data cannot be read", e)
 }
 
 /// Reads the footer. A decoder panic on malformed bytes becomes an ordinary error.
@@ -178,6 +118,8 @@ pub(crate) struct ParquetReader {
     split: Split,
     columns: Columns,
     stream: Option<ParquetRecordBatchStream<Ranges>>,
+    /// The fast path, in place of the stream, and the request in case it declines.
+    flat: Option<(FlatReader<Ranges>, Arc<ReadRequest>)>,
     /// Decoded rows left over from the last read.
     held: Option<RecordBatch>,
     /// Next row of the file.
@@ -209,21 +151,26 @@ impl ParquetReader {
     /// Opens a split at row `from` of the file (or at its start).
     /// Fails with `file-corrupt` if the footer cannot be read.
     pub(crate) async fn open(split: &Split, wanted: &Arc<ReadRequest>, from: u64) -> Result<Self> {
+        Self::open_with(split, wanted, from, true).await
+    }
+
+    async fn open_with(split: &Split, wanted: &Arc<ReadRequest>, from: u64, fast: bool) -> Result<Self> {
         let file = &split.file;
         let policy =
             if wanted.predicate.all.is_empty() { PageIndexPolicy::Skip } else { PageIndexPolicy::Optional };
         let plain = ArrowReaderOptions::new().with_page_index_policy(policy);
         let found = footer(file, plain.clone()).await?;
-        guarded(&file.url, || Self::plan(split, wanted, from, plain, &found))
+        guarded(&file.url, || Self::plan(split, wanted, from, plain, &found, fast))
     }
 
     /// Plans the read from the footer.
     fn plan(
         split: &Split,
-        wanted: &ReadRequest,
+        wanted: &Arc<ReadRequest>,
         from: u64,
         plain: ArrowReaderOptions,
         found: &ArrowReaderMetadata,
+        fast: bool,
     ) -> Result<Self> {
         let file = &split.file;
         let number = Arc::new(Field::new(ROW, DataType::Int64, false).with_extension_type(RowNumber));
@@ -252,22 +199,41 @@ impl ParquetReader {
         let total = kept.iter().map(|&g| (first_rows[g + 1] - first_rows[g]) as usize).sum();
 
         let bytes = Ranges { file: file.clone(), gzip: Some(gzip_columns(found.metadata())) };
-        let builder = ParquetRecordBatchStreamBuilder::new_with_metadata(bytes, metadata);
         let roots = ProjectionMask::roots(found.parquet_schema(), columns.indices(found.schema()));
         let batch_rows = batch_rows(kept.iter().map(|&group| &all[group]), &roots, wanted.batch_rows);
-        let mut builder = builder
+        let tested =
+            Vec::from_iter(inside.all.iter().filter_map(|c| found.schema().index_of(c.column()).ok()));
+        let mask = ProjectionMask::roots(found.parquet_schema(), tested.clone());
+        // The fast path fetches whole columns, and begins with a row group.
+        let fast = fast
+            && kept.iter().all(|&g| first_rows[g] >= start)
+            && 2 * ranges.iter().map(Range::len).sum::<usize>() > total;
+        let groups = kept.iter().map(|&group| (group, first_rows[group])).collect();
+        let scan = Scan {
+            groups,
+            columns: columns.indices(found.schema()),
+            tested,
+            test: test(wanted, &inside),
+            batch_rows,
+        };
+        let flat = fast.then(|| FlatReader::new(bytes.clone(), metadata.clone(), scan)).flatten();
+        let mut builder = ParquetRecordBatchStreamBuilder::new_with_metadata(bytes, metadata)
             .with_batch_size(batch_rows)
             .with_row_groups(kept)
             .with_row_selection(RowSelection::from_consecutive_ranges(ranges.into_iter(), total))
             .with_projection(roots);
         if !inside.all.is_empty() {
-            builder = builder.with_row_filter(filter(found, wanted, &inside));
+            builder = builder.with_row_filter(RowFilter::new(vec![Box::new(ArrowPredicateFn::new(
+                mask,
+                test(wanted, &inside),
+            ))]));
         }
         let rows = end.saturating_sub(start).max(1);
         Ok(Self {
             split: split.clone(),
             columns,
-            stream: Some(builder.build().map_err(bad)?),
+            stream: flat.is_none().then(|| builder.build()).transpose().map_err(bad)?,
+            flat: flat.map(|flat| (flat, wanted.clone())),
             held: None,
             next: start,
             end,
@@ -290,7 +256,7 @@ impl ParquetReader {
             || corrupt(&self.split.file.url, "the decoder lost count of the rows").at_position(self.next);
         let numbers =
             batch.column_by_name(ROW).and_then(|c| c.as_primitive_opt::<Int64Type>()).ok_or_else(lost)?;
-        let at: ScalarBuffer<u64> = numbers.values().iter().map(|&n| n.unsigned_abs()).collect();
+        let at: ScalarBuffer<u64> = numbers.values().inner().clone().into();
         let behind = at.last().map_or(self.next, |last| last + 1);
         let passed = behind.saturating_sub(self.next);
         let bytes = (passed as f64 * self.bytes_per_row) as u64;
@@ -339,6 +305,22 @@ impl SplitReader for ParquetReader {
         if let Some(held) = self.held.take() {
             return self.part(&held, rows);
         }
+        if let Some((flat, wanted)) = &mut self.flat {
+            match guarded_async(&self.split.file.url, flat.next()).await {
+                Ok(Ok(Some(batch))) => return self.part(&batch, rows),
+                Ok(Ok(None)) => self.flat = None,
+                Ok(Err(ParquetError::External(e))) if e.is::<Error>() => {
+                    return Err(unreadable(&self.split, ParquetError::External(e))
+                        .at_position(format!("row {}", self.next)));
+                }
+                _ => {
+                    *self = Self {
+                        bytes_per_row: self.bytes_per_row,
+                        ..Self::open_with(&self.split, wanted, self.next, false).await?
+                    }
+                }
+            }
+        }
         let Some(stream) = &mut self.stream else { return self.rest().await };
         let place = |e: Error| e.at_position(format!("row {}", self.next));
         match guarded_async(&self.split.file.url, stream.next()).await.map_err(place)? {
@@ -347,9 +329,7 @@ impl SplitReader for ParquetReader {
                 self.stream = None;
                 self.rest().await
             }
-            Some(Err(e)) => {
-                Err(place(broken(&self.split.file.url, "the rest of the Parquet data cannot be read", e)))
-            }
+            Some(Err(e)) => Err(place(unreadable(&self.split, e))),
         }
     }
 
@@ -401,9 +381,7 @@ fn selected(
     ranges
 }
 
-fn filter(found: &ArrowReaderMetadata, wanted: &ReadRequest, predicate: &Predicate) -> RowFilter {
-    let roots = predicate.all.iter().filter_map(|c| found.schema().index_of(c.column()).ok());
-    let mask = ProjectionMask::roots(found.parquet_schema(), roots);
+fn test(wanted: &ReadRequest, predicate: &Predicate) -> Test {
     let (predicate, planned) = (predicate.clone(), wanted.full_schema.clone());
     let test = move |batch: RecordBatch| -> Result<BooleanArray, ArrowError> {
         let mut columns = Vec::new();
@@ -418,7 +396,7 @@ fn filter(found: &ArrowReaderMetadata, wanted: &ReadRequest, predicate: &Predica
         let typed = RecordBatch::try_from_iter(columns)?;
         evaluate(&predicate, &typed).map_err(|e| ArrowError::ComputeError(e.to_string()))
     };
-    RowFilter::new(vec![Box::new(ArrowPredicateFn::new(mask, test))])
+    Box::new(test)
 }
 
 /// An error for a file of another format; shared by the columnar readers.

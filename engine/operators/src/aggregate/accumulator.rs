@@ -9,6 +9,9 @@ use conveyor_model::Result;
 
 use super::codec;
 
+/// The number of a group among so few fits a byte.
+pub(super) const FEW: usize = 256;
+
 /// Sums that do not fit their type: the row of the result, and the exact value.
 pub(super) type Overflows = Vec<(usize, String)>;
 
@@ -19,6 +22,16 @@ pub(super) trait Function: Send + Sync + 'static {
 
     /// Adds rows, none of which has a null argument.
     fn add(&self, states: &mut States<Self>, groups: &[u32], operands: &[ArrayRef]) -> Result<()>;
+
+    /// A faster [`Function::add`] for at most [`FEW`] groups, given the rows of each. Returns false if it declines.
+    fn add_to_few(
+        _states: &mut [Self::State],
+        _counts: &[u64],
+        _groups: &[u32],
+        _operands: &[ArrayRef],
+    ) -> bool {
+        false
+    }
 
     /// Adds a stored state that is not empty; `None` if it is malformed.
     fn merge(&self, state: &mut Self::State, stored: &[u8]) -> Option<()>;
@@ -67,6 +80,7 @@ pub(super) trait Accumulator: Send {
     fn resize(&mut self, groups: usize);
     fn reset(&mut self, groups: Range<usize>);
     fn add(&mut self, groups: &[u32], operands: &[ArrayRef]) -> Result<()>;
+    fn add_to_few(&mut self, counts: &[u64], groups: &[u32], operands: &[ArrayRef]) -> bool;
     fn merge_one(&mut self, group: u32, stored: &[u8]) -> Result<()>;
     /// Skips null states.
     fn merge(&mut self, groups: &[u32], stored: &BinaryArray) -> Result<()>;
@@ -118,6 +132,10 @@ impl<F: Function> Accumulator for Typed<F> {
         self.function.add(&mut self.states, groups, operands)
     }
 
+    fn add_to_few(&mut self, counts: &[u64], groups: &[u32], operands: &[ArrayRef]) -> bool {
+        F::add_to_few(&mut self.states.groups, counts, groups, operands)
+    }
+
     fn merge_one(&mut self, group: u32, stored: &[u8]) -> Result<()> {
         self.merge_each(&[group], [stored])
     }
@@ -147,6 +165,21 @@ pub(super) fn count(counts: &mut [u64], groups: &[u32]) {
     }
 }
 
+/// The sum for each of at most [`FEW`] groups. None may overflow.
+#[inline(never)]
+pub(super) fn sums_of_few<T>(groups: &[u32], values: &[T], number: impl Fn(&T) -> i64) -> [i64; FEW] {
+    // With several sums for a group, a row need not wait for the previous one.
+    let (mut lanes, (groups, last_groups), (values, last_values)) =
+        ([[0; FEW]; 4], groups.as_chunks::<4>(), values.as_chunks::<4>());
+    for (groups, values) in groups.iter().zip(values) {
+        for lane in 0..4 {
+            lanes[lane][groups[lane] as usize % FEW] += number(&values[lane]);
+        }
+    }
+    last_groups.iter().zip(last_values).for_each(|(group, value)| lanes[0][*group as usize] += number(value));
+    std::array::from_fn(|group| lanes.iter().map(|sums| sums[group]).sum())
+}
+
 /// `count`.
 pub(super) struct Count;
 
@@ -156,6 +189,11 @@ impl Function for Count {
     fn add(&self, states: &mut States<Self>, groups: &[u32], _: &[ArrayRef]) -> Result<()> {
         count(&mut states.groups, groups);
         Ok(())
+    }
+
+    fn add_to_few(states: &mut [u64], counts: &[u64], _: &[u32], _: &[ArrayRef]) -> bool {
+        states.iter_mut().zip(counts).for_each(|(state, count)| *state += count);
+        true
     }
 
     fn merge(&self, state: &mut u64, mut stored: &[u8]) -> Option<()> {

@@ -9,8 +9,9 @@ use arrow::datatypes::{
     DecimalType as _, Int64Type, UInt64Type, i256,
 };
 use conveyor_model::Result;
+use conveyor_model::simd::magnitude_bits;
 
-use super::accumulator::{Function, Overflows, States};
+use super::accumulator::{Function, Overflows, States, sums_of_few};
 use super::codec;
 use crate::layout::kernel;
 
@@ -94,29 +95,64 @@ impl DecimalSum {
     }
 }
 
-/// `(low, high)` with `sum = low + high * 2^128`. Both are signed, so `high` is 0 for all usual sums.
-fn halves(sum: i256) -> (i128, i128) {
-    (sum.as_i128(), (sum - i256::from_i128(sum.as_i128())).to_parts().1)
+/// `low + high * 2^128`. Both are signed, so `high` is 0 for all usual sums.
+#[derive(Default, Clone, Copy)]
+#[repr(C, packed(8))]
+pub(super) struct Wide {
+    low: i128,
+    high: i64,
+}
+
+impl Total<Wide> {
+    #[inline]
+    fn add_decimal(&mut self, count: u64, value: i128) {
+        let (low, has_wrapped) = self.sum.low.overflowing_add(value);
+        (self.sum.low, self.count) = (low, self.count + count);
+        if has_wrapped {
+            std::hint::cold_path();
+            self.sum.high += value.signum() as i64;
+        }
+    }
 }
 
 impl Function for DecimalSum {
-    type State = Total<i256>;
+    type State = Total<Wide>;
 
     fn add(&self, states: &mut States<Self>, groups: &[u32], operands: &[ArrayRef]) -> Result<()> {
-        let values = cast(&operands[0], &self.data_type()).map_err(kernel)?;
+        let values = match operands[0].data_type() {
+            DataType::Decimal128(..) => operands[0].clone(),
+            _ => cast(&operands[0], &self.data_type()).map_err(kernel)?,
+        };
         let values = values.as_primitive::<Decimal128Type>().values();
-        states.update(groups, values, |total, value| total.add(1, i256::from_i128(*value)));
+        states.update(groups, values, |total, value| total.add_decimal(1, *value));
         Ok(())
     }
 
+    fn add_to_few(totals: &mut [Self::State], counts: &[u64], groups: &[u32], operands: &[ArrayRef]) -> bool {
+        let Some(values) = operands[0].as_primitive_opt::<Decimal128Type>().map(Decimal128Array::values)
+        else {
+            return false;
+        };
+        let fits = magnitude_bits(values).is_some_and(|bits| bits < (values.len() as u64).leading_zeros());
+        if fits {
+            let sums = sums_of_few(groups, values, |value| *value as i64);
+            totals
+                .iter_mut()
+                .zip(counts)
+                .zip(sums)
+                .for_each(|((total, count), sum)| total.add_decimal(*count, sum.into()));
+        }
+        fits
+    }
+
     fn merge(&self, total: &mut Self::State, mut stored: &[u8]) -> Option<()> {
-        total.add(codec::unsigned(&mut stored)?, i256::from_i128(codec::signed(&mut stored)?));
-        total.add(0, i256::from_parts(0, codec::signed(&mut stored)?));
+        total.add_decimal(codec::unsigned(&mut stored)?, codec::signed(&mut stored)?);
+        total.sum.high += codec::signed::<i64>(&mut stored)?;
         Some(())
     }
 
     fn write(total: &Self::State, out: &mut Vec<u8>) {
-        let (low, high) = halves(total.sum);
+        let Wide { low, high } = total.sum;
         codec::put_unsigned(total.count, out);
         codec::put_signed(low, out);
         codec::put_signed(high, out);
@@ -124,15 +160,13 @@ impl Function for DecimalSum {
 
     fn finish(&self, totals: &[Self::State], overflows: &mut Overflows) -> Result<ArrayRef> {
         if self.average {
-            let float = |sum| {
-                let (low, high) = halves(sum);
-                low as f64 + high as f64 * u128::MAX as f64
-            };
+            let float = |Wide { low, high }| low as f64 + high as f64 * u128::MAX as f64;
             // Unlike `powi`, parsing gives the same bits on every machine.
             let unit = format!("1e{}", self.scale).parse().expect("this is the text of a float");
             return Ok(averages(totals, float, unit));
         }
-        let narrow = |sum: i256| {
+        let narrow = |Wide { low, high }| {
+            let sum = i256::from_i128(low) + i256::from_parts(0, high.into());
             sum.to_i128()
                 .filter(|sum| Decimal128Type::is_valid_decimal_precision(*sum, DECIMAL128_MAX_PRECISION))
                 .ok_or_else(|| Decimal256Type::format_decimal(sum, DECIMAL256_MAX_PRECISION, self.scale))

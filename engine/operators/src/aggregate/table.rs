@@ -12,7 +12,7 @@ use arrow::error::ArrowError;
 use conveyor_expr::{AggregateCall, AggregateFunction, Expr};
 use conveyor_model::Result;
 
-use super::accumulator::{self, Accumulator, Count, Overflows};
+use super::accumulator::{self, Accumulator, Count, FEW, Overflows};
 use super::arguments::Operands;
 use super::codec::{self, Encoding};
 use super::distinct::{Distinct, Lists};
@@ -97,7 +97,12 @@ impl Table {
     /// Adds input rows, and returns their groups.
     pub(super) fn add(&mut self, keys: &[ArrayRef], rows: usize, operands: &[Operands]) -> Result<Vec<u32>> {
         let groups = self.assign(keys, rows)?;
-        accumulator::count(&mut self.rows, &groups);
+        let counts = (self.len() <= FEW && rows >= 4 * FEW)
+            .then(|| accumulator::sums_of_few(&groups, &groups, |_| 1).map(i64::unsigned_abs));
+        match &counts {
+            Some(counts) => self.rows.iter_mut().zip(counts).for_each(|(rows, count)| *rows += count),
+            None => accumulator::count(&mut self.rows, &groups),
+        }
         for (column, operands) in self.columns.iter_mut().zip(operands) {
             let groups: Cow<'_, [u32]> = match &operands.rows {
                 Some(rows) => rows.values().iter().map(|row| groups[*row as usize]).collect(),
@@ -105,6 +110,10 @@ impl Table {
             };
             match &mut column.distinct {
                 Some(distinct) => distinct.add(groups.into_owned(), operands.columns[0].clone())?,
+                None if operands.rows.is_none()
+                    && counts.as_ref().is_some_and(|counts| {
+                        column.accumulator.add_to_few(counts, &groups, &operands.columns)
+                    }) => {}
                 None => column.accumulator.add(&groups, &operands.columns)?,
             }
         }

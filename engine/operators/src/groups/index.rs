@@ -24,11 +24,13 @@ pub(super) trait Keys<K> {
 pub(super) struct Index {
     slots: Vec<u64>,
     len: usize,
+    /// An unknown key becomes a new group.
+    pub(super) adds: bool,
 }
 
 impl Index {
     pub(super) fn new() -> Self {
-        Self { slots: Vec::new(), len: 0 }
+        Self { slots: Vec::new(), len: 0, adds: true }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -48,7 +50,7 @@ impl Index {
             for (hash, key) in hashes.iter_mut().zip(keys) {
                 *hash = S::hash(key) & HASH;
             }
-            if self.slots.len() > CACHED_SLOTS {
+            if self.slots.len() > CACHED_SLOTS && self.len > 0 {
                 self.prefetch(known, hashes);
             }
             for ((key, hash), group) in keys.iter().zip(hashes).zip(groups) {
@@ -63,6 +65,9 @@ impl Index {
         loop {
             let slot = self.slots[at];
             if slot == 0 {
+                if !self.adds {
+                    return super::ABSENT;
+                }
                 known.append(key);
                 self.len += 1;
                 self.slots[at] = hash | self.len as u64;
@@ -91,7 +96,7 @@ impl Index {
         }));
     }
 
-    fn reserve(&mut self, more: usize) {
+    pub(super) fn reserve(&mut self, more: usize) {
         // A collision is a mispredicted branch, which is the main cost in a small index, so that is kept sparse.
         let sparse = (self.len * 6).min(CACHED_SLOTS);
         let needed = sparse.max((self.len + more) * 3 / 2 + 1);

@@ -13,7 +13,7 @@ use super::index::{Index, Keys};
 const MAX_WIDTH: usize = 6;
 
 pub(super) struct Words {
-    width: usize,
+    pub(super) width: usize,
     /// The last word has a bit for each column that is null.
     nullable: bool,
     keys: Vec<u64>,

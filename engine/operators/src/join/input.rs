@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, BooleanArray, Int64Array, UInt64Array};
+use arrow::array::{Array, ArrayRef, BooleanArray, Int64Array, RecordBatch, UInt64Array};
 use arrow::buffer::{BooleanBuffer, NullBuffer, ScalarBuffer};
 use arrow::compute::{filter_record_batch, is_not_null, is_null};
 use arrow::datatypes::{DataType, SchemaRef};
@@ -17,7 +17,7 @@ use super::{LEFT, Mode, RIGHT};
 use crate::event_time::{has_nanos, nanos};
 use crate::layout::{column_index, conform, kernel, no_such_column};
 use crate::operator::Emitter;
-use crate::partition::{KeyEncoder, hash_key};
+use crate::partition::KeyEncoder;
 use crate::plan_error;
 use crate::window::identity;
 use crate::window::time::EventTimes;
@@ -32,13 +32,13 @@ pub(super) struct Input {
     /// Its rows are stored as paired: under a watermark, all are paired before a checkpoint.
     pub(super) is_paired: bool,
     /// Its rows are emitted even without a match.
-    is_outer: bool,
+    pub(super) is_outer: bool,
     times: Option<EventTimes>,
     has_nanos: bool,
     keys: Vec<usize>,
-    key_types: Vec<DataType>,
+    pub(super) key_types: Vec<DataType>,
     /// The columns that are in the output.
-    values: Vec<usize>,
+    pub(super) values: Vec<usize>,
     pub(super) values_schema: SchemaRef,
 }
 
@@ -172,13 +172,8 @@ impl Input {
             if keeps_late && self.by_watermark { time.max(mark()) } else { time }.min(i64::MAX - 1)
         });
 
-        let keys = self.keys.iter().zip(&self.key_types).map(|(&column, to)| fit(rows.column(column), to));
-        let keys = keys.collect::<Result<Vec<_>, _>>().map_err(kernel)?;
-        let mut hashes: Vec<u64> =
-            side.encoder.encode_columns(&keys)?.iter().map(|key| hash_key(key.data())).collect();
-        let nulls = keys.iter().fold(None, |nulls: Option<NullBuffer>, key| {
-            NullBuffer::union(nulls.as_ref(), key.logical_nulls().as_ref())
-        });
+        let keys = self.keys(rows)?;
+        let (mut hashes, nulls) = (side.encoder.hash_columns(&keys)?, null_keys(&keys));
         if let Some(nulls) = nulls.as_ref().filter(|_| self.side == RIGHT) {
             // Null matches nothing. The lowest bit does not affect which subtask owns a hash.
             (!nulls.inner()).set_indices().for_each(|row| hashes[row] ^= 1);
@@ -201,13 +196,39 @@ impl Input {
         if let Some(nanos) = self.times.as_ref().and_then(|times| nanos(times.column(rows))) {
             columns.push(Arc::new(nanos));
         }
-        let mut stored = conform(&side.shape.schema, columns, count)?;
+        self.matchable(conform(&side.shape.schema, columns, count)?, nulls, out).map(Chunk::new)
+    }
+
+    /// The key columns, in the types that both inputs share.
+    pub(super) fn keys(&self, rows: &RecordBatch) -> Result<Vec<ArrayRef>> {
+        self.keys
+            .iter()
+            .zip(&self.key_types)
+            .map(|(&column, to)| fit(rows.column(column), to).map_err(kernel))
+            .collect()
+    }
+
+    /// Counts the rows, and drops those with a null key unless they are emitted without a match.
+    pub(super) fn matchable(
+        &self,
+        mut rows: RecordBatch,
+        nulls: Option<NullBuffer>,
+        out: &mut Emitter,
+    ) -> Result<RecordBatch> {
         if let Some(nulls) = nulls.filter(|_| !self.is_outer) {
             out.filtered(nulls.null_count() as u64);
-            stored =
-                filter_record_batch(&stored, &BooleanArray::new(nulls.into_inner(), None)).map_err(kernel)?;
+            rows =
+                filter_record_batch(&rows, &BooleanArray::new(nulls.into_inner(), None)).map_err(kernel)?;
         }
-        out.folded(stored.num_rows() as u64);
-        Ok(Chunk::new(stored))
+        out.folded(rows.num_rows() as u64);
+        Ok(rows)
     }
+}
+
+/// Null for the rows that have a null in their key.
+pub(super) fn null_keys(keys: &[ArrayRef]) -> Option<NullBuffer> {
+    let nulls = keys.iter().fold(None, |nulls: Option<NullBuffer>, key| {
+        NullBuffer::union(nulls.as_ref(), key.logical_nulls().as_ref())
+    });
+    nulls.filter(|nulls| nulls.null_count() > 0)
 }

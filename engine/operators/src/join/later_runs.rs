@@ -8,15 +8,13 @@ use conveyor_model::runs::{LaterRuns, Role};
 use conveyor_model::{Error, Result, Watermark};
 
 use super::chunk::{Chunk, PAIRED};
-use super::run::{Entry, Flags, Run};
+use super::run::{Entry, Flags};
 use super::side::{Side, Store};
-use super::{Join, Mode, RIGHT};
+use super::{Join, Mode};
 use crate::codes;
 
-/// The fact that is 1 if the paired rows are those of earlier runs.
-const HAS_EARLIER: &str = "hasEarlier";
-/// Most hashes that one pass looks for.
-const HASHES: usize = 1 << 19;
+/// The fact that is not 0 if rows of earlier runs are held.
+pub(super) const HAS_EARLIER: &str = "hasEarlier";
 
 #[derive(Default)]
 pub(super) struct Keeping {
@@ -41,11 +39,15 @@ impl Keeping {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Earlier {
     /// They stay in the target, and are not written again.
-    are_appended: bool,
+    pub(super) are_appended: bool,
     may_be_outdated: bool,
 }
 
 impl Earlier {
+    pub(super) fn new(role: Role, setting: Option<LaterRuns>) -> Self {
+        Self { are_appended: !role.full_output, may_be_outdated: setting == Some(LaterRuns::Lenient) }
+    }
+
     /// Whether an earlier run has written the results of this row.
     pub(super) fn has_written(self, chunk: &Chunk, row: usize) -> bool {
         self.are_appended && chunk.rows.column(PAIRED).as_boolean().value(row)
@@ -85,8 +87,7 @@ impl Join {
         if had_earlier && self.keeping.is_on() {
             self.keeping.has_earlier = true;
             self.inputs.iter_mut().for_each(|input| input.is_paired = false);
-            let may_be_outdated = self.keeping.setting == Some(LaterRuns::Lenient);
-            self.output.earlier = Earlier { are_appended: !role.full_output, may_be_outdated };
+            self.output.earlier = Earlier::new(role, self.keeping.setting);
             return;
         }
         if had_earlier {
@@ -103,12 +104,8 @@ impl Join {
     }
 
     /// Prepares the output that the end of the input causes.
-    pub(super) fn prepare_end(&mut self) -> Result<()> {
-        let Keeping { role, setting, has_earlier, .. } = self.keeping;
-        if has_earlier && setting.is_none() && role.keeps == [true; 2] && !role.is_self_join {
-            self.check_repeated_keys()?;
-        }
-        for side in self.sides.iter_mut().filter(|_| role.full_output) {
+    pub(super) fn prepare_end(&mut self) {
+        for side in self.sides.iter_mut().filter(|_| self.keeping.role.full_output) {
             if side.has_flags {
                 self.store.state.remove_slots(side.kind + 1, i64::MIN..=i64::MAX);
                 paired(side).for_each(|entry| set_flags(entry, Flags::all_open(entry.rows)));
@@ -116,7 +113,6 @@ impl Join {
             side.unpaired.append(&mut side.runs);
         }
         self.admit_as_of_rows();
-        Ok(())
     }
 
     /// Called before open rows are released.
@@ -138,52 +134,6 @@ impl Join {
         self.closed = Watermark::MAX;
         self.store.account()
     }
-
-    /// Refuses keys that suggest a table that was delivered again. A join of one row with many never has them.
-    fn check_repeated_keys(&mut self) -> Result<()> {
-        let [left, right] = &self.sides;
-        let (others, why) = match (self.mode, self.keeping.role.grouped[RIGHT]) {
-            (Mode::Whole, true) => {
-                (vec![&right.runs], "the right input has a group for a key that an earlier run had")
-            }
-            (Mode::Whole, false) => (
-                vec![&right.runs, &left.unpaired, &left.runs],
-                "both inputs have a key again that both had in earlier runs",
-            ),
-            _ => return Ok(()),
-        };
-        let mut entries = right.unpaired.iter().flat_map(|run| &run.entries).peekable();
-        let mut hashes = Vec::new();
-        while let Some(entry) = entries.next() {
-            hashes.extend_from_slice(&self.store.read(entry.id)?.hashes);
-            if hashes.len() < HASHES && entries.peek().is_some() {
-                continue;
-            }
-            hashes.sort_unstable();
-            hashes.dedup();
-            others.iter().try_for_each(|runs| retain_present(&mut hashes, runs, &mut self.store))?;
-            if !hashes.is_empty() {
-                return Err(may_repeat(why));
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Keeps those of the sorted `hashes` that a row of `runs` has.
-fn retain_present(hashes: &mut Vec<u64>, runs: &[Run], store: &mut Store) -> Result<()> {
-    let mut is_present = vec![false; hashes.len()];
-    for entry in runs.iter().flat_map(|run| &run.entries).filter(|_| !hashes.is_empty()) {
-        let chunk = store.read(entry.id)?;
-        chunk
-            .hashes
-            .iter()
-            .filter_map(|hash| hashes.binary_search(hash).ok())
-            .for_each(|at| is_present[at] = true);
-    }
-    let mut is_present = is_present.into_iter();
-    hashes.retain(|_| is_present.next() == Some(true));
-    Ok(())
 }
 
 fn paired(side: &mut Side) -> impl Iterator<Item = &mut Entry> {

@@ -10,10 +10,11 @@ use conveyor_model::step::Step;
 use conveyor_model::windows::{Join, JoinType};
 use conveyor_model::{Batch, Result};
 
-use super::LEFT;
 use super::chunk::Chunk;
+use super::input::Input;
 use super::later_runs::Earlier;
 use super::side::Side;
+use super::{LEFT, RIGHT};
 use crate::failed::Failed;
 use crate::layout::{column_index, conform, kernel, no_such_column};
 use crate::operator::Emitter;
@@ -32,6 +33,8 @@ const ABSENT: u64 = 0;
 pub(super) struct Output {
     name: Arc<str>,
     schema: SchemaRef,
+    /// The stored values of each input.
+    values: [SchemaRef; 2],
     /// Left rows without a match are emitted.
     pub(super) keeps_left: bool,
     pub(super) earlier: Earlier,
@@ -43,8 +46,8 @@ pub(super) struct Output {
 }
 
 impl Output {
-    /// `right` has the stored values of the right input.
-    pub(super) fn new(step: &Step, join: &Join, right: &SchemaRef) -> Result<Self> {
+    pub(super) fn new(step: &Step, join: &Join, inputs: &[Input; 2]) -> Result<Self> {
+        let right = &inputs[RIGHT].values_schema;
         let index =
             |(_, column): &(String, String)| right.index_of(column).map_err(|_| no_such_column(step, column));
         let select = join.select.iter().map(index).collect::<Result<Vec<_>>>()?;
@@ -67,6 +70,7 @@ impl Output {
         Ok(Self {
             name: step.name.as_str().into(),
             schema: step.output.clone(),
+            values: inputs.each_ref().map(|input| input.values_schema.clone()),
             keeps_left: join.join_type != JoinType::Inner,
             earlier: Earlier::default(),
             left_keys: join.on.iter().map(|(left, _)| column_index(step, left)).collect::<Result<_>>()?,
@@ -122,21 +126,28 @@ impl Output {
         chunk: &Chunk,
         rows: &[usize],
     ) -> Result<Batch> {
-        let (own, other, count) = (&sides[side].shape, &sides[1 - side].shape, rows.len());
+        let own = &sides[side].shape;
         let take = |columns| chunk.take(columns, rows.iter().copied());
-        let (identities, values) = (take(own.identity.clone())?, take(own.values.clone())?);
-        let fields = &other.schema.fields()[other.values.clone()];
+        let keys = take(if side == LEFT { 0..0 } else { own.keys.clone() })?;
+        self.alone(side, keys, &take(own.identity.start..own.values.end)?)
+    }
+
+    /// The same from the identity and the values. Only the right input needs its `keys`.
+    pub(super) fn alone(&self, side: usize, keys: Vec<ArrayRef>, columns: &[ArrayRef]) -> Result<Batch> {
+        let (identities, values) = columns.split_at(columns.len() - self.values[side].fields().len());
+        let (fields, count) = (self.values[1 - side].fields(), identities[0].len());
         let mut absent: Vec<_> =
             fields.iter().map(|field| new_null_array(field.data_type(), count)).collect();
         let rows = if side == LEFT {
-            self.assemble(&values, &absent, Some(NullBuffer::new_null(count)), count)?
+            self.assemble(values, &absent, Some(NullBuffer::new_null(count)), count)?
         } else {
-            for (&column, key) in self.left_keys.iter().zip(take(own.keys.clone())?).rev() {
+            for (&column, key) in self.left_keys.iter().zip(keys).rev() {
                 absent[column] = key;
             }
-            self.assemble(&absent, &values, None, count)?
+            self.assemble(&absent, values, None, count)?
         };
-        if own.is_as_of {
+        // An as-of join has the event time and the whole identity in place of its hash.
+        if identities.len() > 1 {
             return Ok(Batch::new(rows, identity::origin(&identities[1..])));
         }
         let position =

@@ -1,13 +1,12 @@
 //! Parses by named regex groups. An unmatched group is null; a text without a match becomes a dead letter.
 
-use arrow::array::{Array, StringViewArray};
+use arrow::array::{Array, ArrayBuilder, StringViewArray, StringViewBuilder};
 use arrow::datatypes::FieldRef;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::step::Step;
 use conveyor_model::{Error, Result};
 use regex::Regex;
 
-use super::columns::Columns;
 use super::{Format, Parts};
 use crate::codes;
 
@@ -45,23 +44,20 @@ impl Pattern {
 
 impl Format for Pattern {
     fn parse(&mut self, texts: &StringViewArray) -> Result<Parts> {
-        let mut columns = Columns::new(self.groups.len(), texts.len());
-        let mut failures = Vec::new();
-        let mut places = self.pattern.capture_locations();
-        for row in 0..texts.len() {
-            if texts.is_valid(row) {
-                let text = texts.value(row);
-                if self.pattern.captures_read(&mut places, text).is_some() {
-                    for (field, group) in self.groups.iter().enumerate() {
-                        columns.set(field, places.get(*group).map(|(from, to)| &text[from..to]));
-                    }
-                } else {
-                    let message = "the text does not match the pattern";
-                    failures.push((row, RowError::new(codes::PARSE_REGEX, message).column(&self.column)));
-                }
+        let mut columns =
+            Vec::from_iter(self.groups.iter().map(|_| StringViewBuilder::with_capacity(texts.len())));
+        let (mut places, mut failures) = (self.pattern.capture_locations(), Vec::new());
+        for (row, text) in texts.iter().enumerate() {
+            let matched = text.filter(|text| self.pattern.captures_read(&mut places, text).is_some());
+            if text.is_some() && matched.is_none() {
+                let message = "the text does not match the pattern";
+                failures.push((row, RowError::new(codes::PARSE_REGEX, message).column(&self.column)));
             }
-            columns.end_row();
+            for (column, group) in columns.iter_mut().zip(&self.groups) {
+                column
+                    .append_option(matched.zip(places.get(*group)).map(|(text, (from, to))| &text[from..to]));
+            }
         }
-        Ok(Parts { columns: columns.finish(), failures })
+        Ok(Parts { columns: columns.iter_mut().map(ArrayBuilder::finish).collect(), failures })
     }
 }

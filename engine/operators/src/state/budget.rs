@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use conveyor_model::level;
+
 /// A state updates the shared total only after changing by this many bytes.
 const STEP: u64 = 64 << 10;
 
-/// A memory budget for keyed state. Clones share it.
+/// A memory budget for keyed state, which clones share, and the [version](level) of the formats that the state may use.
 #[derive(Debug, Clone)]
-pub struct MemoryBudget(Arc<Pool>);
+pub struct MemoryBudget(Arc<Pool>, u32);
 
 #[derive(Debug)]
 struct Pool {
@@ -25,7 +27,17 @@ impl MemoryBudget {
     /// Allows `memory_bytes` in memory; the rest spills to files in `folder`.
     pub fn new(memory_bytes: u64, folder: PathBuf) -> Self {
         let (states, used, spilled) = Default::default();
-        Self(Arc::new(Pool { memory_bytes, folder, states, used, spilled }))
+        Self(Arc::new(Pool { memory_bytes, folder, states, used, spilled }), level::NEWEST)
+    }
+
+    /// The same budget for a cluster of this version.
+    #[must_use]
+    pub fn at_level(self, level: u32) -> Self {
+        Self(self.0, level)
+    }
+
+    pub(crate) fn level(&self) -> u32 {
+        self.1
     }
 
     /// Bytes that `aggregate`, `top` and `join` have moved from memory to disk so far.

@@ -1,4 +1,4 @@
-//! Immutable Arrow batches by kind and time slot. They are serialized only to be spilled or checkpointed.
+//! Immutable Arrow batches by kind and time slot.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
@@ -11,10 +11,13 @@ use bytes::Bytes;
 use conveyor_model::{Result, credit};
 
 use super::disk::Folder;
-use super::kind::{Codec, read_chunk, write_chunk};
+use super::kind::{Codec, trim, write_chunk};
+use super::packed::pack;
 
 /// Least size of a spill file before the next is begun. Disk space is freed a file at a time.
 const FILE_BYTES: u64 = 1 << 20;
+/// Memory for the entries that list a packed chunk.
+const PACKED_OVERHEAD: usize = 256;
 
 /// Names a chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -70,6 +73,7 @@ impl HashRange {
 #[derive(Clone)]
 pub(super) enum Content {
     Memory(RecordBatch),
+    Packed(Bytes),
     Disk { file: Arc<SpillFile>, at: u64, len: usize },
 }
 
@@ -84,6 +88,7 @@ impl Content {
     pub(super) fn serialized(&self) -> Result<Bytes> {
         match self {
             Self::Memory(rows) => write_chunk(rows),
+            Self::Packed(bytes) => Ok(bytes.clone()),
             Self::Disk { file, at, len } => {
                 let mut bytes = vec![0; *len];
                 file.file.read_exact_at(&mut bytes, *at).map_err(|e| file.folder.failed(e))?;
@@ -95,7 +100,7 @@ impl Content {
     pub(super) fn rows(&self, codec: &Codec) -> Result<RecordBatch> {
         match self {
             Self::Memory(rows) => Ok(rows.clone()),
-            Self::Disk { .. } => codec.migrate(&read_chunk(&self.serialized()?)?),
+            Self::Packed(_) | Self::Disk { .. } => codec.read(self.serialized()?),
         }
     }
 }
@@ -104,11 +109,24 @@ pub(super) struct Chunk {
     pub(super) content: Content,
     /// A range that has all its keys.
     pub(super) range: HashRange,
-    /// Size of its rows.
+    /// Size of its rows when they are unpacked.
     pub(super) row_bytes: usize,
-    /// Size with the overhead of a chunk.
+    /// Size as it is held, with the overhead of a chunk.
     pub(super) bytes: usize,
-    rows: u64,
+    pub(super) rows: u64,
+}
+
+impl Chunk {
+    pub(super) fn new(rows: &RecordBatch, range: HashRange, codec: &Codec, packs: bool) -> Result<Self> {
+        let cost = |rows: &RecordBatch| rows.columns().iter().map(|c| credit::column_cost(c) as usize).sum();
+        let rows = if packs { rows.clone() } else { trim(rows)? };
+        let (row_bytes, count) = (cost(&rows), rows.num_rows() as u64);
+        let (bytes, content) = match packs.then(|| pack(&rows, row_bytes)).transpose()? {
+            Some(packed) => (packed.len() + PACKED_OVERHEAD, Content::Packed(packed)),
+            None => (row_bytes + codec.overhead, Content::Memory(rows)),
+        };
+        Ok(Self { content, range, row_bytes, bytes, rows: count })
+    }
 }
 
 /// The chunks of one state.
@@ -157,10 +175,9 @@ impl Chunks {
         self.all.range(first..first.max(ChunkId { kind, slot: *slots.end(), number: u64::MAX }))
     }
 
-    pub(super) fn insert(&mut self, id: ChunkId, range: HashRange, rows: RecordBatch, overhead: usize) {
-        let row_bytes = rows.columns().iter().map(|c| credit::column_cost(c) as usize).sum::<usize>();
-        let (bytes, count) = (row_bytes + overhead, rows.num_rows() as u64);
-        self.all.insert(id, Chunk { content: Content::Memory(rows), range, row_bytes, bytes, rows: count });
+    pub(super) fn insert(&mut self, id: ChunkId, chunk: Chunk) {
+        let (bytes, count) = (chunk.bytes, chunk.rows);
+        self.all.insert(id, chunk);
         self.resident.insert(id.number, id);
         self.unsaved.insert(id);
         self.rows[id.kind] += count;
@@ -197,7 +214,7 @@ impl Chunks {
     fn in_sparse_files(&self) -> Vec<ChunkId> {
         let spilled = self.all.iter().filter_map(|(id, chunk)| match &chunk.content {
             Content::Disk { file, len, .. } => Some((*id, file, *len as u64)),
-            Content::Memory(_) => None,
+            Content::Memory(_) | Content::Packed(_) => None,
         });
         let mut used = HashMap::<_, u64>::new();
         for (_, file, len) in spilled.clone() {

@@ -9,7 +9,7 @@ use arrow_row::{RowConverter, Rows, SortField};
 use bytes::Bytes;
 use conveyor_model::{Error, Result, credit};
 
-use super::varint;
+use super::{packed, varint};
 use crate::codes;
 use crate::layout::{conform, kernel};
 use crate::partition::KeyEncoder;
@@ -64,6 +64,15 @@ impl Codec {
             }
         });
         conform(&self.schema, columns.collect(), rows.num_rows())
+    }
+
+    /// Reads a chunk in either form. A packed one must have been written with these columns.
+    pub(super) fn read(&self, bytes: Bytes) -> Result<RecordBatch> {
+        if bytes.first() == Some(&packed::TAG) {
+            packed::unpack(bytes, &self.schema)
+        } else {
+            self.migrate(&read_chunk(&bytes)?)
+        }
     }
 
     pub(super) fn encode_rows(&self, rows: &RecordBatch) -> Result<Rows> {
@@ -130,7 +139,7 @@ pub(crate) fn trim(rows: &RecordBatch) -> Result<RecordBatch> {
 }
 
 /// Kernels keep unused entries, and repeat those that their inputs share.
-fn trim_dictionary(column: &ArrayRef) -> Option<ArrayRef> {
+pub(super) fn trim_dictionary(column: &ArrayRef) -> Option<ArrayRef> {
     let column = column.as_dictionary_opt::<UInt32Type>().filter(|c| c.logical_null_count() == 0)?;
     let words = column.values().as_string_opt::<i32>().filter(|words| words.len() > 1)?;
     let (mut moved, mut known, mut used) = (vec![None; words.len()], HashMap::new(), Vec::new());

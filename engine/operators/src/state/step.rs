@@ -11,18 +11,19 @@ use std::ops::{Range, RangeInclusive};
 
 use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
 use arrow::compute::{concat_batches, filter_record_batch, take_record_batch};
-use conveyor_model::{Error, Result, Watermark, credit};
+use conveyor_model::{Error, Result, Watermark, credit, level};
 
 use super::budget::Reservation;
-use super::chunks::{ChunkId, Chunks, Content, HashRange};
+use super::chunks::{Chunk, ChunkId, Chunks, Content, HashRange};
 use super::disk::Folder;
-use super::kind::{Codec, StateKind, split_rows, trim, write_rows};
+use super::kind::{Codec, StateKind, split_rows, write_rows};
 use super::stored::OBJECT;
 use super::values::{SLOT_BYTES, Values};
 use crate::codes;
 use crate::layout::kernel;
 use crate::operator::BuildContext;
 use checkpoint::Checkpoints;
+pub(super) use checkpoint::is_packed_chunk;
 
 /// Bounds of [`StepState::work_bytes`].
 const WORK_BYTES: (usize, usize) = (32 << 10, 16 << 20);
@@ -51,6 +52,7 @@ pub struct StepState {
     kinds: Vec<Codec>,
     chunks: Chunks,
     next_chunk: u64,
+    packs: bool,
     values: Values,
     watermark: Watermark,
     budget: Reservation,
@@ -75,6 +77,7 @@ impl StepState {
         Ok(Self {
             chunks: Chunks::new(kinds.len(), Folder(budget.folder())),
             next_chunk: 0,
+            packs: context.room.level() >= level::FOURTH,
             values: Values::new(budget.share(), Folder(budget.folder())),
             watermark: Watermark::MIN,
             budget,
@@ -84,6 +87,11 @@ impl StepState {
             buffer: Vec::new(),
             kinds,
         })
+    }
+
+    /// Holds chunks as they are, for a step that reads each many times.
+    pub(crate) fn unpacked(self) -> Self {
+        Self { packs: false, ..self }
     }
 
     /// Adds one chunk.
@@ -106,6 +114,7 @@ impl StepState {
         for start in (0..count).step_by(step) {
             let part = match step == count {
                 true => rows.clone(),
+                false if self.packs => rows.slice(start, step.min(count - start)),
                 false => credit::detached(rows, start..count.min(start + step)).map_err(kernel)?,
             };
             self.insert((kind, slot), range, &part)?;
@@ -121,7 +130,7 @@ impl StepState {
     ) -> Result<ChunkId> {
         let id = ChunkId { kind, slot, number: self.next_chunk };
         self.next_chunk += 1;
-        self.chunks.insert(id, range, trim(rows)?, self.kinds[kind].overhead);
+        self.chunks.insert(id, Chunk::new(rows, range, &self.kinds[kind], self.packs)?);
         self.spill().map(|()| id)
     }
 
@@ -159,14 +168,32 @@ impl StepState {
     /// Divides these chunks into disjoint ranges of at most [`Self::work_bytes`], unless one key has more.
     /// This may replace the chunks.
     pub(crate) fn ranges(&mut self, kinds: &[usize], slots: RangeInclusive<i64>) -> Result<Vec<HashRange>> {
+        self.split_until(kinds, slots, |state, ids| state.row_bytes(ids) <= state.work_bytes())
+    }
+
+    /// The size of the rows of these chunks when they are read.
+    pub(crate) fn row_bytes<'i>(&self, ids: impl IntoIterator<Item = &'i ChunkId>) -> usize {
+        ids.into_iter().map(|id| self.chunks.get(*id).row_bytes).sum()
+    }
+
+    pub(crate) fn rows_of(&self, id: ChunkId) -> usize {
+        self.chunks.get(id).rows as usize
+    }
+
+    /// As [`Self::ranges`], where `fits` says whether the chunks of a range are small enough.
+    pub(crate) fn split_until(
+        &mut self,
+        kinds: &[usize],
+        slots: RangeInclusive<i64>,
+        fits: impl Fn(&Self, &[ChunkId]) -> bool,
+    ) -> Result<Vec<HashRange>> {
         let ids: Vec<_> = kinds.iter().flat_map(|&k| self.chunks(k, slots.clone(), HashRange::ALL)).collect();
         if ids.iter().any(|id| self.kinds[id.kind].key.is_none()) {
             return Ok(vec![HashRange::ALL]);
         }
         let (mut ranges, mut pending) = (Vec::new(), vec![(HashRange::ALL, ids)]);
         while let Some((range, ids)) = pending.pop() {
-            let bytes: usize = ids.iter().map(|id| self.chunks.get(*id).row_bytes).sum();
-            if bytes <= self.work_bytes() || !range.can_split() {
+            if fits(self, &ids) || !range.can_split() {
                 ranges.push(range);
                 continue;
             }
@@ -362,7 +389,8 @@ impl StepState {
         self.budget.is_exceeded((2 * data + buffers + self.values.index_bytes) as u64)
     }
 
-    fn share(&self) -> usize {
+    /// Its part of the memory budget.
+    pub(crate) fn share(&self) -> usize {
         self.budget.share() as usize
     }
 

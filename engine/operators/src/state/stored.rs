@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, BinaryBuilder, RecordBatch};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use arrow::ipc::CompressionType;
 use bytes::Bytes;
 use conveyor_model::state::StateRef;
 use conveyor_model::{Error, Result};
@@ -14,7 +15,8 @@ use conveyor_model::{Error, Result};
 use super::disk::{Reader, RecordFilter, Run};
 use super::kind::damaged;
 use super::merge::{Merge, Sorted, SortedLog};
-use super::table::{records, write_record};
+use super::step::is_packed_chunk;
+use super::table::{Record, records, write_record};
 use crate::codes;
 use crate::partition::KeyEncoder;
 use crate::snapshot::{Snapshot, facts};
@@ -73,9 +75,18 @@ impl Layout {
         records(log).for_each(|(_, record)| values.append_option(record.value));
         columns.push(Arc::new(values.finish()));
         let rows = RecordBatch::try_new(self.schema.clone(), columns).map_err(failed)?;
+        let is_packed =
+            |record: &Record<'_>| self.encoder.is_none() && is_packed_chunk(record.key, record.value);
+        let packed: usize = records(log)
+            .filter(|(_, record)| is_packed(record))
+            .filter_map(|(_, record)| record.value)
+            .map(<[u8]>::len)
+            .sum();
+        let compression = (packed <= bytes / 2).then_some(CompressionType::LZ4_FRAME);
         let mut facts = facts.clone();
         facts.insert(PART.to_owned(), "1".to_owned());
-        Snapshot { form: self.form, facts, schema: self.schema.clone(), rows: vec![rows] }.write()
+        Snapshot { form: self.form, facts, schema: self.schema.clone(), rows: vec![rows] }
+            .write_with(compression)
     }
 
     /// Reads a part.
@@ -231,7 +242,7 @@ impl Changes {
             }
             self.records = Merge::new(places);
         }
-        let mut log = Vec::new();
+        let mut log = Vec::with_capacity(self.object_bytes.min(self.size as usize) / 4 * 5);
         let keep = &self.keep;
         let mut stays = |_: &[u8], value: Option<&[u8]>| value.is_none_or(|v| keep(v));
         gather(&mut self.records, (&mut log, self.object_bytes), &mut stays, |_| false)?;

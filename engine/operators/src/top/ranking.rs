@@ -87,6 +87,13 @@ impl Held {
         Candidate { group, batch, row: row as u32, len: sort_key.len() as u32, at }
     }
 
+    fn replace(&mut self, candidate: &mut Candidate, sort_key: &[u8]) {
+        match sort_key.len() == candidate.len as usize {
+            true => self.sort_keys[candidate.at..][..sort_key.len()].copy_from_slice(sort_key),
+            false => *candidate = self.candidate(candidate.group, candidate.row as usize, sort_key),
+        }
+    }
+
     fn push(&mut self, rows: &RecordBatch) -> Result<()> {
         let rows = trim(rows)?;
         self.rows += rows.num_rows();
@@ -155,8 +162,19 @@ impl Ranking {
         // Backwards: with an order by descending time, the newest row then rejects the others.
         for (row, &group) in groups.iter().enumerate().rev() {
             let (sort_key, last) = (order.row(row).data(), &mut self.last[group as usize]);
-            if self.candidates.get(*last as usize).is_some_and(|last| sort_key > self.held.sort_key(last)) {
-                continue;
+            match self
+                .candidates
+                .get_mut(*last as usize)
+                .map(|last| (sort_key.cmp(self.held.sort_key(last)), last))
+            {
+                Some((Ordering::Greater, _)) => continue,
+                // The best row so far is of this batch, and need not be copied.
+                Some((Ordering::Less, best)) if best.batch as usize == self.held.batches.len() => {
+                    taken[best.row as usize] = row as u32;
+                    self.held.replace(best, sort_key);
+                    continue;
+                }
+                _ => {}
             }
             if self.limit.rank == 1 {
                 *last = self.candidates.len() as u32;

@@ -104,12 +104,19 @@ impl Identities {
 pub(crate) fn hashes(columns: &[ArrayRef]) -> Vec<u64> {
     let Identities { names, splits, positions, subs, .. } = Identities::new(columns);
     let names: Vec<u64> = names.iter().map(|name| hash_key(name.unwrap_or_default().as_bytes())).collect();
-    let hash = |row: usize| combine(combine(names[splits[row] as usize], positions[row]), subs[row].into());
-    (0..splits.len()).map(hash).collect()
+    let rows = splits.iter().zip(positions.iter());
+    // Short loops let the processor overlap the multiplications of more rows.
+    let mut hashes: Vec<u64> = match names[..] {
+        [name] => positions.iter().map(move |position| combine(name, *position)).collect(),
+        _ => rows.map(|(split, position)| combine(names[*split as usize], *position)).collect(),
+    };
+    hashes.iter_mut().zip(subs.iter()).for_each(|(hash, sub)| *hash = combine(*hash, (*sub).into()));
+    hashes
 }
 
 /// The position of a result, from its key's hash and its window's start, or from two [`hashes`]. It has 63 bits,
 /// because dead letters store it as `int64`.
+#[inline]
 pub(crate) fn combine(a: u64, b: u64) -> u64 {
     hash_key([a.to_le_bytes(), b.to_le_bytes()].as_flattened()) >> 1
 }

@@ -1,14 +1,16 @@
 //! The fast path of the decoder: finds the fields of many lines at once, then converts them column by column.
 //!
-//! It never rejects a record. It stops before the first line that has a quote or anything wrong, and leaves
-//! that line to the scalar path.
+//! It never rejects a record. It stops before the first line that has a line break in quotes, an escape character or anything
+//! wrong, and leaves that line to the scalar path.
 
 use fearless_simd::{Level, dispatch};
 
 use super::{BYTE_ORDER_MARK, Decoder, NOTHING, Record, is_blank};
+use crate::csv::CsvOptions;
+use crate::csv::cell::resolve;
 use crate::csv::fields::Field;
 use crate::text::backoff::Backoff;
-use crate::text::column::{Cell, Kind, Span};
+use crate::text::column::{Cell, Kind, Span, parse_temporal};
 use crate::text::number::{short_float, short_integer};
 use crate::text::record::Records;
 use crate::text::simd::{self, STEP, find, push_offsets};
@@ -28,6 +30,8 @@ pub(super) struct Block {
     line_ends: Vec<u32>,
     /// Fields in a line.
     width: usize,
+    /// The quote, if the block has any, and whether one is doubled.
+    quote: Option<(u8, bool)>,
     /// The lines that pass the predicate.
     kept: Vec<u32>,
     /// The size of the next block.
@@ -43,6 +47,7 @@ struct Fields<'a> {
     starts: &'a [u32],
     width: usize,
     is_last: bool,
+    quote: Option<(u8, bool)>,
 }
 
 impl Fields<'_> {
@@ -52,33 +57,79 @@ impl Fields<'_> {
         let (start, end) = (bounds[0] as usize, bounds[1] as usize - 1);
         let has_return = self.is_last && end > start && self.text[end - 1] == b'\r';
         // The whole block is valid UTF-8, so a field needs no further check.
-        Field { start, end: end - usize::from(has_return), ..NOTHING }
+        let field = Field { start, end: end - usize::from(has_return), ..NOTHING };
+        match self.quote {
+            Some((quote, is_any_doubled)) if self.text[start] == quote => {
+                let (start, end) = (start + 1, field.end - 1);
+                let escaped = is_any_doubled && self.text[start..end].contains(&quote);
+                Field { start, end, quoted: true, escaped, ..field }
+            }
+            _ => field,
+        }
+    }
+}
+
+/// The masks of the last step that had quotes.
+#[derive(Default)]
+struct Quotes {
+    inside: u64,
+    closing: u64,
+    /// Carriage returns after closing quotes.
+    returns: u64,
+    has_doubled: bool,
+}
+
+impl Quotes {
+    /// Takes the masks of the next step, where `starts` follow a delimiter or a line break. Returns the bytes that break the
+    /// simple rules: a quote opens only a field or after a quote, and closes before the field's end or a quote.
+    #[inline(always)]
+    fn next(&mut self, [quotes, starts, ends, breaks, returns]: [u64; 5]) -> u64 {
+        let inside = simd::between(quotes, simd::carry(self.inside));
+        let closing = quotes & !inside;
+        let closed = closing << 1 | self.closing >> 63;
+        let returns = returns & closed;
+        let returned = returns << 1 | self.returns >> 63;
+        *self = Self { inside, closing, returns, has_doubled: self.has_doubled || closed & quotes != 0 };
+        quotes & inside & !(starts | closed)
+            | closed & !(ends | quotes | returns)
+            | returned & !breaks
+            | inside & breaks
     }
 }
 
 impl Block {
-    /// Finds the fields and lines of `text[from..]` up to the first quote or invalid UTF-8. Returns how many lines
+    /// Finds the fields and lines of `text[from..]` up to the first unusual quote or invalid UTF-8. Returns how many lines
     /// there are, at most as many as the fields would fill.
-    fn scan(&mut self, level: Level, text: &[u8], from: usize, delimiter: u8, quote: Option<u8>) -> usize {
+    fn scan(&mut self, level: Level, text: &[u8], from: usize, csv: &CsvOptions) -> usize {
+        let (CsvOptions { delimiter, quote, escape, .. }, mut seen) = (csv, None::<Quotes>);
         let most = self.starts.len().max(text.len() - from + STEP);
         self.starts.resize(most, 0);
         self.line_ends.resize(most, 0);
         self.starts[0] = from as u32;
         let (fields, lines, ascii) = dispatch!(level, simd => {
             let (starts, line_ends) = (&mut self.starts[..], &mut self.line_ends[..]);
-            let (mut at, mut fields, mut lines, mut ascii, mut quotes) = (from, 1, 0, u64::MAX, 0);
-            while quotes == 0 && let Some(step) = simd::step(text, at) {
-                if let Some(quote) = quote {
-                    quotes = find(simd, step, [quote], 0);
-                }
+            let (mut at, mut fields, mut lines, mut ascii, mut unusual) = (from, 1, 0, u64::MAX, 0);
+            let mut ends = u64::MAX;
+            while unusual == 0 && let Some(step) = simd::step(text, at) {
                 let breaks = find(simd, step, [b'\n'], 0);
-                fields = push_offsets::<8>(starts, fields, at + 1, breaks | find(simd, step, [delimiter], 0));
-                lines = push_offsets::<2>(line_ends, lines, at + 1, breaks & quotes.wrapping_sub(1) & !quotes);
+                let before = std::mem::replace(&mut ends, breaks | find(simd, step, [*delimiter], 0));
+                let quotes = if let Some(quote) = quote { find(simd, step, [*quote], 0) } else { 0 };
+                if quotes != 0 || seen.is_some() {
+                    let seen = seen.get_or_insert_default();
+                    unusual = seen.next([quotes, ends << 1 | before >> 63, ends, breaks, find(simd, step, [b'\r'], 0)]);
+                    if let Some(escape) = escape {
+                        unusual |= find(simd, step, [*escape], 0);
+                    }
+                    ends &= !seen.inside;
+                }
+                fields = push_offsets::<8>(starts, fields, at + 1, ends);
+                lines = push_offsets::<2>(line_ends, lines, at + 1, breaks & unusual.wrapping_sub(1) & !unusual);
                 ascii &= find(simd, step, [], 0x80);
                 at += STEP;
             }
             (fields - 1, lines, ascii == u64::MAX)
         });
+        self.quote = quote.zip(seen.map(|seen| seen.has_doubled));
         let ends = &self.line_ends[..lines.min(fields / self.width)];
         match ends
             .last()
@@ -97,10 +148,14 @@ impl Block {
     /// The fields of a column; `None` stands for one that the file lacks.
     fn fields<'a>(&'a self, text: &'a [u8], column: Option<usize>) -> Fields<'a> {
         match column.and_then(|column| self.starts.get(column..)) {
-            Some(starts) => {
-                Fields { text, starts, width: self.width, is_last: column == Some(self.width - 1) }
-            }
-            None => Fields { text, starts: &[0, 1], width: 0, is_last: false },
+            Some(starts) => Fields {
+                text,
+                starts,
+                width: self.width,
+                is_last: column == Some(self.width - 1),
+                quote: self.quote,
+            },
+            None => Fields { text, starts: &[0, 1], width: 0, is_last: false, quote: None },
         }
     }
 
@@ -124,7 +179,7 @@ impl Decoder {
         let first_line = memchr::memchr(b'\n', &text[at..]).unwrap_or(0);
         let bytes = self.block.bytes.max(2 * LEAST_LINES * first_line).clamp(LEAST_BYTES, MOST_BYTES);
         self.block.width = slot_of.len();
-        let lines = self.block.scan(level, &text[..text.len().min(at + bytes)], at, csv.delimiter, csv.quote);
+        let lines = self.block.scan(level, &text[..text.len().min(at + bytes)], at, csv);
         let lines = self.whole_lines(text, lines);
         let lines = dispatch!(level, _ => self.select(text, lines));
         let Self { block, record, records, .. } = self;
@@ -170,7 +225,7 @@ impl Decoder {
                 let field = fields.get(line);
                 let number = if has_plain_numbers { number(slot.kind, field, text) } else { None };
                 let cell = number.unwrap_or_else(|| record.any_cell(slot.kind, at, field, text));
-                let Some(holds) = slot.tests.hold(&cell, text) else {
+                let Some(holds) = record.hold(slot, &cell, text) else {
                     lines = line as usize;
                     break;
                 };
@@ -219,15 +274,28 @@ impl Record {
                     &mut lines,
                     #[inline(always)]
                     move |line| {
-                        let Field { start, end, .. } = fields.get(line);
+                        let Field { start, end, escaped, .. } = fields.get(line);
                         let is_text =
                             end - start > longest_null || start < end && !self.is_null(&text[start..end]);
-                        is_text.then_some(Cell::Text(Span::new(start, end, true)))
+                        (is_text && !escaped).then_some(Cell::Text(Span::new(start, end, true)))
+                    },
+                ),
+                Kind::Date | Kind::Timestamp(_) | Kind::Local(_) if has_plain_numbers => column.extend(
+                    level,
+                    text,
+                    &mut lines,
+                    #[inline(always)]
+                    move |line| {
+                        let Field { start, end, .. } = fields.get(line);
+                        parse_temporal(slot.kind, &text[start..end])
                     },
                 ),
                 _ => lines.next(),
             } {
-                if !column.push(&self.any_cell(slot.kind, at, fields.get(line), text), text) {
+                let cell = self.any_cell(slot.kind, at, fields.get(line), text);
+                if !column.push(&cell, text)
+                    && (matches!(cell, Cell::Bad(_)) || resolve(&self.csv, slot, cell, column, text).is_err())
+                {
                     rows -= lines.len() + 1;
                     break;
                 }

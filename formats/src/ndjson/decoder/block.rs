@@ -15,7 +15,7 @@ use crate::text::backoff::Backoff;
 use crate::text::column::{Cell, Kind, Span};
 use crate::text::number::{short_float, short_integer};
 use crate::text::record::{Records, Slot};
-use crate::text::scan::value_end;
+use crate::text::scan::{MAX_DEPTH, value_end};
 use crate::text::simd::{self, Bits, STEP, find, push_offsets};
 
 /// Lines of a block: one for each bit of a mask.
@@ -246,7 +246,7 @@ impl<'a> Block<'a> {
         let (text, mut not_null) = (self.text, 0);
         let found = dispatch!(self.level, simd => self.advance(step, #[inline(always)] |line, at| {
             not_null |= u64::from(text[at] != b'n') << line;
-            plain_string_end(simd, text, at).or_else(|| value_end(text, at).ok())
+            plain_string_end(simd, text, at).or_else(#[inline(always)] || nested_end(simd, text, at)).or_else(|| value_end(text, at).ok())
         }));
         if step.slot == UNPLANNED {
             Bits(not_null).for_each(|line| self.unplanned[line] += 1);
@@ -271,6 +271,11 @@ impl<'a> Block<'a> {
             Kind::Float => {
                 dispatch!(self.level, _ => self.parse(step, slot, cells, #[inline(always)] move |at| {
                     short_float(text, at).map(|(value, end)| (Cell::Float(value), end))
+                }))
+            }
+            Kind::Other => {
+                dispatch!(self.level, simd => self.parse(step, slot, cells, #[inline(always)] move |at| {
+                    nested_end(simd, text, at).map(|end| (Cell::Raw(Span::new(at, end, false)), end))
                 }))
             }
             _ => self.parse(step, slot, cells, |_| None),
@@ -342,6 +347,35 @@ fn plain_string_end<S: Simd>(simd: S, text: &[u8], mut at: usize) -> Option<usiz
             return (step[stop] == b'"').then_some(at + stop + 2);
         }
         at += STEP;
+    }
+}
+
+/// The offset after the value at `at`, if that is a list or an object with an ordinary outline.
+#[inline(always)]
+fn nested_end<S: Simd>(simd: S, text: &[u8], mut at: usize) -> Option<usize> {
+    if !matches!(text[at], b'{' | b'[') {
+        return None;
+    }
+    let (mut depth, mut in_string, mut escaped) = (0, 0, 0_u128);
+    loop {
+        let step = simd::step(text, at)?;
+        let backslashes = find(simd, step, [b'\\'], 0);
+        for bit in Bits(backslashes) {
+            escaped |= (!escaped & 1 << bit) << 1;
+        }
+        let strings = simd::between(find(simd, step, [b'"'], 0) & !(escaped as u64), in_string);
+        let unusual = find(simd, step, [], b' ') | backslashes & !strings;
+        let (opening, closing) = (find(simd, step, [b'{', b'['], 0), find(simd, step, [b'}', b']'], 0));
+        for bit in Bits((opening | closing) & !strings & before(unusual.trailing_zeros() as usize)) {
+            depth = depth + 2 * (opening >> bit & 1) as usize - 1;
+            if depth == 0 || depth > MAX_DEPTH {
+                return (depth == 0).then_some(at + bit + 1);
+            }
+        }
+        if unusual != 0 {
+            return None;
+        }
+        (at, in_string, escaped) = (at + STEP, simd::carry(strings), escaped >> 64);
     }
 }
 

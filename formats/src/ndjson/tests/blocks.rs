@@ -68,3 +68,77 @@ proptest! {
         same_on_all_paths(|| decode(&JSON, options.clone(), &lines.join(&b'\n'), &[]));
     }
 }
+
+/// Any JSON text of about this type: with other orders of keys, missing and repeated ones, spaces and [`ODD`] values.
+fn any_value(of: &DataType) -> BoxedStrategy<Vec<u8>> {
+    let joined = |(items, gap): (Vec<Vec<u8>>, &str), [open, close]: [u8; 2]| {
+        [vec![open], items.join(gap.as_bytes()), vec![close]].concat()
+    };
+    let gap = || prop_oneof![30 => Just(","), 5 => Just(", "), 1 => Just("\t,")];
+    let member = |name: &str, of: &DataType| {
+        let key = format!("\"{name}\":").into_bytes();
+        any_value(of).prop_map(move |value| [key.clone(), value].concat())
+    };
+    let text = |pattern: &'static str| pattern.prop_map(String::into_bytes).boxed();
+    let usual = match of {
+        DataType::List(item) => (prop::collection::vec(any_value(item.data_type()), 0..4), gap())
+            .prop_map(move |items| joined(items, *b"[]"))
+            .boxed(),
+        DataType::Struct(fields) => {
+            let members = Vec::from_iter(
+                fields
+                    .iter()
+                    .map(|field| prop::option::weighted(0.8, member(field.name(), field.data_type()))),
+            );
+            let members = (members, 0..40_usize).prop_map(|(mut members, turn)| {
+                let turn = if turn < members.len() { turn } else { 0 };
+                members.rotate_left(turn);
+                members.into_iter().flatten().collect()
+            });
+            (members, gap()).prop_map(move |members| joined(members, *b"{}")).boxed()
+        }
+        DataType::Map(..) => text(r#"\{("([a-f]|\\u0061)":[0-9](,"[a-fé]" ?: ?(null|1)){0,2})?\}"#),
+        DataType::Utf8View => text(r#""([a\]\{é]|\\["\\n]|\\u00e9|x{20,70}){0,5}""#),
+        DataType::Date32 => text("\"2024-02-[12][0-9]\""),
+        DataType::Boolean => text("true|false"),
+        DataType::Int8 => text("-?[1-9][0-9]?"),
+        _ => text(r"-?[0-9](\.[0-9]{1,2})?"),
+    };
+    prop_oneof![40 => usual, 1 => select(ODD.split(|byte| *byte == b'|').map(<[u8]>::to_vec).collect::<Vec<_>>())].boxed()
+}
+
+fn nested() -> SchemaRef {
+    use DataType::{Boolean, Date32, Decimal128, Float32, Float64, Int8, Int64, Utf8View};
+    let (object, list) = (
+        |fields: &[(&str, DataType)]| DataType::Struct(schema(fields).fields().clone()),
+        |of| DataType::new_list(of, true),
+    );
+    let home = object(&[("day", Date32), ("tags", list(Utf8View)), ("size", Float32)]);
+    schema(&[
+        ("id", Int8),
+        (
+            "items",
+            list(object(&[
+                ("id", Int8),
+                ("amount", Float64),
+                ("name", Utf8View),
+                ("price", Decimal128(5, 2)),
+            ])),
+        ),
+        ("user", object(&[("name", Utf8View), ("ok", Boolean), ("home", home)])),
+        ("counts", conveyor_model::types::map_of(Int64)),
+        ("name", Utf8View),
+    ])
+}
+
+proptest! {
+    #[test]
+    fn nested_values_are_those_of_their_trees(
+        lines in prop::collection::vec(any_value(&DataType::Struct(nested().fields().clone())), 0..30),
+        columns in subsequence(vec!["id", "items", "user", "counts", "name"], 1..=5),
+        batch_rows in 1..40_usize,
+    ) {
+        let options = DecodeOptions { projection: columns.into_iter().map(String::from).collect(), batch_rows, ..all(&nested()) };
+        same_on_all_paths(|| decode(&JSON, options.clone(), &lines.join(&b'\n'), &[]));
+    }
+}

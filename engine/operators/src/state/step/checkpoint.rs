@@ -14,11 +14,11 @@ use super::{StepState, ValueKey};
 use crate::operator::BuildContext;
 use crate::partition::{hash_key, subtask_of};
 use crate::snapshot::facts;
-use crate::state::chunks::{ChunkId, Content, HashRange};
+use crate::state::chunks::{Chunk, ChunkId, Content, HashRange};
 use crate::state::kind::{Codec, StateKind, damaged, read_chunk, write_chunk, write_rows};
 use crate::state::merge::Sorted;
 use crate::state::values::{SLOT_BYTES, slot_of};
-use crate::state::{Changes, Layout};
+use crate::state::{Changes, Layout, packed};
 
 /// Metadata key of the [`Head`].
 const HEAD: &str = "step";
@@ -234,14 +234,15 @@ impl StepState {
             from.removed.insert(key.to_vec());
             return Ok(());
         };
-        let rows = self.kinds[kind].migrate(&read_chunk(value)?)?;
+        let rows = columns.as_ref().unwrap_or(&self.kinds[kind]).read(Bytes::copy_from_slice(value))?;
+        let rows = self.kinds[kind].migrate(&rows)?;
         if from.is_rescaled {
             let rows = self.filter(kind, rows, is_own)?;
             return if rows.num_rows() == 0 { Ok(()) } else { self.append(kind, saved.slot, rows).map(drop) };
         }
         let number = u64::from_be_bytes(*saved.suffix.first_chunk().ok_or_else(malformed)?);
         let id = ChunkId { kind, slot: saved.slot, number };
-        self.chunks.insert(id, HashRange::ALL, rows, self.kinds[kind].overhead);
+        self.chunks.insert(id, Chunk::new(&rows, HashRange::ALL, &self.kinds[kind], self.packs)?);
         self.spill()
     }
 
@@ -325,6 +326,11 @@ impl<'a> ValueKey<'a> {
         let (kind, slot) = (u16::from_be_bytes(*kind).into(), i64::from_be_bytes(*slot) ^ i64::MIN);
         Some((*tag, Self { kind, slot, key, suffix }))
     }
+}
+
+/// Whether a record gains little from compression.
+pub(in crate::state) fn is_packed_chunk(key: &[u8], value: Option<&[u8]>) -> bool {
+    key.first() == Some(&CHUNK) && value.and_then(|value| value.get(SLOT_BYTES)) == Some(&packed::TAG)
 }
 
 /// New and removed chunks as records, serialized one at a time. It starts before the first.

@@ -52,7 +52,9 @@ impl<F: Fold> Panes<F> {
         };
         let bounds = self.windows.bounds(window);
         // A table can stay one if no other window needs it and the rest of its pane fits in.
-        let ranges = if self.windows.overlap() || self.chunk_bytes(bounds) > self.state.work_bytes() {
+        let ranges = if self.windows.overlap()
+            || self.state.row_bytes(&self.chunks(bounds, HashRange::ALL)) > self.state.work_bytes()
+        {
             self.store_tables(bounds.end)?;
             self.state.ranges(&self.kinds, bounds.panes())?
         } else {

@@ -1,0 +1,225 @@
+//! Joins the rows of one range of keys, a bounded part at a time.
+//!
+//! A table or a chunk has either new rows or *written* ones, whose results an earlier run has appended. Pairs of two written
+//! rows are not emitted. An outer join still finds them, to know which rows were written without a match.
+
+use arrow::array::{ArrayRef, BooleanBufferBuilder, UInt32Array};
+use arrow::compute::take_arrays;
+use conveyor_model::Result;
+
+use super::WholeJoin;
+use super::table::{Rows, Table};
+use crate::groups::ABSENT;
+use crate::join::output::{PART_BYTES, PART_ROWS};
+use crate::join::{LEFT, RIGHT};
+use crate::layout::kernel;
+use crate::operator::Emitter;
+use crate::state::{ChunkId, HashRange};
+
+pub(super) struct Pass {
+    range: HashRange,
+    /// The input that tables are built from.
+    side: usize,
+    /// The chunks of the tables that are still to be built.
+    unbuilt: Vec<(Vec<ChunkId>, Matches)>,
+    table: Option<(Table, Matches)>,
+    /// The chunks of the other input, and how many were looked up in the table.
+    chunks: Vec<(ChunkId, Matches)>,
+    probed: usize,
+    probe: Option<Probe>,
+    /// Rows without a match that are still to be emitted, with their input.
+    unmatched: Option<(usize, Rows, std::vec::IntoIter<u32>)>,
+    /// Most rows of a part.
+    limit: usize,
+}
+
+/// What the rows of a table or a chunk have matched, if their input is an outer one.
+struct Matches {
+    are_written: bool,
+    /// Two bits for each row: it has matched a new row, and a written one.
+    bits: BooleanBufferBuilder,
+}
+
+/// A chunk that is being looked up.
+struct Probe {
+    rows: Rows,
+    /// The next match of each row, and the first row that may have one.
+    next: Vec<u32>,
+    row: usize,
+}
+
+impl Matches {
+    fn new(are_written: bool) -> Self {
+        Self { are_written, bits: BooleanBufferBuilder::new(0) }
+    }
+
+    fn add(&mut self, of: &Rows, rows: impl Iterator<Item = u32>, with_written: bool) {
+        self.bits.resize(2 * of.len());
+        rows.for_each(|row| self.bits.set_bit(2 * row as usize + usize::from(with_written), true));
+    }
+
+    /// The new rows without a match. Fails if a row that was written without one has one now.
+    fn unmatched(&mut self, of: &Rows, join: &WholeJoin) -> Result<Vec<u32>> {
+        self.bits.resize(2 * of.len());
+        let bits = self.bits.finish();
+        let mut open = (0..of.len()).filter(|row| !bits.value(2 * row + 1));
+        if !self.are_written {
+            return Ok(open.filter(|row| !bits.value(2 * row)).map(|row| row as u32).collect());
+        }
+        if open.any(|row| bits.value(2 * row)) {
+            join.output.earlier.outdated()?;
+        }
+        Ok(Vec::new())
+    }
+}
+
+impl Pass {
+    pub(super) fn new(join: &WholeJoin, range: HashRange) -> Self {
+        let (state, both) = (&join.state, [LEFT, RIGHT].map(|side| join.chunks(side, range)));
+        let bytes = both.each_ref().map(|chunks| state.row_bytes(chunks.iter().flatten()));
+        let side = if bytes[LEFT] < bytes[RIGHT] { LEFT } else { RIGHT };
+        let by_age = |side: usize| both[side].iter().zip([false, join.output.earlier.are_appended]);
+        let mut unbuilt = Vec::from_iter(by_age(side).flat_map(|(chunks, are_written)| {
+            join.parts(chunks).into_iter().map(move |part| (part, Matches::new(are_written)))
+        }));
+        if unbuilt.is_empty() {
+            unbuilt.push((Vec::new(), Matches::new(false)));
+        }
+        let chunks = by_age(1 - side)
+            .flat_map(|(chunks, are_written)| chunks.iter().map(move |id| (*id, Matches::new(are_written))))
+            .collect();
+        let widest = |side: usize| {
+            both[side]
+                .iter()
+                .flatten()
+                .map(|id| state.row_bytes([id]) / state.rows_of(*id))
+                .fold(1, usize::max)
+        };
+        let limit = PART_ROWS.min(PART_BYTES.div_ceil(widest(LEFT) + widest(RIGHT)));
+        Self { range, side, unbuilt, table: None, chunks, probed: 0, probe: None, unmatched: None, limit }
+    }
+
+    /// Does the next piece of work, and returns whether there may be more.
+    pub(super) fn next_part(&mut self, join: &mut WholeJoin, out: &mut Emitter) -> Result<bool> {
+        if let Some((side, rows, mut rest)) = self.unmatched.take().filter(|(.., rest)| rest.len() > 0) {
+            let part = UInt32Array::from_iter_values(rest.by_ref().take(self.limit));
+            out.produced(part.len() as u64);
+            out.emit(join.output.alone(side, take(&rows.keys, &part)?, &take(&rows.columns, &part)?)?);
+            self.unmatched = Some((side, rows, rest));
+        } else if let Some((mut table, mut matches)) = self.table.take() {
+            if self.probed < self.chunks.len() {
+                self.look_up(join, &mut table, &mut matches, out)?;
+                self.table = Some((table, matches));
+            } else {
+                self.unmatched = unmatched(join, self.side, table.rows, &mut matches)?;
+            }
+        } else {
+            let Some((chunks, matches)) = self.unbuilt.pop() else { return Ok(false) };
+            join.state.count_tables(join.state.row_bytes(&chunks))?;
+            let table = Table::new(join, self.side, &chunks, self.range)?;
+            join.state.count_tables(table.bytes())?;
+            (self.table, self.probed) = (Some((table, matches)), 0);
+        }
+        Ok(true)
+    }
+
+    /// Emits the next pairs of the current chunk.
+    fn look_up(
+        &mut self,
+        join: &WholeJoin,
+        table: &mut Table,
+        of_table: &mut Matches,
+        out: &mut Emitter,
+    ) -> Result<()> {
+        let ((id, of_chunk), other) = (&mut self.chunks[self.probed], 1 - self.side);
+        let are_written = of_chunk.are_written && of_table.are_written;
+        let mut probe = match self.probe.take() {
+            Some(probe) => probe,
+            None if are_written && !join.output.keeps_left => {
+                self.probed += 1;
+                return Ok(());
+            }
+            None => {
+                let rows = join.read(*id, self.range)?;
+                Probe { next: table.find(&rows.keys, false)?, rows, row: 0 }
+            }
+        };
+        let (rows, found) = probe.pairs(table, self.limit);
+        if !rows.is_empty() {
+            let mut both = [take(&table.rows.columns, &found)?, take(&probe.rows.columns, &rows)?];
+            both.rotate_left(self.side);
+            let mut unused = Emitter::default();
+            let kept =
+                join.output.pairs(&both[LEFT], &both[RIGHT], if are_written { &mut unused } else { out })?;
+            if join.inputs[self.side].is_outer {
+                of_table.add(
+                    &table.rows,
+                    kept.set_indices().map(|pair| found.value(pair)),
+                    of_chunk.are_written,
+                );
+            }
+            if join.inputs[other].is_outer {
+                of_chunk.add(
+                    &probe.rows,
+                    kept.set_indices().map(|pair| rows.value(pair)),
+                    of_table.are_written,
+                );
+            }
+        }
+        if probe.row < probe.next.len() {
+            self.probe = Some(probe);
+            return Ok(());
+        }
+        self.probed += 1;
+        if self.unbuilt.is_empty() {
+            self.unmatched = unmatched(join, other, probe.rows, of_chunk)?;
+        }
+        Ok(())
+    }
+}
+
+impl Probe {
+    /// Up to `limit` further pairs: the rows of the chunk, and those of the table.
+    fn pairs(&mut self, table: &Table, limit: usize) -> (UInt32Array, UInt32Array) {
+        // As with a foreign key: each row has one match.
+        if self.row == 0 && self.next.len() <= limit && table.is_unique() && !self.next.contains(&ABSENT) {
+            return (Vec::from_iter(0..self.next.len() as u32).into(), std::mem::take(&mut self.next).into());
+        }
+        let (mut rows, mut found, mut count, mut row) = (vec![0; limit], vec![0; limit], 0, self.row);
+        while count < limit
+            && let Some(next) = self.next.get_mut(row)
+        {
+            (rows[count], found[count]) = (row as u32, *next);
+            count += usize::from(*next != ABSENT);
+            match table.next(*next) {
+                ABSENT => row += 1,
+                later => *next = later,
+            }
+        }
+        self.row = row;
+        (UInt32Array::from(rows).slice(0, count), UInt32Array::from(found).slice(0, count))
+    }
+}
+
+fn unmatched(
+    join: &WholeJoin,
+    side: usize,
+    rows: Rows,
+    matches: &mut Matches,
+) -> Result<Option<(usize, Rows, std::vec::IntoIter<u32>)>> {
+    let which = join.inputs[side].is_outer.then(|| matches.unmatched(&rows, join)).transpose()?;
+    Ok(which.map(|which| (side, rows, which.into_iter())))
+}
+
+/// Copies nothing if `rows` are all rows in order.
+fn take(columns: &[ArrayRef], rows: &UInt32Array) -> Result<Vec<ArrayRef>> {
+    let is_all = |column: &ArrayRef| {
+        column.len() == rows.len()
+            && rows.values().iter().zip(0..).fold(true, |all, (row, at)| all & (*row == at))
+    };
+    if columns.first().is_some_and(is_all) {
+        Ok(columns.to_vec())
+    } else {
+        take_arrays(columns, rows, None).map_err(kernel)
+    }
+}

@@ -1,0 +1,37 @@
+//! Loops with the widest vector instructions that the processor has.
+
+use fearless_simd::{Level, dispatch};
+
+/// Runs `work`. Only what is inlined into it is compiled for those instructions.
+#[inline(always)]
+pub fn vectorized<R>(work: impl FnOnce() -> R) -> R {
+    dispatch!(Level::new(), _ => work())
+}
+
+/// The least `n` so that all values are in `-2^n..2^n`, or `None` if one needs more than an `i64`.
+pub fn magnitude_bits(values: &[i128]) -> Option<u32> {
+    vectorized(
+        #[inline(always)]
+        || {
+            let (mut lows, mut highs) = (0, 0);
+            for value in values {
+                // The upper half of a small value is its sign: 0 or -1.
+                let (low, high) = (*value as u64, (value >> 64) as u64);
+                lows |= low ^ high;
+                highs |= high.wrapping_add(1);
+            }
+            Some(u64::BITS - lows.leading_zeros()).filter(|bits| highs <= 1 && *bits < u64::BITS)
+        },
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn magnitudes_are_exact_around_each_power_of_two() {
+        for value in (0..127).flat_map(|n| [(1 << n) - 1, 1 << n, -1 << n, (-1 << n) - 1]) {
+            let expected = (0..64).find(|n| (-1_i128 << n..1 << n).contains(&value));
+            assert_eq!(super::magnitude_bits(&[0, value, -1].repeat(20)), expected, "{value}");
+        }
+    }
+}

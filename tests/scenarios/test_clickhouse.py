@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import shutil
 from decimal import Decimal
 
 import pytest
@@ -73,6 +74,31 @@ def test_a_forgotten_token_stops_the_sink(decision, ch, job):
     job.fails("clickhouse-in-doubt")
     job.define(sink=ch.at(inDoubt=decision), parallelism=1).run()
     assert ch.numbers() == list(range(-12, 5))
+
+
+@pytest.mark.parametrize("unsynced, reboots, decision", [("deduplication_logs", True, "skip"), ("all_1_1_0", True, "resend"), ("all_1_1_0", False, "resend")])
+def test_a_crash_that_separates_a_token_from_its_rows_stops_the_sink(unsynced, reboots, decision, ch, job):
+    def booted(at):
+        # This server lacks the table of metrics.
+        ch(f"CREATE VIEW system.asynchronous_metrics AS SELECT 'OSUptime' AS metric, toFloat64(now()) - {at} AS value")
+
+    def crash(send):
+        send()
+        ch.server.kill()
+        shutil.rmtree(folder + unsynced)
+        ch.server.start()
+        booted(100 * reboots)
+
+    ch(f"CREATE TABLE t (n Int64) ENGINE = MergeTree ORDER BY n {WINDOW} = 100")
+    [[[folder]]] = ch("SELECT data_paths FROM system.tables WHERE database = currentDatabase() AND name = 't'")
+    booted(0)
+    intercept(ch, "deduplication_token", crash)
+    job.add(numbered(0, 5))
+    job.define(sink=ch.at(), parallelism=1).fails("clickhouse-in-doubt")
+    job.fails("clickhouse-in-doubt")
+    job.define(sink=ch.at(inDoubt=decision), parallelism=1).run()
+    ch("DROP VIEW system.asynchronous_metrics")
+    assert ch.numbers() == list(range(5))
 
 
 @pytest.mark.parametrize(
@@ -219,14 +245,17 @@ def test_late_rows_and_changed_results_stop_the_source(ch, job, other):
     assert job.numbers() == list(range(5001))
 
 
-def test_a_table_that_is_filled_again_stops_the_source(ch, job):
-    ch("CREATE TABLE t ENGINE = MergeTree ORDER BY n AS SELECT toInt64(number) AS n FROM numbers(6)")
+@pytest.mark.parametrize("kept, added", [("n > 0", "(3), (60)"), ("n > 20", "(3), (60)"), ("0", "(1), (2)"), ("0", "(1), (50), (60)")])
+def test_deletes_hide_no_late_row(kept, added, ch, job):
+    ch("CREATE TABLE t ENGINE = MergeTree ORDER BY n AS SELECT toInt64(10 * number) AS n FROM numbers(6)")
     job.define(ch.at(incremental="n", lag="1ms")).run()
-    ch("DELETE FROM t WHERE n = 0")
     job.run()
-    ch("TRUNCATE TABLE t")
-    ch("INSERT INTO t VALUES (1), (2)")
-    job.fails("2 possibly unread rows")
+    ch(f"DELETE FROM t WHERE NOT ({kept})")
+    ch(f"INSERT INTO t VALUES {added}")
+    job.fails("removed or replaced")
+    job.define(ch.at(incremental="n", lag="1ms", skipLateRows=True)).run()
+    job.define(ch.at(incremental="n", lag="1ms")).run()
+    assert job.numbers() == list(range(0, 70 if "60" in added else 60, 10))
 
 
 def test_a_widened_column_is_not_cut(ch, job):

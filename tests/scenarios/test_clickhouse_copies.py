@@ -5,7 +5,7 @@ import time
 
 import psycopg
 import pytest
-from rigs import KILLS, SEED
+from rigs import KILLS, PASSWORD, SEED
 
 TYPES = r"""
 CREATE TABLE t (id uuid PRIMARY KEY, b bool, f float4, d float8, m numeric(10, 2), x numeric, s text, c char(3), y bytea, j jsonb,
@@ -46,6 +46,33 @@ def test_a_late_commit_wins_and_a_deleted_row_stays_deleted(pg, ch, job):
     job.fails("rows from before", "run", "--reset")
     ch("TRUNCATE TABLE t")
     job.run()
+
+
+@pytest.mark.parametrize("target", ["clickhouse", "postgres"])
+def test_a_copy_follows_a_renamed_table(target, pg, ch, job):
+    pg.execute("CREATE TABLE a (n int PRIMARY KEY); INSERT INTO a VALUES (1), (2), (3)")
+    sink, numbers = ch.at(mode="changes", key=["n"]), lambda: ch.numbers("t FINAL")
+    if target == "postgres":
+        sink = {"postgres": {"url": pg.url, "password": PASSWORD, "table": "t", "mode": "changes", "key": ["n"]}}
+        numbers = lambda: [n for (n,) in pg.execute("SELECT n FROM t ORDER BY n")]
+        pg.execute("CREATE TABLE t (n int PRIMARY KEY)")
+    job.define(pg.changes("public.a"), sink).run()
+    pg.execute("DELETE FROM a WHERE n = 1; ALTER TABLE a RENAME TO b; UPDATE b SET n = 4 WHERE n = 2")
+    job.define(pg.changes("public.b"), sink).run()
+    assert numbers() == [3, 4]
+    pg.execute("TRUNCATE b; INSERT INTO b VALUES (5)")
+    job.run()
+    assert numbers() == [5]
+    pg.execute("TRUNCATE b; ALTER TABLE b RENAME TO c")
+    job.define(pg.changes("public.c"), sink).fails("under its former name")
+
+
+def test_a_renamed_table_among_several_stops_the_copy(pg, ch, job):
+    pg.execute("CREATE TABLE a (n int PRIMARY KEY); CREATE TABLE x (n int PRIMARY KEY); INSERT INTO a VALUES (1)")
+    sink = ch.at(mode="changes", key=["_table", "n"])
+    job.define(pg.changes("public.a", "public.x"), sink).run()
+    pg.execute("ALTER TABLE a RENAME TO b")
+    job.define(pg.changes("public.b", "public.x"), sink).fails("was renamed")
 
 
 STATEMENTS = [

@@ -8,7 +8,7 @@ pub(crate) const CLICKHOUSE_CHANGE: &str = "clickhouse-change";
 pub(crate) const CLICKHOUSE_DATA: &str = "clickhouse-data";
 /// An interrupted insert may be too old to be recognized. Look for its rows, and set `inDoubt`. (input)
 pub(crate) const CLICKHOUSE_IN_DOUBT: &str = "clickhouse-in-doubt";
-/// Rows have appeared behind the position of an incremental query. Raise `lag`. (input)
+/// Rows have appeared or disappeared behind the position of an incremental query. (input)
 pub(crate) const CLICKHOUSE_LATE_ROWS: &str = "clickhouse-late-rows";
 /// The server has lost checkpoints that were written to it. (input)
 pub(crate) const CLICKHOUSE_LEDGER_BEHIND: &str = "clickhouse-ledger-behind";

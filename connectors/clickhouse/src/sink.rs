@@ -44,9 +44,8 @@ async fn check(config: &Config, schema: &SchemaRef, delivery: Delivery) -> Resul
         None if config.create => Ok("the table will be created"),
         None => Err(ddl::missing(&name)),
         Some(table) if config.mode == WriteMode::Append && delivery == Delivery::ExactlyOnce => {
-            Window::all(&client, &name, &table)
-                .await
-                .map(|_| "the table fits, and recognizes repeated inserts")
+            Window::all(&client, &name, &table).await?[0].mark(&client).await?;
+            Ok("the table fits, and recognizes repeated inserts")
         }
         Some(_) => Ok("the table fits"),
     }

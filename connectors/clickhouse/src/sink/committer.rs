@@ -22,7 +22,7 @@ use super::config::{Config, InDoubt, WriteMode};
 use super::ddl;
 use super::layout::Layout;
 use super::ledger::{Current, Ledger, State};
-use super::window::{Mark, Window};
+use super::window::Window;
 use crate::client::{Client, broken, with_rows};
 use crate::codes;
 use crate::sql::{TableName, list, literal, quoted};
@@ -103,14 +103,23 @@ impl Publisher {
 
     async fn apply(&mut self, object: String, rows: &RecordBatch) -> Result<()> {
         let earlier = self.state.current.take().filter(|current| current.object == object);
-        let (layout, mut marks) =
-            (Layout::of_staged(rows)?, earlier.as_ref().and_then(|current| current.marks.clone()));
-        self.state.current = Some(Current { object: object.clone(), marks: marks.clone() });
+        let mut current =
+            earlier.unwrap_or_else(|| Current { object: object.clone(), marks: None, resends: 0 });
+        self.state.current = Some(current.clone());
+        let layout = Layout::of_staged(rows)?;
         let (table, name) = (self.table(&layout).await?, &layout.table);
-        if layout.key.is_empty() && rows.num_rows() > 0 && self.context.delivery == Delivery::ExactlyOnce {
-            let Some(all) = self.marks(name, &table, marks, rows).await? else { return Ok(()) };
-            marks = Some(all);
+        let needs_token =
+            layout.key.is_empty() && rows.num_rows() > 0 && self.context.delivery == Delivery::ExactlyOnce;
+        let windows = if needs_token { Window::all(&self.client, name, &table).await? } else { Vec::new() };
+        let (earlier, mut marks) = (current.marks.clone(), Vec::new());
+        for window in &windows {
+            match &earlier {
+                Some(earlier) if window.reaches(&self.client, earlier).await? => {}
+                Some(_) => return self.resolve_doubt(current, rows, "the table may have forgotten its token since, through other inserts or a restart of its machine").await,
+                None => marks.push(window.mark(&self.client).await?.0),
+            }
         }
+        current.marks = earlier.clone().or(needs_token.then_some(marks));
         let has_versions = self.config.mode != WriteMode::Append;
         if has_versions && !self.versioned.contains(name) {
             self.ledger.version = self
@@ -123,7 +132,7 @@ impl Publisher {
         self.ledger.version = first
             .checked_add(rows.num_rows() as u64)
             .ok_or_else(|| unfit(name, "its `_version` has the greatest value"))?;
-        self.state.current = Some(Current { object: object.clone(), marks });
+        self.state.current = Some(current.clone());
         self.ledger.write(&self.state).await?;
         if layout.truncates {
             return self.truncate(&layout, &table, first).await;
@@ -131,10 +140,15 @@ impl Publisher {
         let versions = has_versions
             .then(|| Arc::new(UInt64Array::from_iter_values(first..self.ledger.version)) as ArrayRef);
         // A row with a key can be written again, and must then get its new version.
-        let token = if layout.key.is_empty() { object.clone() } else { format!("{object}-{first}") };
-        let rows = self.refitted(&layout, &table, rows)?;
-        self.insert(name, &rows, versions, [("query_id", &object), ("insert_deduplication_token", &token)])
-            .await
+        let token = format!("{object}-{}", if layout.key.is_empty() { current.resends } else { first });
+        let ids = [("query_id", object.as_str()), ("insert_deduplication_token", &token)];
+        self.insert(name, &self.refitted(&layout, &table, rows)?, versions, ids).await?;
+        if let Some((window, mark)) = windows.iter().zip(earlier.iter().flatten()).next()
+            && window.may_have_lost_part(&self.client, mark).await?
+        {
+            return self.resolve_doubt(current, rows, "its repeat has added nothing to the table").await;
+        }
+        Ok(())
     }
 
     /// Removes the rows before a version.
@@ -225,32 +239,23 @@ impl Publisher {
         table.ok_or_else(|| ddl::missing(name))
     }
 
-    /// The marks from before the first attempt; `None` if the rows are not to be sent.
-    async fn marks(
-        &self,
-        name: &TableName,
-        table: &Table,
-        earlier: Option<Vec<Mark>>,
-        rows: &RecordBatch,
-    ) -> Result<Option<Vec<Mark>>> {
-        let (mut marks, mut is_safe) = (Vec::new(), true);
-        for window in Window::all(&self.client, name, table).await? {
-            marks.push(window.mark(&self.client).await?.0);
-            if let Some(earlier) = &earlier {
-                is_safe &= window.reaches(&self.client, earlier).await?;
-            }
-        }
+    /// Follows `inDoubt`.
+    async fn resolve_doubt(&mut self, current: Current, rows: &RecordBatch, why: &str) -> Result<()> {
         let show = |row| {
             list(rows.columns().iter().map(|column| array_value_to_string(column, row).unwrap_or_default()))
         };
         match self.config.in_doubt {
-            _ if is_safe => Ok(earlier.or(Some(marks))),
-            InDoubt::Resend => Ok(Some(marks)),
-            InDoubt::Skip => Ok(None),
+            InDoubt::Resend => {
+                self.state.current =
+                    Some(Current { marks: None, resends: current.resends + 1, ..current.clone() });
+                Box::pin(self.apply(current.object, rows)).await
+            }
+            InDoubt::Skip => Ok(()),
             InDoubt::Fail => {
                 let message = format!(
-                    "an insert of {} rows into {name} was interrupted, and the table may have forgotten its token since",
-                    rows.num_rows()
+                    "an insert of {} rows into {} was interrupted, and {why}",
+                    rows.num_rows(),
+                    Layout::of_staged(rows)?.table
                 );
                 Err(Error::bad_input(codes::CLICKHOUSE_IN_DOUBT, message).help(format!(
                     "look for its rows, from ({:.100}) to ({:.100}). Start once with `inDoubt: skip` if they are there, and with `inDoubt: resend` if not",

@@ -32,6 +32,8 @@ pub(super) struct Current {
     pub(super) object: String,
     /// Set before its rows are first sent, if they must not arrive twice.
     pub(super) marks: Option<Vec<Mark>>,
+    /// Part of the token, since the table may remember an earlier one without having its rows.
+    pub(super) resends: u64,
 }
 
 pub(super) struct Ledger {

@@ -4,10 +4,13 @@ use conveyor_model::Result;
 use serde::{Deserialize, Serialize};
 
 use crate::client::Client;
+use crate::codes;
 use crate::sql::{TableName, split};
 use crate::table::{Table, unfit};
 
 const PLAIN: &str = "non_replicated_deduplication_window";
+/// The server samples its machine's uptime once a second.
+const BOOT_TIME_JITTER: u64 = 3;
 
 /// The state of a table before an insert.
 #[derive(Clone, Serialize, Deserialize)]
@@ -17,6 +20,14 @@ pub(super) struct Mark {
     blocks: u64,
     /// The server's time, in seconds.
     time: u64,
+    /// See [`Window::boot_time`].
+    boot: Option<i64>,
+}
+
+impl Mark {
+    async fn precedes_restart(&self, client: &Client) -> Result<bool> {
+        Ok(self.time <= client.value("SELECT toUInt32(now() - uptime())").await?)
+    }
 }
 
 /// Of a table, or of the target of a materialized view that it feeds.
@@ -91,16 +102,36 @@ impl Window {
             self.table.condition("table")
         );
         let (blocks, time, newest) = client.row(&query).await?;
-        Ok((Mark { uuid: self.uuid.clone(), blocks, time }, newest))
+        Ok((Mark { uuid: self.uuid.clone(), blocks, time, boot: self.boot_time(client).await? }, newest))
+    }
+
+    /// When the server's machine started. A plain table does not sync its tokens, so they last only as long as the page cache.
+    async fn boot_time(&self, client: &Client) -> Result<Option<i64>> {
+        if self.seconds.is_some() {
+            return Ok(None);
+        }
+        let query = "SELECT maxOrNull(toInt64(now()) - toInt64(value)) FROM system.asynchronous_metrics WHERE metric = 'OSUptime'";
+        match client.value(query).await {
+            // `clickhouse-local` has no such metrics.
+            Err(error) if error.code() == codes::CLICKHOUSE_NO_TABLE => Ok(None),
+            other => other,
+        }
+    }
+
+    /// Whether a plain table has got no part since a mark, and the server has restarted. It logs a token before it adds the part.
+    pub(super) async fn may_have_lost_part(&self, client: &Client, then: &Mark) -> Result<bool> {
+        Ok(self.seconds.is_none()
+            && then.precedes_restart(client).await?
+            && self.mark(client).await?.0.blocks == then.blocks)
     }
 
     /// Whether it has all tokens since one of these marks, with half of the window to spare.
     pub(super) async fn reaches(&self, client: &Client, marks: &[Mark]) -> Result<bool> {
         let (now, newest) = self.mark(client).await?;
-        Ok(marks.iter().any(|then| {
-            let is_recent =
-                self.seconds.is_none_or(|seconds| newest.saturating_sub(then.time) <= seconds / 2);
-            then.uuid == now.uuid && is_recent && now.blocks.saturating_sub(then.blocks) <= self.blocks / 2
-        }))
+        let Some(then) = marks.iter().find(|then| then.uuid == now.uuid) else { return Ok(false) };
+        let is_recent = self.seconds.is_none_or(|seconds| newest.saturating_sub(then.time) <= seconds / 2);
+        let has_rebooted = then.boot.unwrap_or(0).abs_diff(now.boot.unwrap_or(0)) > BOOT_TIME_JITTER
+            && then.precedes_restart(client).await?;
+        Ok(is_recent && !has_rebooted && now.blocks.saturating_sub(then.blocks) <= self.blocks / 2)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use arrow::array::{AsArray, RecordBatch};
+use arrow::array::{ArrayRef, AsArray, RecordBatch};
 use arrow::datatypes::UInt64Type;
 use conveyor_connector_sdk::retry::Retry;
 use conveyor_connector_sdk::settings::Settings;
@@ -35,7 +35,7 @@ pub(crate) struct Config {
     /// With `incremental`: the pause between two polls of a stream.
     #[setting(default = "10s", operational)]
     pub(super) poll_interval: Duration,
-    /// With `incremental`: continues without rows that have appeared behind the last value, instead of stopping.
+    /// With `incremental`: continues when rows appear or disappear behind the last value. Those that appear are not read.
     #[setting(default = false, operational)]
     pub(super) skip_late_rows: bool,
 }
@@ -46,12 +46,11 @@ pub(crate) struct Config {
 pub(super) struct Place {
     /// Rows of all results.
     pub(super) offset: u64,
-    /// The bounds of `incremental` in the current result, as text in hex, and the number of rows before it.
+    /// The bounds of `incremental` in the current result, as text in hex.
     after: Option<String>,
     up_to: Option<String>,
-    before: u64,
-    /// A hash of the query that has counted those. Another query has other rows.
-    query: u64,
+    /// The number of rows before that result, and the sum of the hashes of their `incremental` values.
+    before: (u64, u64),
     /// How many of its rows are expected, how many were read, and the sum of their hashes.
     expected: Option<u64>,
     read: u64,
@@ -109,7 +108,7 @@ impl Poller {
             Some(_) => format!("ORDER BY {order}, conveyor_hash"),
             None => String::new(),
         };
-        self.read(&clauses).await.map(|()| self.place.done = true)
+        self.read("toUInt64(0)", &clauses).await.map(|_| self.place.done = true)
     }
 
     async fn poll(&mut self) -> Result<()> {
@@ -125,31 +124,17 @@ impl Poller {
             })
         };
         let old = up_to(&self.place.after);
+        let value_hash = format!("cityHash64(toString(tuple(CAST({cursor}, {kind}))))");
         if self.place.up_to.is_none() {
-            let at_least = |text: &str| format!("{cursor} >= CAST(unhex({}), {kind})", literal(text));
-            let reached = self.place.after.as_deref().map_or("1".to_owned(), at_least);
             let query = format!(
-                "SELECT countIf({old}), countIf({reached}), count(), hex(toString(CAST(maxIf({cursor}, NOT {old}), {kind}))) FROM {}",
+                "SELECT countIf({old}), sumIf({value_hash}, {old}), count(), hex(toString(CAST(maxIf({cursor}, NOT {old}), {kind}))) FROM {}",
                 self.relation.from
             );
-            let (before, reached, all, greatest): (u64, u64, u64, Option<String>) =
+            let (before, values, all, greatest): (u64, u64, u64, Option<String>) =
                 self.relation.client.row(&query).await?;
             self.relation.check_types().await?;
-            let query =
-                conveyor_model::hash::fnv1a(self.config.selected.query.as_deref().unwrap_or_default());
-            if std::mem::replace(&mut self.place.query, query) != query {
-                self.place.before = before;
-            }
-            // Fewer rows, all before the position: the table may have been emptied and filled again.
-            if reached == 0 && before < self.place.before {
-                self.check_late(&name, before, "possibly unread")?;
-            }
-            self.check_late(
-                &name,
-                before.saturating_sub(self.place.before) + if greatest.is_none() { all - before } else { 0 },
-                "unread",
-            )?;
-            (self.place.before, self.place.expected) = (before, Some(all - before));
+            self.check_late(&name, if greatest.is_none() { all } else { before }, values)?;
+            (self.place.before, self.place.expected) = ((before, values), Some(all - before));
             if all == before || greatest.is_none() {
                 return Ok(());
             }
@@ -157,55 +142,62 @@ impl Poller {
             sleep(self.config.lag).await;
             self.place.up_to = greatest;
         }
-        self.read(&format!(
-            "WHERE NOT {old} AND {} ORDER BY {cursor}, conveyor_hash",
-            up_to(&self.place.up_to)
-        ))
-        .await?;
-        let Place { offset, up_to, before, query, read, .. } = std::mem::take(&mut self.place);
-        self.place = Place {
-            offset,
-            after: up_to,
-            before: before + read,
-            query,
-            expected: Some(0),
-            ..Place::default()
+        let clauses =
+            format!("WHERE NOT {old} AND {} ORDER BY {cursor}, conveyor_hash", up_to(&self.place.up_to));
+        let values = self.read(&value_hash, &clauses).await?;
+        let Place { offset, up_to, before, read, .. } = std::mem::take(&mut self.place);
+        let before = (before.0 + read, before.1.wrapping_add(values));
+        self.place = Place { offset, after: up_to, before, expected: Some(0), ..Place::default() };
+        Ok(())
+    }
+
+    /// Fails unless the rows behind the position have exactly the values that were read.
+    fn check_late(&self, name: &str, rows: u64, values: u64) -> Result<()> {
+        let read = self.place.before.0;
+        let (message, help) = if rows > read {
+            (
+                format!(
+                    "{} unread rows have a `{name}` that is null, or not greater than the last one read",
+                    rows - read
+                ),
+                "raise `lag` or use a column with the time of the insert, and read all rows again with `--reset`; or set `skipLateRows: true`",
+            )
+        } else if (rows, values) != self.place.before && !self.config.skip_late_rows {
+            (
+                format!(
+                    "rows up to the last `{name}` were removed or replaced ({read} were read, {rows} are there now), so unread ones may be among them"
+                ),
+                "if a TTL, deletes, updates or an edit of `query` explain it, set `skipLateRows: true`; otherwise read all rows again with `--reset`",
+            )
+        } else {
+            return Ok(());
         };
-        Ok(())
-    }
-
-    fn check_late(&self, name: &str, rows: u64, which: &str) -> Result<()> {
-        let message = format!(
-            "{rows} {which} rows have a `{name}` that is null, or not greater than the last one read"
-        );
-        match rows {
-            0 => {}
-            _ if self.config.skip_late_rows => tracing::warn!("{message}"),
-            _ => return Err(Error::bad_input(codes::CLICKHOUSE_LATE_ROWS, message).help(
-                "raise `lag` or use a column with the time of the insert, and read all rows again with `--reset`; or set `skipLateRows: true`")),
+        if !self.config.skip_late_rows {
+            return Err(Error::bad_input(codes::CLICKHOUSE_LATE_ROWS, message).help(help));
         }
+        tracing::warn!("{message}");
         Ok(())
     }
 
-    /// Reads a result, after checking that it begins with the rows that were sent, in any order.
-    async fn read(&mut self, clauses: &str) -> Result<()> {
+    /// Reads a result, after checking that it begins with the rows that were sent, in any order. Returns its sum of `summand`.
+    async fn read(&mut self, summand: &str, clauses: &str) -> Result<u64> {
         let hash = format!(
-            "SELECT cityHash64(toString(tuple({}))) AS conveyor_hash,",
+            "SELECT {summand} AS conveyor_summand, cityHash64(toString(tuple({}))) AS conveyor_hash,",
             list(self.names.iter().map(column))
         );
         let query =
             format!("{} {clauses}", self.relation.select(self.names.iter())?.replacen("SELECT", &hash, 1));
         let (mut batches, mut read, mut sum) = (Batches::of(&self.relation.client, query).await?, 0, 0_u64);
         self.relation.check_types().await?;
+        let mut total = 0;
         while let Some(mut rows) = batches.next().await? {
+            total = add(total, &rows.remove_column(0));
             let (hashes, mut at) = (rows.remove_column(0), 0);
             while at < rows.num_rows() {
                 let known = (self.place.read - read) as usize;
                 let count = if known > 0 { known } else { self.batch_rows.load(Relaxed).max(1) }
                     .min(rows.num_rows() - at);
-                sum = hashes.as_primitive::<UInt64Type>().values()[at..at + count]
-                    .iter()
-                    .fold(sum, |sum, hash| sum.wrapping_add(*hash));
+                sum = add(sum, &hashes.slice(at, count));
                 read += count as u64;
                 if known == 0 {
                     (self.place.offset, self.place.read, self.place.sum) =
@@ -218,7 +210,7 @@ impl Poller {
                 at += count;
             }
         }
-        if read < self.place.read { Err(self.changed()) } else { Ok(()) }
+        if read < self.place.read { Err(self.changed()) } else { Ok(total) }
     }
 
     fn changed(&self) -> Error {
@@ -228,4 +220,8 @@ impl Poller {
         )
         .help("give the query an `ORDER BY` of unique columns, and read all rows again with `--reset`")
     }
+}
+
+fn add(sum: u64, hashes: &ArrayRef) -> u64 {
+    hashes.as_primitive::<UInt64Type>().values().iter().fold(sum, |sum, hash| sum.wrapping_add(*hash))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use conveyor_model::changes::TABLE;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::{Error, Kind, Result};
@@ -101,6 +102,7 @@ impl<'a> Session<'a> {
             tables,
             confirmed,
         };
+        session.follow_renames(at, feed)?;
         session.forget_others(at)?;
         at.timeline = Some(history.timeline);
         let observation = Observation::take(&session, at).await?;
@@ -119,6 +121,32 @@ impl<'a> Session<'a> {
         let end = history.flushed.max(observation.lsn);
         at.until = is_job.then(|| end_of_job(feed, at).map_or(end, |until| until.min(end)));
         Ok((session, observation))
+    }
+
+    /// Keeps the position of a table with merged columns that is listed under its new name. A new snapshot would skip its deletes.
+    fn follow_renames(&self, at: &mut Progress, feed: &Feed) -> Result<()> {
+        let delivers_name = feed.context.projection.iter().any(|column| column == TABLE);
+        for table in self.tables.iter().filter(|_| self.many.is_none() && self.is_applied) {
+            let name = table.name.to_string();
+            if at.tables.contains_key(&name) {
+                continue;
+            }
+            let Some((old, mut followed)) = at.tables.extract_if(.., |_, of| of.oid == table.oid).next()
+            else {
+                continue;
+            };
+            // Among several tables, the name is what tells their rows apart.
+            if delivers_name && self.tables.len() > 1 {
+                return Err(self.lost(
+                    table,
+                    &format!("was renamed, and its targets have its rows with `{TABLE}` = `{old}`"),
+                ));
+            }
+            followed.renamed = delivers_name && followed.copied != Copied::Nothing;
+            followed.outdated |= followed.renamed && self.refreshes();
+            at.tables.insert(name, followed);
+        }
+        Ok(())
     }
 
     /// Removes the tables that are no longer read from a position.
@@ -251,7 +279,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn lost(&self, table: &Table, how: &str) -> Error {
+    pub(super) fn lost(&self, table: &Table, how: &str) -> Error {
         Error::bad_input(codes::POSTGRES_TABLE_REPLACED, format!("the table `{}` {how}", table.name))
             .in_split(&self.connection.server.place)
             .help(COPY_AGAIN)

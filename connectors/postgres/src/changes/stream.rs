@@ -289,6 +289,12 @@ impl<'a> Stream<'a> {
                     // A later truncation of one partition then goes unnoticed, so a separate table is copied again instead.
                     if self.session.many.is_none() {
                         let followed = self.at.of(relation.table);
+                        if followed.renamed {
+                            return Err(self.session.lost(
+                                relation.table,
+                                "was truncated while its targets have rows under its former name",
+                            ));
+                        }
                         followed.children.iter_mut().flatten().for_each(|(_, child)| child.file = None);
                         followed.fingerprint.iter_mut().for_each(|fingerprint| fingerprint.file = None);
                     }

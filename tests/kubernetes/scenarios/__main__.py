@@ -85,8 +85,9 @@ def main(names: list[str]) -> int:
         except Exception:
             print(f"FAILED {name}\n{traceback.format_exc()}")
             print(kubectl("get pods --all-namespaces --output wide"), *EXITS.read_text().splitlines()[-10:], sep="\n")
-            said = sorted(line for log in LOGS.glob(f"{OPERATOR_NAMESPACE}_*") for line in log.read_text().splitlines())
-            print(*said[-20:], sep="\n")
+            for logs in f"{OPERATOR_NAMESPACE}_*", "*_router.log", "*_sidecar.log":
+                said = sorted(line for log in LOGS.glob(logs) for line in log.read_text().splitlines() if line[:1].isdigit())
+                print(*said[-12:], sep="\n")
             print("namespaces of this run:", *Namespace.created)
             return 1
         print(f"ok {name} ({time.monotonic() - began:.0f} s)")

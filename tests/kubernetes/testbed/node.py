@@ -2,6 +2,7 @@
 
 import os
 import threading
+from pathlib import Path
 import time
 
 from . import control_plane, dns, kubelet, network, provisioner, values
@@ -16,10 +17,21 @@ def abort(failure: threading.ExceptHookArgs) -> None:
     os._exit(1)
 
 
+def raise_priority() -> None:
+    """Linux may share the CPU by sessions, and each PostgreSQL backend of other tests is one. All pods together would then get as
+    little as one of those, and routers would miss their election timeouts for minutes."""
+    try:
+        os.nice(-5)
+        Path("/proc/self/autogroup").write_text("-10")
+    except OSError as error:
+        print(f"the priority was not raised in full: {error}")
+
+
 def main() -> None:
     if os.getpid() != 1:
         raise Failure("this changes mounts and the network, so it runs only through `tests/kubernetes/bed`")
     threading.excepthook = abort
+    raise_priority()
     os.umask(0o022)
     call("mount", "--no-mtab", "-t", "tmpfs", "run", "/run")
     EXITS.touch()

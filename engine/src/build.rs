@@ -468,8 +468,9 @@ impl Builder<'_> {
             };
             match opened {
                 Ok(mut opened) => {
-                    if topology::is_applied(self.plan(), node.id, &self.components.registry) {
-                        opened.set_applied();
+                    if let Some(keys) = topology::applied_by(self.plan(), node.id, &self.components.registry)
+                    {
+                        opened.set_applied(keys);
                     }
                     opened.set_waiting(waits.place());
                     if let Some(event_time) = &source.event_time {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use conveyor_model::connector::Registry;
-use conveyor_model::plan::{Edge, Node, NodeInput, Partition, Plan, Port};
+use conveyor_model::plan::{Edge, Node, NodeInput, NodeOutput, Partition, Plan, Port};
 use conveyor_model::replica::applies_changes;
 use conveyor_model::step::Op;
 use conveyor_model::windows::{Aggregate, Grouping, Join, Top};
@@ -48,10 +48,18 @@ pub(crate) fn reaches(plan: &Plan, from: NodeId, wanted: impl Fn(&Node) -> bool)
     false
 }
 
-/// Whether a node leads to a sink that applies changes to a table, and to no step that would count them.
-pub(crate) fn is_applied(plan: &Plan, from: NodeId, registry: &Registry) -> bool {
-    reaches(plan, from, |node| applies_changes(node, registry))
-        && !reaches(plan, from, |node| node.steps.iter().any(|step| step.folds_rows()))
+/// The key columns of the sinks that apply a node's changes to tables. `None` without such a sink, or with a step that would count them.
+pub(crate) fn applied_by(plan: &Plan, from: NodeId, registry: &Registry) -> Option<Vec<String>> {
+    let keys = Vec::from_iter(plan.nodes.iter().filter_map(|node| match &node.output {
+        NodeOutput::Sink(sink)
+            if applies_changes(node, registry) && reaches(plan, from, |other| other.id == node.id) =>
+        {
+            Some(registry.sinks.get(sink.connector.as_str())?.keeps_together(&sink.config))
+        }
+        _ => None,
+    }));
+    let is_counted = || reaches(plan, from, |node| node.steps.iter().any(|step| step.folds_rows()));
+    (!keys.is_empty() && !is_counted()).then(|| keys.concat())
 }
 
 /// The tasks that send to a subtask on an edge.

@@ -134,8 +134,8 @@ pub trait Source: Send {
         None
     }
 
-    /// Says that a sink applies this source's changes to a table. Called before the first read.
-    fn set_applied(&mut self) {}
+    /// Says that sinks apply this source's changes to tables, by these key columns. Called before the first read.
+    fn set_applied(&mut self, _keys: Vec<String>) {}
 
     /// Whether the rows of the last read are part of a snapshot, whose order says nothing about time. None of them is
     /// late. Until the snapshot ends, [`Source::unopened_event_time_us`] should hold back the watermark.

@@ -78,5 +78,5 @@ def pg(server):
         first.execute(f"CREATE DATABASE {name}")
     with psycopg.connect(url + name, autocommit=True) as connection:
         connection.url = url + name
-        connection.changes = lambda *tables: {"postgres": {"url": url + name, "password": PASSWORD, "tables": list(tables), "slot": name}}
+        connection.changes = lambda tables: {"postgres": {"url": url + name, "password": PASSWORD, "tables": [tables], "slot": name}}
         yield connection

@@ -258,6 +258,16 @@ def test_deletes_hide_no_late_row(kept, added, ch, job):
     assert job.numbers() == list(range(0, 70 if "60" in added else 60, 10))
 
 
+def test_a_cursor_with_a_new_order_repeats_no_row(ch, job):
+    ch("CREATE TABLE t ENGINE = MergeTree ORDER BY n AS SELECT toInt64(number) AS n, toInt32(n) AS c FROM numbers(9, 2)")
+    job.define(ch.at(incremental="c", lag="1ms", skipLateRows=True), steps=[{"select": ["n"]}]).run()
+    ch("ALTER TABLE t MODIFY COLUMN c Int64")
+    job.run()
+    ch("ALTER TABLE t MODIFY COLUMN c String")
+    job.fails("other values up to the position")
+    assert job.numbers() == [9, 10]
+
+
 def test_a_widened_column_is_not_cut(ch, job):
     ch("CREATE TABLE t ENGINE = MergeTree ORDER BY c AS SELECT 'b\\xC3' AS c, toInt32(1) AS n, nan AS f")
     job.define(ch.at(incremental="f")).fails("NaN")

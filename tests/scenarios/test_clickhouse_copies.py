@@ -67,12 +67,12 @@ def test_a_copy_follows_a_renamed_table(target, pg, ch, job):
     job.define(pg.changes("public.c"), sink).fails("under its former name")
 
 
-def test_a_renamed_table_among_several_stops_the_copy(pg, ch, job):
-    pg.execute("CREATE TABLE a (n int PRIMARY KEY); CREATE TABLE x (n int PRIMARY KEY); INSERT INTO a VALUES (1)")
+def test_a_renamed_table_stops_a_copy_whose_key_has_its_name(pg, ch, job):
+    pg.execute("CREATE TABLE a (n int PRIMARY KEY); INSERT INTO a VALUES (1)")
     sink = ch.at(mode="changes", key=["_table", "n"])
-    job.define(pg.changes("public.a", "public.x"), sink).run()
+    job.define(pg.changes("public.a"), sink).run()
     pg.execute("ALTER TABLE a RENAME TO b")
-    job.define(pg.changes("public.b", "public.x"), sink).fails("was renamed")
+    job.define(pg.changes("public.b"), sink).fails("was renamed")
 
 
 STATEMENTS = [

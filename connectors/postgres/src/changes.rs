@@ -253,7 +253,7 @@ struct Session<'a> {
     many: Option<Many>,
     /// As [`Feed::has_phases`].
     has_phases: bool,
-    /// As [`Feed::is_applied`].
+    /// A sink applies the changes to a table.
     is_applied: bool,
     /// The end of the WAL just before `tables` were read from the catalog.
     opened: u64,

@@ -49,6 +49,8 @@ pub(super) struct Place {
     /// The bounds of `incremental` in the current result, as text in hex.
     after: Option<String>,
     up_to: Option<String>,
+    /// The type in which they were compared.
+    kind: String,
     /// The number of rows before that result, and the sum of the hashes of their `incremental` values.
     before: (u64, u64),
     /// How many of its rows are expected, how many were read, and the sum of their hashes.
@@ -125,6 +127,7 @@ impl Poller {
         };
         let old = up_to(&self.place.after);
         let value_hash = format!("cityHash64(toString(tuple(CAST({cursor}, {kind}))))");
+        let is_retyped = !self.place.kind.is_empty() && self.place.kind != kind;
         if self.place.up_to.is_none() {
             let query = format!(
                 "SELECT countIf({old}), sumIf({value_hash}, {old}), count(), hex(toString(CAST(maxIf({cursor}, NOT {old}), {kind}))) FROM {}",
@@ -133,6 +136,15 @@ impl Poller {
             let (before, values, all, greatest): (u64, u64, u64, Option<String>) =
                 self.relation.client.row(&query).await?;
             self.relation.check_types().await?;
+            if is_retyped && (before, values) != self.place.before {
+                let message = format!(
+                    "`{name}` was read as {}, and as {kind} it has other values up to the position",
+                    self.place.kind
+                );
+                return Err(Error::bad_input(codes::COLUMN_TYPE, message)
+                    .help("cast it to its former type in `query`, or read all rows again with `--reset`"));
+            }
+            self.place.kind.clone_from(&kind);
             self.check_late(&name, if greatest.is_none() { all } else { before }, values)?;
             (self.place.before, self.place.expected) = ((before, values), Some(all - before));
             if all == before || greatest.is_none() {
@@ -145,9 +157,9 @@ impl Poller {
         let clauses =
             format!("WHERE NOT {old} AND {} ORDER BY {cursor}, conveyor_hash", up_to(&self.place.up_to));
         let values = self.read(&value_hash, &clauses).await?;
-        let Place { offset, up_to, before, read, .. } = std::mem::take(&mut self.place);
+        let Place { offset, up_to, kind, before, read, .. } = std::mem::take(&mut self.place);
         let before = (before.0 + read, before.1.wrapping_add(values));
-        self.place = Place { offset, after: up_to, before, expected: Some(0), ..Place::default() };
+        self.place = Place { offset, after: up_to, kind, before, expected: Some(0), ..Place::default() };
         Ok(())
     }
 
@@ -160,7 +172,7 @@ impl Poller {
                     "{} unread rows have a `{name}` that is null, or not greater than the last one read",
                     rows - read
                 ),
-                "raise `lag` or use a column with the time of the insert, and read all rows again with `--reset`; or set `skipLateRows: true`",
+                "raise `lag` or use a column with the time of the insert that is never null, and read all rows again with `--reset`; or set `skipLateRows: true`",
             )
         } else if (rows, values) != self.place.before && !self.config.skip_late_rows {
             (

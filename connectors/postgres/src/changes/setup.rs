@@ -93,7 +93,7 @@ impl<'a> Session<'a> {
             publications,
             many,
             has_phases: feed.has_phases,
-            is_applied: feed.is_applied,
+            is_applied: feed.applied_by.is_some(),
             slot: at.slot.clone(),
             opened: history.flushed,
             settings,
@@ -135,8 +135,13 @@ impl<'a> Session<'a> {
             else {
                 continue;
             };
-            // Among several tables, the name is what tells their rows apart.
-            if delivers_name && self.tables.len() > 1 {
+            // Any other key may depend on the name.
+            let has_own_key = feed
+                .applied_by
+                .iter()
+                .flatten()
+                .all(|key| table.replicated().any(|column| column.name == *key));
+            if delivers_name && !has_own_key {
                 return Err(self.lost(
                     table,
                     &format!("was renamed, and its targets have its rows with `{TABLE}` = `{old}`"),
@@ -274,7 +279,9 @@ impl<'a> Session<'a> {
             .await?
             .and_then(|number| self.tables.get(number.parse::<usize>().ok()?))
         {
-            Some(table) => Err(self.lost(table, "was replaced, renamed or dropped")),
+            Some(table) => Err(self.lost(table, "was replaced, renamed or dropped").help(format!(
+                "if it was only renamed, write its new name in `tables`. Otherwise {COPY_AGAIN}"
+            ))),
             None => Ok(()),
         }
     }

@@ -89,8 +89,8 @@ pub(crate) struct Feed {
     pub(crate) rows: u64,
     /// The cluster's sinks understand [phases](crate::layout::Phase).
     pub(crate) has_phases: bool,
-    /// A sink applies the changes to a table.
-    pub(crate) is_applied: bool,
+    /// The key columns by which sinks apply the changes to tables, if any does.
+    pub(crate) applied_by: Option<Vec<String>>,
     /// The next rows are sent while a snapshot is unfinished.
     pub(crate) in_snapshot: bool,
     pub(super) schema: SchemaRef,

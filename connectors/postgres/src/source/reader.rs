@@ -43,7 +43,7 @@ pub(super) struct Reader {
     pause: Duration,
     ended: bool,
     has_phases: bool,
-    is_applied: bool,
+    applied_by: Option<Vec<String>>,
     in_snapshot: bool,
 }
 
@@ -52,7 +52,7 @@ impl Reader {
         let state = context.restore.get(settings.split()).filter(|_| context.subtask == 0).cloned();
         let mut reader = Self {
             has_phases: false,
-            is_applied: false,
+            applied_by: None,
             in_snapshot: false,
             server,
             schema: project(&context.full_schema, &context.projection)?,
@@ -94,7 +94,7 @@ impl Reader {
             backlog: self.backlog.clone(),
             rows: 0,
             has_phases: self.has_phases,
-            is_applied: self.is_applied,
+            applied_by: self.applied_by.clone(),
             in_snapshot: self.in_snapshot,
             warned: self.warned.clone(),
             schema: self.schema.clone(),
@@ -207,8 +207,8 @@ impl Source for Reader {
         self.has_phases = newest >= level::FOURTH;
     }
 
-    fn set_applied(&mut self) {
-        self.is_applied = true;
+    fn set_applied(&mut self, keys: Vec<String>) {
+        self.applied_by = Some(keys);
     }
 
     fn has_input(&self) -> bool {

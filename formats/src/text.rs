@@ -3,6 +3,7 @@
 pub(crate) mod backoff;
 pub(crate) mod column;
 pub(crate) mod date;
+mod nulls;
 pub(crate) mod number;
 mod predicate;
 pub(crate) mod record;

@@ -1,6 +1,10 @@
 //! Loops with the widest vector instructions that the processor has.
 
+use arrow_buffer::ToByteSlice as _;
 use fearless_simd::{Level, dispatch};
+
+/// Which half of an `i128` in memory is the lower one.
+const LOW: usize = cfg!(target_endian = "big") as usize;
 
 /// Runs `work`. Only what is inlined into it is compiled for those instructions.
 #[inline(always)]
@@ -14,9 +18,10 @@ pub fn magnitude_bits(values: &[i128]) -> Option<u32> {
         #[inline(always)]
         || {
             let (mut lows, mut highs) = (0, 0);
-            for value in values {
+            // The compiler does not vectorize loads of 128-bit numbers.
+            for halves in values.to_byte_slice().as_chunks::<8>().0.as_chunks::<2>().0 {
                 // The upper half of a small value is its sign: 0 or -1.
-                let (low, high) = (*value as u64, (value >> 64) as u64);
+                let (low, high) = (u64::from_ne_bytes(halves[LOW]), u64::from_ne_bytes(halves[1 - LOW]));
                 lows |= low ^ high;
                 highs |= high.wrapping_add(1);
             }

@@ -4,11 +4,12 @@
 //! before the first row.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use arrow::array::{Array, ArrayRef, RecordBatch};
+use arrow::buffer::{Buffer, ScalarBuffer};
 use arrow::compute::{CastOptions, can_cast_types, cast_with_options};
-use arrow::datatypes::{DataType, SchemaRef};
+use arrow::datatypes::{ArrowNativeType, DataType, SchemaRef};
 use conveyor_model::batch::record_batch;
 use conveyor_model::step::Step;
 use conveyor_model::{Columns, Error, Result};
@@ -125,4 +126,13 @@ pub fn kernel(error: arrow::error::ArrowError) -> Error {
 /// Fails with `plan-mismatch` if the step's input lacks it.
 pub(super) fn column_index(step: &Step, column: &str) -> Result<usize> {
     step.input.index_of(column).map_err(|_| no_such_column(step, column))
+}
+
+/// Zeros. Those of a usual batch share one buffer, which is never written and so stays in the CPU cache.
+pub(crate) fn zeros<T: ArrowNativeType>(count: usize) -> ScalarBuffer<T> {
+    static SHARED: LazyLock<Buffer> = LazyLock::new(|| vec![0_i128; 4096].into());
+    match count * size_of::<T>() <= SHARED.len() && count >= 1024 {
+        true => ScalarBuffer::new(SHARED.clone(), 0, count),
+        false => vec![T::default(); count].into(),
+    }
 }

@@ -36,6 +36,18 @@ pub fn hash_key(key: &[u8]) -> u64 {
     finish(hash)
 }
 
+/// [`hash_key`] of up to 7 numbers. Each is encoded as a 1, then big-endian with its sign bit flipped.
+#[inline]
+fn hash_numbers<const N: usize>(numbers: [i64; N]) -> u64 {
+    let (mut hash, mut rest) = (fold(SEED ^ (9 * N) as u64), 0);
+    for (at, number) in numbers.into_iter().enumerate() {
+        let bytes = (number ^ i64::MIN).swap_bytes() as u64;
+        hash = fold(hash ^ (rest | (bytes << 8 | 1) << (8 * at)));
+        rest = bytes >> (56 - 8 * at);
+    }
+    finish(fold(hash ^ rest))
+}
+
 /// Digits of pi, as an arbitrary constant.
 const SEED: u64 = 0x243f_6a88_85a3_08d3;
 const K: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -48,6 +60,8 @@ fn fold(word: u64) -> u64 {
 
 #[inline]
 fn finish(mut hash: u64) -> u64 {
+    // Keeps loops scalar: vectors have no 64-bit multiplication, and its emulation is slower.
+    std::hint::black_box(());
     hash = (hash ^ (hash >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
     hash = (hash ^ (hash >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
     hash ^ (hash >> 33)
@@ -120,16 +134,16 @@ impl KeyEncoder {
 
     /// The same for keys given as the key columns, in order.
     pub fn hash_columns(&self, columns: &[ArrayRef]) -> Result<Vec<u64>> {
-        if let [only] = columns
-            && let Some(numbers) = only.as_primitive_opt::<Int64Type>().filter(|_| only.null_count() == 0)
-        {
-            // The encoding is a 1, then the big-endian number with its sign bit flipped.
-            let encoded = numbers.values().iter().map(|number| (number ^ i64::MIN).swap_bytes() as u64);
-            return Ok(encoded
-                .map(|bytes| finish(fold(fold(fold(SEED ^ 9) ^ (bytes << 8 | 1)) ^ bytes >> 56)))
-                .collect());
-        }
-        Ok(self.encode_columns(columns)?.iter().map(|row| hash_key(row.data())).collect())
+        let numbers = columns
+            .iter()
+            .map(|column| column.as_primitive_opt::<Int64Type>().filter(|_| column.null_count() == 0));
+        Ok(match Vec::from_iter(numbers)[..] {
+            [Some(only)] => only.values().iter().map(|only| hash_numbers([*only])).collect(),
+            [Some(a), Some(b)] => {
+                a.values().iter().zip(b.values()).map(|(a, b)| hash_numbers([*a, *b])).collect()
+            }
+            _ => self.encode_columns(columns)?.iter().map(|row| hash_key(row.data())).collect(),
+        })
     }
 }
 
@@ -163,6 +177,17 @@ mod tests {
         assert_ne!(all[0], all[1]);
         let alone = hash_rows(&batch(vec![None], vec!["b"]), &keys).unwrap();
         assert_eq!(all[1], alone[0]);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn numbers_hash_as_their_encoding_does(key in proptest::collection::vec(i64::MIN.., 1..4), shift in 0..64) {
+            let names = Vec::from_iter((0..key.len()).map(|at| at.to_string()));
+            let columns = key.iter().map(|number| Arc::new(Int64Array::from(vec![number >> shift])) as ArrayRef);
+            let rows = RecordBatch::try_from_iter(names.iter().zip(columns)).unwrap();
+            let encoder = KeyEncoder::new(rows.schema_ref(), &names).unwrap();
+            assert_eq!(encoder.hash(&rows).unwrap(), [hash_key(encoder.encode(&rows).unwrap().row(0).data())]);
+        }
     }
 
     #[test]

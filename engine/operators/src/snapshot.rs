@@ -41,16 +41,40 @@ impl Snapshot {
 
     /// Writes the snapshot with this compression.
     pub(crate) fn write_with(&self, compression: Option<CompressionType>) -> Result<Bytes> {
-        self.stream(compression).map(Bytes::from).map_err(|e| {
-            Error::runtime(codes::STATE_NOT_WRITTEN, format!("the state {} cannot be written", self.form))
-                .because(e)
-        })
+        self.stream(compression).map(Bytes::from).map_err(|e| self.not_written(e))
+    }
+
+    /// Writes the snapshot and further rows, a batch at a time, into about `size` bytes. Its columns must not be nested.
+    pub(crate) fn write_more(
+        &self,
+        more: impl Iterator<Item = Result<RecordBatch>>,
+        compression: Option<CompressionType>,
+        size: usize,
+    ) -> Result<Bytes> {
+        let failed = |e| self.not_written(e);
+        let options = IpcWriteOptions::default().try_with_compression(compression).map_err(failed)?;
+        let mut writer =
+            StreamWriter::try_new_with_options(Vec::with_capacity(size), &self.tagged_schema(), options)
+                .map_err(failed)?;
+        for rows in self.rows.iter().cloned().map(Ok).chain(more) {
+            writer.write(&rows?).map_err(failed)?;
+        }
+        writer.into_inner().map(Bytes::from).map_err(failed)
+    }
+
+    fn not_written(&self, cause: ArrowError) -> Error {
+        Error::runtime(codes::STATE_NOT_WRITTEN, format!("the state {} cannot be written", self.form))
+            .because(cause)
+    }
+
+    fn tagged_schema(&self) -> SchemaRef {
+        let mut metadata = self.facts.clone();
+        metadata.insert(FORM.to_owned(), self.form.to_owned());
+        Arc::new(self.schema.as_ref().clone().with_metadata(metadata))
     }
 
     fn stream(&self, compression: Option<CompressionType>) -> Result<Vec<u8>, ArrowError> {
-        let mut metadata = self.facts.clone();
-        metadata.insert(FORM.to_owned(), self.form.to_owned());
-        let schema = Arc::new(self.schema.as_ref().clone().with_metadata(metadata));
+        let schema = self.tagged_schema();
         let options = IpcWriteOptions::default().try_with_compression(compression)?;
         let size = if compression.is_none() {
             self.rows.iter().map(credit::cost).sum::<u64>() as usize + 4096

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow::array::{
-    Array, ArrayRef, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int64Array, NullBufferBuilder,
+    Array, ArrayRef, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int64Array,
     Time64MicrosecondArray, Time64NanosecondArray, TimestampMicrosecondArray, TimestampMillisecondArray,
     TimestampNanosecondArray, TimestampSecondArray, UInt64Array,
 };
@@ -14,6 +14,7 @@ use bytes::Bytes;
 use conveyor_model::{Error, Result};
 use fearless_simd::{Level, dispatch};
 
+use super::nulls::Nulls;
 use super::number::{NumberError, number_end, scaled};
 use super::time;
 use super::views::Texts;
@@ -204,7 +205,7 @@ pub(crate) struct Column {
     data_type: DataType,
     pub(crate) kind: Kind,
     values: Values,
-    nulls: NullBufferBuilder,
+    nulls: Nulls,
     /// The nested values that have members which the type lacks, with their rows.
     pub(crate) unplanned: Vec<(usize, Json)>,
 }
@@ -223,18 +224,12 @@ impl Column {
             Kind::Text => Values::Text(Texts::default()),
             Kind::Other => Values::Other(Box::new(Nested::new(data_type))),
         };
-        Self {
-            data_type: data_type.clone(),
-            kind,
-            values,
-            nulls: NullBufferBuilder::new(0),
-            unplanned: Vec::new(),
-        }
+        Self { data_type: data_type.clone(), kind, values, nulls: Nulls::default(), unplanned: Vec::new() }
     }
 
     #[inline(always)]
     pub(crate) fn len(&self) -> usize {
-        self.nulls.len()
+        self.nulls.len
     }
 
     /// Reserves space for `rows` rows.
@@ -266,7 +261,7 @@ impl Column {
             Values::Text(v) => v.truncate(rows),
             Values::Other(v) => v.truncate(rows),
         }
-        if self.nulls.len() > rows {
+        if self.nulls.len > rows {
             self.nulls.truncate(rows);
             self.unplanned.truncate(self.unplanned.partition_point(|(row, _)| *row < rows));
         }
@@ -280,7 +275,7 @@ impl Column {
             Values::Wide(v) => v.push(0),
             Values::Float(v) => v.push(0.0),
             Values::Text(v) => v.push(b""),
-            Values::Other(v) => v.end_row(self.nulls.len()),
+            Values::Other(v) => v.end_row(self.nulls.len),
         }
         self.nulls.append_null();
     }
@@ -294,7 +289,7 @@ impl Column {
             (Values::Text(v), Cell::Text(span)) => v.push_span(input, *span),
             _ => return self.push_rarer(cell),
         }
-        self.nulls.append_non_null();
+        self.nulls.len += 1;
         true
     }
 
@@ -331,7 +326,7 @@ impl Column {
             _ => return items.next(),
         };
         if count > 0 {
-            self.nulls.append_n_non_nulls(count);
+            self.nulls.len += count;
         }
         stop
     }
@@ -347,7 +342,7 @@ impl Column {
             }
             _ => return false,
         }
-        self.nulls.append_non_null();
+        self.nulls.len += 1;
         true
     }
 
@@ -361,7 +356,7 @@ impl Column {
     ) -> Result<(), E> {
         if let Values::Text(v) = &mut self.values {
             v.push_with(write)?;
-            self.nulls.append_non_null();
+            self.nulls.len += 1;
         }
         Ok(())
     }
@@ -375,8 +370,8 @@ impl Column {
     #[inline(always)]
     pub(crate) fn end_nested(&mut self) {
         if let Values::Other(nested) = &mut self.values {
-            nested.end_row(self.nulls.len());
-            self.nulls.append_non_null();
+            nested.end_row(self.nulls.len);
+            self.nulls.len += 1;
         }
     }
 

@@ -1,6 +1,6 @@
 //! The hash index of a group table: linear probing over slots of 32 hash bits and a group number.
 
-use std::hint::black_box;
+use std::hint::{black_box, select_unpredictable};
 
 /// Keys that are hashed and prefetched together.
 const BLOCK: usize = 128;
@@ -90,7 +90,9 @@ impl Index {
     fn prefetch<K>(&self, known: &impl Keys<K>, hashes: &[u64]) {
         black_box(hashes.iter().fold(0, |all, hash| all ^ self.slots[self.home(*hash)]));
         black_box(hashes.iter().fold(0, |all, hash| {
-            let slot = self.slots[self.home(*hash)];
+            let home = self.home(*hash);
+            let (first, second) = (self.slots[home], self.slots[(home + 1) & (self.slots.len() - 1)]);
+            let slot = select_unpredictable(first & HASH == *hash, first, second);
             let group = (slot as u32).saturating_sub(1) * u32::from(slot & HASH == *hash);
             all ^ known.touch(group as usize)
         }));

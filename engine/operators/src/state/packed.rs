@@ -7,7 +7,7 @@ use arrow::array::{
     Array, ArrayData, ArrayRef, AsArray as _, BinaryArray, DictionaryArray, RecordBatch, StringArray,
     StringViewArray, UInt32Array, make_array,
 };
-use arrow::buffer::{BooleanBuffer, Buffer, NullBuffer, OffsetBuffer};
+use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer, ScalarBuffer};
 use arrow::compute::{cast, take};
 use arrow::datatypes::{ArrowNativeType, DataType, SchemaRef, UInt32Type};
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use conveyor_model::distinct::Distinct;
 use conveyor_model::simd::vectorized;
 
 use super::kind::{damaged, read_chunk, trim, trim_dictionary, write_chunk};
-use crate::layout::{conform, kernel};
+use crate::layout::{conform, kernel, zeros};
 
 /// The first byte. Arrow IPC begins with another.
 pub(super) const TAG: u8 = 2;
@@ -114,7 +114,7 @@ fn put_count(count: usize, out: &mut Vec<u8>) {
 /// Frame-of-reference encoding: the bytes per value, the first value, and each one's signed difference from it.
 trait Word: ArrowNativeType {
     fn put(values: &[Self], out: &mut Vec<u8>);
-    fn get(rows: usize, input: &mut Input) -> Option<Vec<Self>>;
+    fn get(rows: usize, input: &mut Input) -> Option<ScalarBuffer<Self>>;
 }
 
 macro_rules! word {
@@ -147,14 +147,14 @@ macro_rules! word {
                 })*
             }
 
-            fn get(rows: usize, input: &mut Input) -> Option<Vec<Self>> {
+            fn get(rows: usize, input: &mut Input) -> Option<ScalarBuffer<Self>> {
                 let ([width], base) = (input.array()?, Self::from_le_bytes(input.array()?));
                 let bytes = input.bytes(usize::from(width) * rows)?;
                 $(if usize::from(width) == size_of::<$narrow>() {
                     let differences = bytes.as_chunks().0.iter().map(|one| <$narrow>::from_le_bytes(*one));
                     return Some(differences.map(move |one| base.wrapping_add(one.into())).collect());
                 })*
-                (width == 0).then(|| vec![base; rows])
+                (width == 0).then(|| if base == 0 { zeros(rows) } else { vec![base; rows].into() })
             }
         }
     };
@@ -215,7 +215,7 @@ impl Input {
         };
         let values = match (form, of, of.primitive_width()) {
             (CODES, ..) => {
-                let codes = UInt32Array::new(Buffer::from_vec(i32::get(rows, self)?).into(), nulls);
+                let codes = UInt32Array::new(i32::get(rows, self)?.into_inner().into(), nulls);
                 let count = self.count()?;
                 let words = self.texts(count, None)?;
                 return match of {
@@ -227,10 +227,10 @@ impl Input {
                 return Some(Arc::new(StringViewArray::from(&self.texts(rows, nulls)?)));
             }
             (PLAIN, DataType::Binary, _) => return Some(Arc::new(self.binary(rows, nulls)?)),
-            (PLAIN, _, Some(2)) => Buffer::from_vec(i16::get(rows, self)?),
-            (PLAIN, _, Some(4)) => Buffer::from_vec(i32::get(rows, self)?),
-            (PLAIN, _, Some(8)) => Buffer::from_vec(i64::get(rows, self)?),
-            (PLAIN, _, Some(16)) => Buffer::from_vec(i128::get(rows, self)?),
+            (PLAIN, _, Some(2)) => i16::get(rows, self)?.into_inner(),
+            (PLAIN, _, Some(4)) => i32::get(rows, self)?.into_inner(),
+            (PLAIN, _, Some(8)) => i64::get(rows, self)?.into_inner(),
+            (PLAIN, _, Some(16)) => i128::get(rows, self)?.into_inner(),
             _ => return None,
         };
         ArrayData::builder(of.clone()).len(rows).add_buffer(values).nulls(nulls).build().ok().map(make_array)
@@ -238,9 +238,8 @@ impl Input {
 
     /// The values are copied, or they would keep the whole chunk in memory.
     fn binary(&mut self, rows: usize, nulls: Option<NullBuffer>) -> Option<BinaryArray> {
-        let offsets = OffsetBuffer::<i32>::from_lengths(
-            i32::get(rows, self)?.into_iter().map(|length| length as usize),
-        );
+        let offsets =
+            OffsetBuffer::<i32>::from_lengths(i32::get(rows, self)?.iter().map(|length| *length as usize));
         let values = self.bytes(offsets[rows] as usize)?;
         BinaryArray::try_new(offsets, values.to_vec().into(), nulls).ok()
     }
@@ -258,14 +257,30 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn the_stored_form_stays() {
+        let numbers: ArrayRef = Arc::new(Int64Array::from(vec![Some(7), None, Some(300), Some(-1)]));
+        let texts = |all: [&str; 4]| Arc::new(StringViewArray::from(all.to_vec())) as ArrayRef;
+        let columns = [Arc::clone(&numbers), numbers, texts(["a"; 4]), texts(["a", "", "bc", "d"])];
+        let rows = RecordBatch::try_from_iter(["a", "b", "c", "d"].into_iter().zip(columns)).unwrap();
+        let expected = [
+            "0204000000",
+            "02010d0207000000000000000000f9ff2501f8ff",
+            "0100",
+            "0300000000000001000000000100000061",
+            "0200010100000000ff010061626364",
+        ];
+        assert_eq!(format!("{:x}", pack(&rows, 0).unwrap()), expected.concat());
+    }
+
     proptest! {
         #[test]
         fn unpacking_gives_the_rows_back(
             numbers in prop::collection::vec(prop::option::weighted(0.95, any::<i64>()), 3..100),
-            (base, shift) in (prop_oneof![Just(0), any::<i64>()], prop_oneof![0..64, 61..64]),
+            (base, shift) in (prop_oneof![Just(0), any::<i64>()], prop_oneof![0..64_u32, 61..64_u32]),
         ) {
             use DataType::*;
-            let numbers: Int64Array = numbers.iter().map(|number| number.map(|number| (number >> shift).wrapping_add(base))).collect();
+            let numbers: Int64Array = numbers.iter().map(|number| number.map(|number| i64::wrapping_add(number >> shift, base))).collect();
             let types = [Boolean, Int8, Int16, UInt32, Int64, Float64, Decimal128(38, 15), Utf8View, Binary, DataType::new_list(Utf8View, true)];
             let mut columns = Vec::from_iter(types.iter().map(|to| cast_with_options(&numbers, to, &CastOptions::default()).unwrap()));
             columns.push(cast(&columns[7], &Dictionary(Box::new(UInt32), Box::new(Utf8))).unwrap());

@@ -16,7 +16,7 @@ use super::disk::{Reader, RecordFilter, Run};
 use super::kind::damaged;
 use super::merge::{Merge, Sorted, SortedLog};
 use super::step::is_packed_chunk;
-use super::table::{Record, records, write_record};
+use super::table::{records, write_record};
 use crate::codes;
 use crate::partition::KeyEncoder;
 use crate::snapshot::{Snapshot, facts};
@@ -27,6 +27,8 @@ const PART: &str = "part";
 const VALUE: &str = "value";
 /// In-memory size of the records in one object, unless a small budget asks for less.
 pub(super) const OBJECT: usize = 8 << 20;
+/// Records with keys of bytes are serialized in batches of this size, whose copies stay in the CPU cache.
+const BATCH: usize = 128 << 10;
 
 /// Whether a value is still live. See [the module](crate::state) for what this may depend on.
 pub(crate) type Keep = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
@@ -58,8 +60,8 @@ impl Layout {
         Self { form, encoder: None, schema: Arc::new(Schema::new(fields)) }
     }
 
-    /// Serializes a log of records in the layout of [`write_record`].
-    fn write(&self, facts: &HashMap<String, String>, log: &[u8]) -> Result<Bytes> {
+    /// The columns of a log of records in the layout of [`write_record`].
+    fn rows(&self, log: &[u8]) -> Result<RecordBatch> {
         let failed =
             |e| Error::runtime(codes::STATE_NOT_WRITTEN, "keys cannot be decoded into columns").because(e);
         let keys = records(log).map(|(_, record)| record.key);
@@ -74,19 +76,21 @@ impl Layout {
         let mut values = BinaryBuilder::with_capacity(columns.first().map_or(0, Array::len), bytes);
         records(log).for_each(|(_, record)| values.append_option(record.value));
         columns.push(Arc::new(values.finish()));
-        let rows = RecordBatch::try_new(self.schema.clone(), columns).map_err(failed)?;
-        let is_packed =
-            |record: &Record<'_>| self.encoder.is_none() && is_packed_chunk(record.key, record.value);
-        let packed: usize = records(log)
-            .filter(|(_, record)| is_packed(record))
-            .filter_map(|(_, record)| record.value)
-            .map(<[u8]>::len)
-            .sum();
-        let compression = (packed <= bytes / 2).then_some(CompressionType::LZ4_FRAME);
+        RecordBatch::try_new(self.schema.clone(), columns).map_err(failed)
+    }
+
+    /// None if the log consists mostly of packed chunks.
+    fn compression(&self, log: &[u8]) -> Option<CompressionType> {
+        let packed = records(log)
+            .filter(|(_, record)| self.encoder.is_none() && is_packed_chunk(record.key, record.value));
+        let bytes: usize = packed.filter_map(|(_, record)| record.value).map(<[u8]>::len).sum();
+        (bytes <= log.len() / 2).then_some(CompressionType::LZ4_FRAME)
+    }
+
+    fn part(&self, facts: &HashMap<String, String>, log: &[u8]) -> Result<Snapshot> {
         let mut facts = facts.clone();
         facts.insert(PART.to_owned(), "1".to_owned());
-        Snapshot { form: self.form, facts, schema: self.schema.clone(), rows: vec![rows] }
-            .write_with(compression)
+        Ok(Snapshot { form: self.form, facts, schema: self.schema.clone(), rows: vec![self.rows(log)?] })
     }
 
     /// Reads a part.
@@ -242,11 +246,25 @@ impl Changes {
             }
             self.records = Merge::new(places);
         }
-        let mut log = Vec::with_capacity(self.object_bytes.min(self.size as usize) / 4 * 5);
-        let keep = &self.keep;
+        let Self { layout, keep, records, object_bytes, .. } = self;
         let mut stays = |_: &[u8], value: Option<&[u8]>| value.is_none_or(|v| keep(v));
-        gather(&mut self.records, (&mut log, self.object_bytes), &mut stays, |_| false)?;
-        Ok((self.layout.write(&self.facts, &log)?, self.records.current().is_none()))
+        let (mut log, batch) = (Vec::new(), if layout.encoder.is_some() { *object_bytes } else { BATCH });
+        gather(records, (&mut log, batch), &mut stays, |_| false)?;
+        let (part, compression, mut length) =
+            (layout.part(&self.facts, &log)?, layout.compression(&log), log.len());
+        if layout.encoder.is_some() {
+            return Ok((part.write()?, records.current().is_none()));
+        }
+        let more = std::iter::from_fn(|| {
+            records.current().filter(|_| length < *object_bytes)?;
+            log.clear();
+            let gathered =
+                gather(records, (&mut log, BATCH.min(*object_bytes - length)), &mut stays, |_| false);
+            length += log.len();
+            Some(gathered.and_then(|_| layout.rows(&log)))
+        });
+        let size = if compression.is_some() { 0 } else { (self.size as usize).min(*object_bytes) / 8 * 9 };
+        Ok((part.write_more(more, compression, size)?, records.current().is_none()))
     }
 }
 
@@ -339,6 +357,8 @@ impl Compaction {
             return Ok(Next::Done);
         }
         *size += log.len() as u64;
-        layout.write(&HashMap::new(), &std::mem::take(log)).map(Next::Write)
+        let compression = layout.compression(log);
+        let part = layout.part(&HashMap::new(), &std::mem::take(log))?;
+        part.write_with(compression).map(Next::Write)
     }
 }

@@ -134,6 +134,23 @@ const SAMPLE: [(i64, i64, i64); 4] = [(1, 1, 7), (1, 2, 300), (1, 1, -2), (1, 3,
 const VALUES: &str =
     "4|1|3|3|312||78.0|312.00|-78.0|39.0|-2.0|1970-01-01T00:00:00.000003Z|300|n7|false|true|-2|[7]";
 
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+    /// Only large batches take the fast path for few groups.
+    #[test]
+    fn sums_of_few_groups_do_not_depend_on_the_size_of_batches(
+        values in prop::collection::vec(any::<i64>(), 2100..2200),
+        (groups, shift, is_positive) in (prop_oneof![1..4_i64, 254..259_i64], 1..20_u32, any::<bool>()),
+    ) {
+        let step = by_key(None, Emit::Final, &["count(*)", "count(nullif(v % 3, 0))", "sum(CAST(v AS DECIMAL(20, 0)))", "avg(CAST(v AS DECIMAL(25, 2)))"]);
+        let row = |value: &i64| (value.rem_euclid(groups), 0, if is_positive { i64::abs(value >> shift) } else { value >> shift });
+        let given = Vec::from_iter(values.iter().map(row));
+        let mut plain = Running::new(&step);
+        given.chunks(500).for_each(|part| _ = plain.add(part));
+        prop_assert_eq!(Running::new(&step).add(&given[..1025]).restart(&step).add(&given[1025..]).end(), plain.end());
+    }
+}
+
 #[test]
 fn every_function_continues_after_a_restart() {
     for (window, emit) in MODES {

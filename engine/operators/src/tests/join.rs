@@ -378,6 +378,34 @@ fn the_output_is_that_of_a_nested_loop() {
 }
 
 #[test]
+fn the_hash_join_equals_the_merge_join_and_continues_its_state() {
+    for seed in 0..std::env::var("JOIN_SEEDS").map_or(24, |seeds| seeds.parse().unwrap()) {
+        let mut random = Random(seed);
+        let mut join = settings(random.pick(&[JoinType::Full, JoinType::Inner, JoinType::Left]), None);
+        join.filter = (random.below(3) == 0).then(|| WHERE.into());
+        // Keys that lie far apart get a hash index instead of a bitmap.
+        let (keys, spread) = (random.pick(&[60, 3000]), random.pick(&[1, -100_003]));
+        let spread = |row: Row| Row { key: row.key.map(|key| key * spread), ..row };
+        let rows = [(); 2].map(|()| Vec::from_iter(random.rows(keys).into_iter().map(spread)));
+        let cuts = rows.each_ref().map(|rows| rows.split_at(rows.len() * random.pick(&[0, 1, 2]) / 2));
+        let [merged, hashed] = [3, 4].map(|last_level| {
+            let mut subtasks = Subtasks::new(join.clone(), random.pick(&[SMALL, LARGE]));
+            (subtasks.operators, subtasks.parts) = Default::default();
+            for (level, rows) in
+                [(3, cuts.map(|cut| cut.0.to_vec())), (last_level, cuts.map(|cut| cut.1.to_vec()))]
+            {
+                subtasks.budget = subtasks.budget.clone().at_level(level);
+                subtasks.restart(random.pick(&[1, 2]));
+                random.feed(&mut subtasks, &rows);
+            }
+            subtasks.close();
+            (identities(&subtasks), subtasks.take(), sorted(subtasks.failed))
+        });
+        assert!(merged == hashed && hashed.1 == nested_loop(&join, &rows).0, "seed {seed}: {join:?}");
+    }
+}
+
+#[test]
 fn keys_with_the_same_hash_do_not_match() {
     let keys = [-4_374_729_774_117_076_866, 1_995_112_368_676_252_662];
     let both = RecordBatch::try_from_iter([("k", ints(keys.map(Some)))]).unwrap();

@@ -10,6 +10,7 @@ use conveyor_model::Origin;
 use conveyor_model::origin::RowIds;
 
 use crate::labels;
+use crate::layout::zeros;
 use crate::partition::hash_key;
 
 /// Between the names of source and split. It sorts first, so the text sorts as the pair does.
@@ -29,6 +30,17 @@ pub(crate) fn fields() -> [Field; 3] {
 /// The identities of rows, as the columns of [`fields`].
 pub(crate) fn columns(origin: &Origin) -> [ArrayRef; 3] {
     let rows = origin.len();
+    if let [only] = origin.segments()
+        && let RowIds::Listed { at, sub: None } = &only.rows
+    {
+        let name = StringArray::from(vec![format!("{}{SEPARATOR}{}", only.source, only.split)]);
+        let none = UInt32Array::new(zeros(rows), None);
+        return [
+            Arc::new(DictionaryArray::new(none.clone(), Arc::new(name))),
+            Arc::new(UInt64Array::new(at.clone(), None)),
+            Arc::new(none),
+        ];
+    }
     let (mut names, mut known) = (Vec::new(), HashMap::<_, _, ahash::RandomState>::default());
     let (mut splits, mut subs) = (Vec::with_capacity(rows), Vec::<u32>::with_capacity(rows));
     let mut positions = Vec::with_capacity(rows);

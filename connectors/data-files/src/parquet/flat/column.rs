@@ -3,12 +3,15 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::{Array as _, ArrayRef, BooleanArray, NullBufferBuilder, UInt32Array, new_empty_array};
+use arrow::array::{
+    Array as _, ArrayRef, AsArray as _, BooleanArray, Decimal128Array, NullBufferBuilder, UInt32Array,
+    new_empty_array,
+};
 use arrow::buffer::{BooleanBuffer, NullBuffer};
 use arrow::compute::{FilterPredicate, concat, take};
-use arrow::datatypes::DataType;
+use arrow::datatypes::{DataType, Int64Type, UInt32Type};
 use bytes::{Buf as _, Bytes};
-use parquet::basic::Encoding;
+use parquet::basic::{Encoding, Type};
 use parquet::column::page::{Page, PageReader as _};
 use parquet::errors::Result;
 use parquet::file::metadata::ColumnChunkMetaData;
@@ -25,6 +28,8 @@ pub(super) struct Column {
     pages: SerializedPageReader<Bytes>,
     plain: Plain,
     is_optional: bool,
+    /// The type of decimals that are stored in 64 bits. They are widened last, so that their dictionary is half as large.
+    decimal: Option<DataType>,
     /// Empty until its page is read.
     dictionary: ArrayRef,
     /// The rows that are left of the current page, and the number of all rows.
@@ -56,7 +61,10 @@ impl Column {
             .set_compression(chunk.compression())
             .set_total_compressed_size(bytes.len() as i64);
         let rows = chunk.num_values().try_into()?;
+        let decimal = Some(to.clone()).filter(|to| to.is_decimal() && chunk.column_type() == Type::INT64);
+        let to = if decimal.is_some() { &DataType::Int64 } else { to };
         Ok(Self {
+            decimal,
             pages: SerializedPageReader::new(Arc::new(bytes), &alone.build()?, rows, None)?,
             plain: Plain::new(chunk.column_descr(), to).ok_or_else(declined)?,
             is_optional: chunk.column_descr().max_def_level() > 0,
@@ -108,10 +116,25 @@ impl Column {
                 parts.insert(0, take(&self.dictionary, &UInt32Array::from(codes), None).ok()?);
             }
             let values = concat(&Vec::from_iter(parts.iter().map(AsRef::as_ref))).ok()?;
-            let Some(valid) = valid.finish() else { return kept(values) };
+            let Some(valid) = valid.finish() else { return self.pick(kept(values)?, None) };
             (values, spread(0.., valid))
         };
-        take(&values, &kept(Arc::new(places))?, None).ok()
+        self.pick(values, Some(kept(Arc::new(places))?.as_primitive::<UInt32Type>()))
+    }
+
+    /// The values at these places, or all, in the column's type.
+    fn pick(&self, values: ArrayRef, places: Option<&UInt32Array>) -> Option<ArrayRef> {
+        let Some(decimal) = &self.decimal else {
+            return places.map_or(Some(values.clone()), |places| take(&values, places, None).ok());
+        };
+        let values = values.as_primitive::<Int64Type>();
+        let numbers = &values.values()[..];
+        let wide = match places {
+            None => values.unary(i128::from),
+            Some(places) if places.null_count() == places.len() => Decimal128Array::new_null(places.len()),
+            Some(places) => places.unary(move |at| numbers[at as usize].into()),
+        };
+        Some(Arc::new(wide.with_data_type(decimal.clone())))
     }
 
     /// Whole pages are not decompressed.

@@ -29,14 +29,11 @@ impl Plain {
             (Type::INT32, Int32 | UInt32 | Date32) | (Type::FLOAT, Float32) => {
                 Self::Fixed(4, |all, _| each(all, u32::from_le_bytes))
             }
-            (Type::INT64, Int64 | UInt64 | Timestamp(..)) | (Type::DOUBLE, Float64) => {
+            (Type::INT64, Int64 | UInt64 | Timestamp(..) | Decimal128(..)) | (Type::DOUBLE, Float64) => {
                 Self::Fixed(8, |all, _| each(all, u64::from_le_bytes))
             }
             (Type::INT32, Decimal128(..)) => {
                 Self::Fixed(4, |all, _| each(all, |one| i128::from(i32::from_le_bytes(one))))
-            }
-            (Type::INT64, Decimal128(..)) => {
-                Self::Fixed(8, |all, _| each(all, |one| i128::from(i64::from_le_bytes(one))))
             }
             (Type::FIXED_LEN_BYTE_ARRAY, Decimal128(..)) if (1..=16).contains(&column.type_length()) => {
                 Self::Fixed(column.type_length() as usize, big_endian)

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, UInt64Array};
-use arrow::compute::concat;
-use arrow::datatypes::DataType;
+use arrow::compute::BatchCoalescer;
+use arrow::datatypes::{DataType, Field, Schema};
 use conveyor_model::{Result, credit};
 
 use super::WholeJoin;
@@ -12,7 +12,7 @@ use super::dense::DenseKeys;
 use crate::groups::{ABSENT, GroupTable};
 use crate::join::RIGHT;
 use crate::join::input::null_keys;
-use crate::layout::kernel;
+use crate::layout::{conform, kernel};
 use crate::state::{ChunkId, HashRange};
 use crate::window::identity;
 
@@ -83,21 +83,25 @@ impl Table {
         let (input, mut key_parts) = (&join.inputs[side], Vec::new());
         let empty = Rows::new(&RecordBatch::new_empty(join.schemas[side].clone()), input.key_types.len());
         let keys = if side == RIGHT && input.is_outer { empty.keys.len() } else { 0 };
-        let mut parts = Vec::from_iter(
-            empty.columns.iter().chain(&empty.keys[..keys]).map(|column| vec![column.clone()]),
+        let kept = |rows: &Rows| [&rows.columns[..], &rows.keys[..keys]].concat();
+        let fields = Vec::from_iter(
+            kept(&empty).iter().map(|column| Field::new("", column.data_type().clone(), true)),
+        );
+        let schema = Arc::new(Schema::new(fields));
+        // Unlike `concat`, it frees each chunk before the next is unpacked.
+        let mut whole = BatchCoalescer::new(
+            schema.clone(),
+            chunks.iter().map(|id| join.state.rows_of(*id)).sum::<usize>() + 1,
         );
         for id in chunks {
             let rows = join.read(*id, range)?;
-            key_parts.push(rows.keys.clone());
-            parts
-                .iter_mut()
-                .zip(rows.columns.into_iter().chain(rows.keys))
-                .for_each(|(parts, part)| parts.push(part));
+            whole.push_batch(conform(&schema, kept(&rows), rows.len())?).map_err(kernel)?;
+            key_parts.push(rows.keys);
         }
+        whole.finish_buffered_batch().map_err(kernel)?;
         let (groups, distinct, mut nexts) = Groups::new(&input.key_types, key_parts)?;
-        let whole =
-            |parts: Vec<ArrayRef>| concat(&Vec::from_iter(parts.iter().map(AsRef::as_ref))).map_err(kernel);
-        let mut columns = parts.into_iter().map(whole).collect::<Result<Vec<_>>>()?;
+        let mut columns =
+            whole.next_completed_batch().map_or_else(|| kept(&empty), |rows| rows.into_parts().1);
         let rows = Rows { keys: columns.split_off(empty.columns.len()), columns };
         if nexts.iter().copied().eq(0..distinct as u32) {
             return Ok(Self { rows, groups, firsts: Vec::new(), nexts: Vec::new() });

@@ -49,6 +49,7 @@ pub(crate) fn reaches(plan: &Plan, from: NodeId, wanted: impl Fn(&Node) -> bool)
 }
 
 /// The key columns of the sinks that apply a node's changes to tables. `None` without such a sink, or with a step that would count them.
+/// Empty if a sink does not name its key, or a step may compute it.
 pub(crate) fn applied_by(plan: &Plan, from: NodeId, registry: &Registry) -> Option<Vec<String>> {
     let keys = Vec::from_iter(plan.nodes.iter().filter_map(|node| match &node.output {
         NodeOutput::Sink(sink)
@@ -59,7 +60,12 @@ pub(crate) fn applied_by(plan: &Plan, from: NodeId, registry: &Registry) -> Opti
         _ => None,
     }));
     let is_counted = || reaches(plan, from, |node| node.steps.iter().any(|step| step.folds_rows()));
-    (!keys.is_empty() && !is_counted()).then(|| keys.concat())
+    let only_passes = |op: &Op| matches!(op, Op::Filter { .. } | Op::RateLimit { .. } | Op::Validate { .. });
+    let are_unknown = || {
+        keys.iter().any(Vec::is_empty)
+            || reaches(plan, from, |node| !node.steps.iter().all(|step| only_passes(&step.op)))
+    };
+    (!keys.is_empty() && !is_counted()).then(|| if are_unknown() { Vec::new() } else { keys.concat() })
 }
 
 /// The tasks that send to a subtask on an edge.

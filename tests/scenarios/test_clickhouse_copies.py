@@ -67,12 +67,13 @@ def test_a_copy_follows_a_renamed_table(target, pg, ch, job):
     job.define(pg.changes("public.c"), sink).fails("under its former name")
 
 
-def test_a_renamed_table_stops_a_copy_whose_key_has_its_name(pg, ch, job):
-    pg.execute("CREATE TABLE a (n int PRIMARY KEY); INSERT INTO a VALUES (1)")
-    sink = ch.at(mode="changes", key=["_table", "n"])
-    job.define(pg.changes("public.a"), sink).run()
-    pg.execute("ALTER TABLE a RENAME TO b")
-    job.define(pg.changes("public.b"), sink).fails("was renamed")
+@pytest.mark.parametrize("key, steps", [(["_table", "n"], []), (["n"], [{"compute": {"n": "n + length(_table)"}}]), (None, [])])
+def test_a_renamed_table_stops_a_copy_whose_key_has_its_name(key, steps, pg, ch, job):
+    pg.execute("CREATE TABLE a (n int PRIMARY KEY); INSERT INTO a VALUES (1); CREATE TABLE t (n int, _table text, PRIMARY KEY (_table, n))")
+    sink = ch.at(mode="changes", key=key) if key else {"postgres": {"url": pg.url, "password": PASSWORD, "table": "t", "mode": "changes"}}
+    job.define(pg.changes("public.a"), sink, steps=steps).run()
+    pg.execute("ALTER TABLE a RENAME TO bb")
+    job.define(pg.changes("public.bb"), sink, steps=steps).fails("was renamed")
 
 
 STATEMENTS = [

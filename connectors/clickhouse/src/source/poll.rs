@@ -137,10 +137,8 @@ impl Poller {
                 self.relation.client.row(&query).await?;
             self.relation.check_types().await?;
             if is_retyped && (before, values) != self.place.before {
-                let message = format!(
-                    "`{name}` was read as {}, and as {kind} it has other values up to the position",
-                    self.place.kind
-                );
+                let message =
+                    format!("`{name}` has a new type, and other values up to the position than were read");
                 return Err(Error::bad_input(codes::COLUMN_TYPE, message)
                     .help("cast it to its former type in `query`, or read all rows again with `--reset`"));
             }

@@ -136,16 +136,14 @@ impl<'a> Session<'a> {
                 continue;
             };
             // Any other key may depend on the name.
-            let has_own_key = feed
-                .applied_by
-                .iter()
-                .flatten()
-                .all(|key| table.replicated().any(|column| column.name == *key));
-            if delivers_name && !has_own_key {
-                return Err(self.lost(
-                    table,
-                    &format!("was renamed, and its targets have its rows with `{TABLE}` = `{old}`"),
-                ));
+            let keys = feed.applied_by.as_deref().unwrap_or_default();
+            let is_own = |key: &String| table.replicated().any(|column| column.name == *key);
+            if delivers_name && (keys.is_empty() || !keys.iter().all(is_own)) {
+                let how =
+                    format!("was renamed, and the keys in its targets may depend on `{TABLE}` = `{old}`");
+                return Err(self.lost(table, &how).help(format!(
+                    "it continues if each sink's `key` names columns of the table, and steps only filter. Otherwise {COPY_AGAIN}"
+                )));
             }
             followed.renamed = delivers_name && followed.copied != Copied::Nothing;
             followed.outdated |= followed.renamed && self.refreshes();

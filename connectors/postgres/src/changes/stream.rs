@@ -288,13 +288,13 @@ impl<'a> Stream<'a> {
                     }
                     // A later truncation of one partition then goes unnoticed, so a separate table is copied again instead.
                     if self.session.many.is_none() {
-                        let followed = self.at.of(relation.table);
-                        if followed.renamed {
+                        if self.at.tables.values().any(|followed| followed.renamed) {
                             return Err(self.session.lost(
                                 relation.table,
-                                "was truncated while its targets have rows under its former name",
+                                "was truncated while its targets have a table's rows under its former name",
                             ));
                         }
+                        let followed = self.at.of(relation.table);
                         followed.children.iter_mut().flatten().for_each(|(_, child)| child.file = None);
                         followed.fingerprint.iter_mut().for_each(|fingerprint| fingerprint.file = None);
                     }

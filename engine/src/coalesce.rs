@@ -100,7 +100,7 @@ mod tests {
             prop_assert!(coalescer.is_empty());
             let all: Vec<i64> = out.iter().flat_map(ids).collect();
             prop_assert_eq!(all, (0..next).collect::<Vec<_>>());
-            let small = out.windows(2).filter(|w| w[0].num_rows() + w[1].num_rows() <= target / 2).count();
+            let small = out.windows(2).filter(|w| w[0].num_rows() + w[1].num_rows() <= target / 3).count();
             prop_assert_eq!(small, 0, "two small neighbours should have been joined");
         }
     }

@@ -14,10 +14,10 @@ use datafusion_expr::Expr as Logical;
 
 use crate::bisect::run;
 use crate::bounded::{self, MAX_TOGETHER, Oversize, TooMuch};
+use crate::by_day::ByDay;
 use crate::checked::Node;
 use crate::compile::{Compiled, finish, logical};
 use crate::error::ExprError;
-use crate::fast::ByDay;
 use crate::{parse, pushdown};
 
 /// A SQL expression over the columns of one schema. Cheap to clone.

@@ -1,9 +1,7 @@
 //! Faster ways to the values of the libraries' kernels. They decline whatever could fail.
 
-mod by_day;
 mod decimals;
 
-pub(crate) use by_day::ByDay;
 pub(crate) use decimals::with_narrow_decimals;
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod aggregates;
 mod arith;
 mod bisect;
 mod bounded;
+mod by_day;
 mod cast;
 mod checked;
 #[cfg_attr(not(feature = "query"), allow(dead_code, reason = "some codes are only for queries"))]

@@ -178,12 +178,7 @@ impl ParquetReader {
         let options = plain.with_virtual_columns(vec![number]).map_err(bad)?;
         let metadata = typed(found, options).map_err(bad)?;
 
-        // Push the predicate into the decoder only if the file's types match the planned ones.
-        let exact = wanted.predicate.all.iter().all(|c| same_type(found, wanted, c.column()));
-        let (inside, after) = match exact {
-            true => (wanted.predicate.clone(), Predicate::default()),
-            false => (Predicate::default(), wanted.predicate.clone()),
-        };
+        let (inside, after) = predicates(found, wanted);
         let columns = Columns::new(wanted, after);
         let all = found.metadata().row_groups();
         let first_rows = first_rows(found);
@@ -199,7 +194,8 @@ impl ParquetReader {
         let total = kept.iter().map(|&g| (first_rows[g + 1] - first_rows[g]) as usize).sum();
 
         let bytes = Ranges { file: file.clone(), gzip: Some(gzip_columns(found.metadata())) };
-        let roots = ProjectionMask::roots(found.parquet_schema(), columns.indices(found.schema()));
+        let indices = columns.indices(found.schema());
+        let roots = ProjectionMask::roots(found.parquet_schema(), indices.clone());
         let batch_rows = batch_rows(kept.iter().map(|&group| &all[group]), &roots, wanted.batch_rows);
         let tested =
             Vec::from_iter(inside.all.iter().filter_map(|c| found.schema().index_of(c.column()).ok()));
@@ -209,13 +205,7 @@ impl ParquetReader {
             && kept.iter().all(|&g| first_rows[g] >= start)
             && 2 * ranges.iter().map(Range::len).sum::<usize>() > total;
         let groups = kept.iter().map(|&group| (group, first_rows[group])).collect();
-        let scan = Scan {
-            groups,
-            columns: columns.indices(found.schema()),
-            tested,
-            test: test(wanted, &inside),
-            batch_rows,
-        };
+        let scan = Scan { groups, columns: indices, tested, test: test(wanted, &inside), batch_rows };
         let flat = fast.then(|| FlatReader::new(bytes.clone(), metadata.clone(), scan)).flatten();
         let mut builder = ParquetRecordBatchStreamBuilder::new_with_metadata(bytes, metadata)
             .with_batch_size(batch_rows)
@@ -346,6 +336,14 @@ fn first_rows(metadata: &ArrowReaderMetadata) -> Vec<u64> {
         rows.push(before.saturating_add(u64::try_from(group.num_rows()).unwrap_or(0)));
     }
     rows
+}
+
+/// The predicate for the decoder, and the one for its output. The decoder gets it only if the file's types match the planned ones.
+fn predicates(found: &ArrowReaderMetadata, wanted: &ReadRequest) -> (Predicate, Predicate) {
+    match wanted.predicate.all.iter().all(|c| same_type(found, wanted, c.column())) {
+        true => (wanted.predicate.clone(), Predicate::default()),
+        false => (Predicate::default(), wanted.predicate.clone()),
+    }
 }
 
 /// Whether a column has the planned type, or a plain cast gives it. That is not so for a UUID's bytes.

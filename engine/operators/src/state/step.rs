@@ -217,7 +217,7 @@ impl StepState {
             self.chunks.remove(id);
             // Small chunks are split together, so that their parts are not tiny.
             let place = (id.kind, id.slot);
-            if bytes < self.work_bytes() / 2 && wide.first().is_some_and(|id| (id.kind, id.slot) == place) {
+            if bytes < self.work_bytes() && wide.first().is_some_and(|id| (id.kind, id.slot) == place) {
                 continue;
             }
             let Codec { schema, key, .. } = &self.kinds[id.kind];

@@ -231,13 +231,20 @@ fn a_state_of_many_budgets_spills_is_rescaled_and_costs_nothing_when_idle() {
     for emit in [Emit::Final, Emit::Updates] {
         let top = settings(20, 2, emit);
         let mut all = Subtasks::new(&top, 1);
-        let rows: Vec<Row> = (0..15_000).map(|n| (n % 5000, Some(n % 7), n % 19)).collect();
-        for (rows, parallelism) in rows.chunks(5000).zip([1, 2, 2]) {
+        // Chunks are packed, so it takes more of their rows.
+        let keys = if emit == Emit::Final { 15_000 } else { 5000 };
+        let rows: Vec<Row> = (0..3 * keys).map(|n| (n % keys * 0x1_0000_0001, Some(n % 7), n % 19)).collect();
+        for (rows, parallelism) in rows.chunks(keys as usize).zip([1, 2, 2]) {
             rows.chunks(500).for_each(|rows| all.add(rows).unwrap());
             all.checkpoint();
             all.restart(parallelism);
         }
-        assert!(all.bytes() > 10 * BUDGET && all.budget.spilled_bytes() > all.bytes());
+        assert!(
+            all.bytes() > 10 * BUDGET && all.budget.spilled_bytes() > all.bytes(),
+            "{} of {}",
+            all.budget.spilled_bytes(),
+            all.bytes()
+        );
         assert_eq!(all.checkpoint(), 0);
         all.watermark(i64::MAX);
         assert_eq!(all.results(emit), naive(rows.into_iter().zip(0..), 20, &top));

@@ -65,7 +65,7 @@ const WAL_END: &str =
     "CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END";
 
 /// What to do about a table whose targets may differ from it.
-const COPY_AGAIN: &str = "empty its targets, give them its current types and key, and copy it again: with `--reset`, or, if `tables` has others, by running once without it";
+const COPY_AGAIN: &str = "empty its targets, give them its current types and key, and copy it again with `--reset`; or, if `tables` has others, delete only its rows, and run once without it. Either needs `snapshot: true`";
 
 /// The columns that the source adds to those of the tables.
 pub(super) const ADDED: [(&str, Builtin); 7] = [

@@ -73,9 +73,9 @@ pub(super) struct Followed {
     /// A hash of the last definition that its targets have been sent, and that no unread change predates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) announced: Option<u32>,
-    /// With merged columns: its targets have rows under its former name, until the next snapshot ends.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) renamed: bool,
+    /// With merged columns: the former names under which its targets have rows, until the next snapshot ends.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) renamed: Vec<String>,
 }
 
 impl Followed {
@@ -145,7 +145,7 @@ impl Progress {
             fingerprint: None,
             stale: BTreeSet::new(),
             announced: None,
-            renamed: false,
+            renamed: Vec::new(),
         };
         self.touched.insert(table.name.to_string());
         self.tables.entry(table.name.to_string()).or_insert_with(new)

@@ -139,14 +139,17 @@ impl<'a> Session<'a> {
             let keys = feed.applied_by.as_deref().unwrap_or_default();
             let is_own = |key: &String| table.replicated().any(|column| column.name == *key);
             if delivers_name && (keys.is_empty() || !keys.iter().all(is_own)) {
-                let how =
-                    format!("was renamed, and the keys in its targets may depend on `{TABLE}` = `{old}`");
+                let how = format!(
+                    "was renamed from `{old}`, and the keys in its targets may depend on that `{TABLE}`"
+                );
                 return Err(self.lost(table, &how).help(format!(
-                    "it continues if each sink's `key` names columns of the table, and steps only filter. Otherwise {COPY_AGAIN}"
+                    "if a sink has no `key`, give it that of its table. Otherwise {COPY_AGAIN}"
                 )));
             }
-            followed.renamed = delivers_name && followed.copied != Copied::Nothing;
-            followed.outdated |= followed.renamed && self.refreshes();
+            if delivers_name && followed.copied != Copied::Nothing {
+                followed.renamed.push(old);
+                followed.outdated |= self.refreshes();
+            }
             at.tables.insert(name, followed);
         }
         Ok(())

@@ -199,7 +199,7 @@ impl Snapshot {
             }
         }
         at.of(table).copied = Copied::All;
-        at.of(table).renamed = false;
+        at.of(table).renamed.clear();
         framing.after =
             std::mem::take(&mut at.of(table).again).then_some(Phase::End).filter(|_| described.is_some());
         super::send(feed, inserts(table, described, &mut framing, texts.take(&columns)), at).await

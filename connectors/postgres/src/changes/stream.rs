@@ -288,7 +288,10 @@ impl<'a> Stream<'a> {
                     }
                     // A later truncation of one partition then goes unnoticed, so a separate table is copied again instead.
                     if self.session.many.is_none() {
-                        if self.at.tables.values().any(|followed| followed.renamed) {
+                        let name = relation.table.name.to_string();
+                        if !self.at.of(relation.table).renamed.is_empty()
+                            || self.at.tables.values().any(|of| of.renamed.contains(&name))
+                        {
                             return Err(self.session.lost(
                                 relation.table,
                                 "was truncated while its targets have a table's rows under its former name",

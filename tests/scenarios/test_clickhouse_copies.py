@@ -76,6 +76,18 @@ def test_a_renamed_table_stops_a_copy_whose_key_has_its_name(key, steps, pg, ch,
     job.define(pg.changes("public.bb"), sink, steps=steps).fails("was renamed")
 
 
+@pytest.mark.parametrize("column", ["", "_table String,"])
+def test_a_truncate_spares_the_rows_of_other_tables(column, pg, ch, job):
+    pg.execute("CREATE TABLE a (n int PRIMARY KEY); CREATE TABLE b (n int PRIMARY KEY); INSERT INTO a VALUES (1); INSERT INTO b VALUES (2)")
+    ch(f"CREATE TABLE t (n Int32, {column} _version UInt64, _deleted UInt8) ENGINE = ReplacingMergeTree(_version, _deleted) ORDER BY n")
+    source = pg.changes("public.a")
+    source["postgres"]["tables"].append("public.b")
+    job.define(source, ch.at(mode="changes", key=["n"])).run()
+    pg.execute("TRUNCATE a")
+    job.run() if column else job.fails("one of several source tables")
+    assert ch.numbers("t FINAL") == ([2] if column else [1, 2])
+
+
 STATEMENTS = [
     "INSERT INTO {t} (k, n) SELECT i, i FROM generate_series({i}00, {i}20) i",
     "UPDATE {t} SET n = {i} WHERE k::int % 3 = {i} % 3",

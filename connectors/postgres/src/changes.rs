@@ -64,6 +64,9 @@ const ALL_ROWS: &str = "SET LOCAL row_security = off";
 const WAL_END: &str =
     "CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END";
 
+/// What to do if rows of several tables may be mixed in the targets.
+const COPY_ALL_AGAIN: &str =
+    "empty the targets, and copy all tables again with `snapshot: true` and `--reset`";
 /// What to do about a table whose targets may differ from it.
 const COPY_AGAIN: &str = "empty its targets, give them its current types and key, and copy it again with `--reset`; or, if `tables` has others, delete only its rows, and run once without it. Either needs `snapshot: true`";
 

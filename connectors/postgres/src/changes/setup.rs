@@ -14,7 +14,9 @@ use super::history::History;
 use super::many::{LOCKS, Listing, Purpose};
 use super::pattern::Pattern;
 use super::slot::{Slot, probe_free, slot_name};
-use super::{ALL_ROWS, COPY_AGAIN, Copied, Progress, Session, Settings, planned_columns, publication};
+use super::{
+    ALL_ROWS, COPY_AGAIN, COPY_ALL_AGAIN, Copied, Progress, Session, Settings, planned_columns, publication,
+};
 use crate::catalog::Table;
 use crate::codes;
 use crate::connection::Connection;
@@ -143,7 +145,7 @@ impl<'a> Session<'a> {
                     "was renamed from `{old}`, and the keys in its targets may depend on that `{TABLE}`"
                 );
                 return Err(self.lost(table, &how).help(format!(
-                    "if a sink has no `key`, give it that of its table. Otherwise {COPY_AGAIN}"
+                    "if a sink has no `key`, give it that of its table. Otherwise {COPY_ALL_AGAIN}"
                 )));
             }
             if delivers_name && followed.copied != Copied::Nothing {

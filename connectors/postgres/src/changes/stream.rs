@@ -294,8 +294,7 @@ impl<'a> Stream<'a> {
                         {
                             return Err(self.session.lost(
                                 relation.table,
-                                "was truncated while its targets have a table's rows under its former name",
-                            ));
+                                "was truncated while its targets have a table's rows under its former name").help(super::COPY_ALL_AGAIN));
                         }
                         let followed = self.at.of(relation.table);
                         followed.children.iter_mut().flatten().for_each(|(_, child)| child.file = None);

@@ -80,3 +80,5 @@ def pg(server):
         connection.url = url + name
         connection.changes = lambda tables: {"postgres": {"url": url + name, "password": PASSWORD, "tables": [tables], "slot": name}}
         yield connection
+        # The server has only ten.
+        connection.execute("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active")

@@ -76,16 +76,28 @@ def test_a_renamed_table_stops_a_copy_whose_key_has_its_name(key, steps, pg, ch,
     job.define(pg.changes("public.bb"), sink, steps=steps).fails("was renamed")
 
 
-@pytest.mark.parametrize("column", ["", "_table String,"])
-def test_a_truncate_spares_the_rows_of_other_tables(column, pg, ch, job):
+@pytest.mark.parametrize("case", ["column", "no column", "column added", "table removed"])
+def test_a_truncate_spares_the_rows_of_other_tables(case, pg, ch, job):
     pg.execute("CREATE TABLE a (n int PRIMARY KEY); CREATE TABLE b (n int PRIMARY KEY); INSERT INTO a VALUES (1); INSERT INTO b VALUES (2)")
-    ch(f"CREATE TABLE t (n Int32, {column} _version UInt64, _deleted UInt8) ENGINE = ReplacingMergeTree(_version, _deleted) ORDER BY n")
-    source = pg.changes("public.a")
+    ch("CREATE TABLE t (n Int32, _version UInt64, _deleted UInt8) ENGINE = ReplacingMergeTree(_version, _deleted) ORDER BY n")
+    source, sink, add = pg.changes("public.a"), ch.at(mode="changes", key=["n"]), "ALTER TABLE t ADD COLUMN IF NOT EXISTS _table String"
     source["postgres"]["tables"].append("public.b")
-    job.define(source, ch.at(mode="changes", key=["n"])).run()
+    if case == "column":
+        ch(add)
+    job.define(source, sink).run()
+    if case == "column added":
+        ch(add)
+    if case == "table removed":
+        job.define(pg.changes("public.a"), sink).run()
     pg.execute("TRUNCATE a")
-    job.run() if column else job.fails("one of several source tables")
-    assert ch.numbers("t FINAL") == ([2] if column else [1, 2])
+    if case != "column":
+        job.fails("2 rows do not say which table")
+        assert ch.numbers("t FINAL") == [1, 2]
+        ch(add)
+        ch("TRUNCATE t")
+        job.define(source, sink).run("run", "--reset")
+    job.run()
+    assert ch.numbers("t FINAL") == [2]
 
 
 STATEMENTS = [

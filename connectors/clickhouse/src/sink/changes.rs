@@ -6,7 +6,6 @@ use arrow::datatypes::DataType;
 use conveyor_model::Result;
 use conveyor_model::changes::{CHANGE, MISSING, TABLE};
 
-use super::config::Config;
 use super::layout::Layout;
 use crate::client::broken;
 use crate::table::unfit;
@@ -21,7 +20,7 @@ pub(super) enum Action {
     Refuse(&'static str),
 }
 
-pub(super) fn actions(rows: &RecordBatch, layout: &Layout, config: &Config) -> Result<Vec<Action>> {
+pub(super) fn actions(rows: &RecordBatch, layout: &Layout, is_ordered: bool) -> Result<Vec<Action>> {
     let texts = |name| match rows.column_by_name(name) {
         Some(column) => {
             cast(column, &DataType::Utf8View).map(|texts| texts.as_string_view().clone()).map_err(broken)
@@ -46,11 +45,7 @@ pub(super) fn actions(rows: &RecordBatch, layout: &Layout, config: &Config) -> R
             ("insert" | "update", _) => Action::Write,
             ("delete", Some(names)) if layout.key.iter().all(|name| names.contains(name)) => Action::Skip,
             ("delete", _) => Action::Delete,
-            ("truncate", _) if config.merged && !config.has_many() && !layout.has(TABLE) => {
-                return Err(unfit(&layout.table, "one of several source tables was truncated, and no column says which rows are its")
-                    .help("give the table a column `_table String`, keep it in the steps, empty the table and use `--reset`"));
-            }
-            ("truncate", _) if config.ordered => Action::Truncate(table.map(str::to_owned)),
+            ("truncate", _) if is_ordered => Action::Truncate(table.map(str::to_owned)),
             ("truncate", _) => Action::Refuse(
                 "a truncate cannot be ordered among several sources or the partitions of a topic",
             ),

@@ -154,11 +154,19 @@ impl Publisher {
     /// Removes the rows before a version.
     async fn truncate(&self, layout: &Layout, table: &Table, version: u64) -> Result<()> {
         let (name, key) = (&layout.table, list(layout.key.iter().map(quoted)));
-        let statement = match layout
-            .source
-            .as_ref()
-            .filter(|_| !self.config.has_many() && table.column(TABLE).is_some())
-        {
+        let source =
+            layout.source.as_ref().filter(|_| !self.config.has_many() && table.column(TABLE).is_some());
+        if source.is_some() || self.state.merged {
+            let unknown =
+                if source.is_some() { format!("ifNull(toString({TABLE}), '') = ''") } else { "1".to_owned() };
+            let rows: u64 =
+                self.client.value(&format!("SELECT count() FROM {name} FINAL WHERE {unknown}")).await?;
+            if rows > 0 {
+                return Err(unfit(name, format!("a source table was truncated, and {rows} rows do not say which table they are from"))
+                    .help("give the table a column `_table String`, keep it in the steps, empty the table and use `--reset` with `snapshot: true`"));
+            }
+        }
+        let statement = match source {
             // A mutation cannot read `_table`, which is also the name of a virtual column.
             Some(source) => format!(
                 "INSERT INTO {name} ({key}, {VERSION}, {DELETED}) SELECT {key}, {version}, 1 FROM {name} FINAL WHERE {TABLE} = {}",
@@ -197,8 +205,9 @@ impl Publisher {
     async fn table(&mut self, layout: &Layout) -> Result<Table> {
         let (name, is_replay) = (&layout.table, self.context.pipeline.name.contains(REPLAY));
         if std::mem::replace(&mut self.state.reset, self.context.forgotten) != self.context.forgotten {
-            self.state.tables = BTreeMap::new();
+            (self.state.tables, self.state.merged) = (BTreeMap::new(), false);
         }
+        self.state.merged |= self.config.merged && !self.config.has_many();
         let (found, source) = (
             Table::describe(&self.client, name).await?,
             layout.source.clone().filter(|_| self.config.has_many()),

@@ -25,6 +25,8 @@ pub(super) struct State {
     /// The tables that were written since the reset at this epoch, each with the table that it copies.
     pub(super) reset: Option<Epoch>,
     pub(super) tables: BTreeMap<String, Option<String>>,
+    /// Since that reset, the source has listed several tables at some time.
+    pub(super) merged: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -133,7 +133,7 @@ impl Writer {
     async fn add(&mut self, layout: &Layout, rows: &RecordBatch) -> Result<Refused> {
         let (mut columns, mut all) = (named(rows), Vec::new());
         if self.config.mode == WriteMode::Changes {
-            all = actions(rows, layout, &self.config)?;
+            all = actions(rows, layout, self.config.ordered)?;
             columns.push((
                 DELETED,
                 Arc::new(UInt8Array::from_iter_values(

@@ -408,14 +408,8 @@ impl Builder<'_> {
         let mut backoff = Backoff::new(sink.retry).told(waits.place());
         let mut opened = loop {
             let clock = self.shared.clock.clone();
-            let context = publish::context(
-                &**connector,
-                self.plan(),
-                (node, sink),
-                self.shared.incarnation,
-                id.subtask,
-                clock,
-            );
+            let context =
+                publish::context(&**connector, self.plan(), (node, sink), self.part, id.subtask, clock);
             let staging = Rows {
                 store: self.components.state.clone(),
                 pipeline: self.plan().pipeline.clone(),

@@ -91,7 +91,7 @@ pub(crate) fn context(
     connector: &dyn SinkConnector,
     plan: &Plan,
     (node, sink): (&Node, &SinkPlan),
-    incarnation: Incarnation,
+    part: &Portion,
     subtask: u32,
     clock: Arc<dyn Clock>,
 ) -> SinkContext {
@@ -106,12 +106,12 @@ pub(crate) fn context(
         name: sink.name.as_str().into(),
         config,
         schema: node.schema.clone(),
-        incarnation,
+        incarnation: part.incarnation,
         mode: plan.mode,
         delivery: sink.delivery,
         subtask,
         parallelism: node.parallelism,
-        forgotten: None,
+        forgotten: part.forgotten,
         clock,
     }
 }
@@ -135,9 +135,7 @@ impl Publisher {
             let waits = metrics.waits(&node.name);
             let mut backoff = Backoff::new(sink.retry).told(waits.place());
             let mut committer = loop {
-                let mut context =
-                    context(&**connector, plan, (node, sink), part.incarnation, 0, clock.clone());
-                context.forgotten = part.forgotten;
+                let context = context(&**connector, plan, (node, sink), part, 0, clock.clone());
                 let staging = Rows {
                     store: components.state.clone(),
                     pipeline: plan.pipeline.clone(),

@@ -76,28 +76,41 @@ def test_a_renamed_table_stops_a_copy_whose_key_has_its_name(key, steps, pg, ch,
     job.define(pg.changes("public.bb"), sink, steps=steps).fails("was renamed")
 
 
-@pytest.mark.parametrize("case", ["column", "no column", "column added", "table removed"])
-def test_a_truncate_spares_the_rows_of_other_tables(case, pg, ch, job):
-    pg.execute("CREATE TABLE a (n int PRIMARY KEY); CREATE TABLE b (n int PRIMARY KEY); INSERT INTO a VALUES (1); INSERT INTO b VALUES (2)")
+TWO_TABLES = "CREATE TABLE a (n int PRIMARY KEY); CREATE TABLE b (n int PRIMARY KEY); INSERT INTO a VALUES (1)"
+
+
+@pytest.mark.parametrize("adds_column", [False, True])
+def test_a_truncate_stops_at_rows_of_an_unknown_table(adds_column, pg, ch, job):
+    pg.execute(TWO_TABLES + "; INSERT INTO b VALUES (2)")
     ch("CREATE TABLE t (n Int32, _version UInt64, _deleted UInt8) ENGINE = ReplacingMergeTree(_version, _deleted) ORDER BY n")
-    source, sink, add = pg.changes("public.a"), ch.at(mode="changes", key=["n"]), "ALTER TABLE t ADD COLUMN IF NOT EXISTS _table String"
-    source["postgres"]["tables"].append("public.b")
-    if case == "column":
-        ch(add)
-    job.define(source, sink).run()
-    if case == "column added":
-        ch(add)
-    if case == "table removed":
-        job.define(pg.changes("public.a"), sink).run()
-    pg.execute("TRUNCATE a")
-    if case != "column":
-        job.fails("2 rows do not say which table")
-        assert ch.numbers("t FINAL") == [1, 2]
-        ch(add)
-        ch("TRUNCATE t")
-        job.define(source, sink).run("run", "--reset")
+    for table in "ab":
+        job.define(pg.changes(f"public.{table}"), ch.at(mode="changes", key=["n"])).run()
+    if adds_column:
+        ch("ALTER TABLE t ADD COLUMN _table String")
+    pg.execute("TRUNCATE b")
+    job.fails("not known whether 2 rows")
+    assert ch.numbers("t FINAL") == [1, 2]
+    ch("TRUNCATE t")
+    pg.execute("INSERT INTO b VALUES (3)")
+    job.run("run", "--reset")
+    assert ch.numbers("t FINAL") == [3]
+    pg.execute("TRUNCATE b")
     job.run()
-    assert ch.numbers("t FINAL") == [2]
+    assert ch.numbers("t FINAL") == []
+
+
+def test_several_tables_need_their_name_in_the_key(pg, ch, job):
+    pg.execute(TWO_TABLES)
+    source = pg.changes("public.a")
+    source["postgres"]["tables"].append("public.b")
+    job.define(source, ch.at(mode="changes", key=["n"])).run()
+    pg.execute("INSERT INTO b VALUES (1)")
+    job.fails("its key does not keep the rows")
+    ch("DROP TABLE t")
+    job.define(source, ch.at(mode="changes", key=["_table", "n"])).run("run", "--reset")
+    pg.execute("INSERT INTO a VALUES (2), (3); INSERT INTO b VALUES (2); DELETE FROM a WHERE n = 2; TRUNCATE a")
+    job.run()
+    assert ch.numbers("t FINAL") == [1, 2]
 
 
 STATEMENTS = [

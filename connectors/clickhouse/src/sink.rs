@@ -135,7 +135,7 @@ impl TypedSink for TableSink {
 impl ReplicaSink for TableSink {
     fn add_source(&self, config: &mut Value, source: &SourcePlan, _: bool) {
         config["ordered"] = source.config["topics"].is_null().into();
-        config["merged"] = source.config["tables"].get(1).is_some().into();
+        config["listed"] = source.config["tables"].as_array().cloned().unwrap_or_default().into();
     }
 
     /// An update that lacks values becomes a dead letter, so it overwrites none.

@@ -1,6 +1,6 @@
 //! What each row of a change stream does.
 
-use arrow::array::{AsArray, RecordBatch, StringViewArray};
+use arrow::array::{Array as _, AsArray, RecordBatch, StringViewArray};
 use arrow::compute::cast;
 use arrow::datatypes::DataType;
 use conveyor_model::Result;
@@ -8,6 +8,7 @@ use conveyor_model::changes::{CHANGE, MISSING, TABLE};
 
 use super::layout::Layout;
 use crate::client::broken;
+use crate::sql::{list, quoted};
 use crate::table::unfit;
 
 #[derive(Clone, PartialEq)]
@@ -20,14 +21,35 @@ pub(super) enum Action {
     Refuse(&'static str),
 }
 
-pub(super) fn actions(rows: &RecordBatch, layout: &Layout, is_ordered: bool) -> Result<Vec<Action>> {
-    let texts = |name| match rows.column_by_name(name) {
-        Some(column) => {
-            cast(column, &DataType::Utf8View).map(|texts| texts.as_string_view().clone()).map_err(broken)
-        }
-        None => Ok(StringViewArray::new_null(rows.num_rows())),
+fn texts(rows: &RecordBatch, name: &str) -> Result<StringViewArray> {
+    let Some(column) = rows.column_by_name(name) else {
+        return Ok(StringViewArray::new_null(rows.num_rows()));
     };
-    let (changes, missing, tables) = (texts(CHANGE)?, texts(MISSING)?, texts(TABLE)?);
+    cast(column, &DataType::Utf8View).map(|texts| texts.as_string_view().clone()).map_err(broken)
+}
+
+/// Adds the source tables of these rows to the layout. Fails if one table's changes could replace or delete another's rows.
+pub(super) fn add_origins(rows: &RecordBatch, layout: &mut Layout, listed: &[String]) -> Result<()> {
+    let tables = texts(rows, TABLE)?;
+    let unnamed = listed.iter().map(String::as_str).filter(|_| tables.null_count() > 0);
+    for name in tables.iter().flatten().chain(unnamed) {
+        if !layout.origins.contains(name) {
+            layout.origins.insert(name.to_owned());
+        }
+    }
+    // It has several names if it was renamed or replaced.
+    let is_one_table = matches!(listed, [only] if !only.contains('*'));
+    if layout.origins.len() > 1 && !is_one_table && !layout.key.iter().any(|name| name == TABLE) {
+        let names = list(layout.origins.iter().map(quoted));
+        return Err(unfit(&layout.table, format!("its key does not keep the rows of {names} apart")).help(
+            "keep `_table` in the steps. If the sink gets several tables, add `_table` to `key`, create the table again, and use `--reset` with `snapshot: true`",
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn actions(rows: &RecordBatch, layout: &Layout, is_ordered: bool) -> Result<Vec<Action>> {
+    let (changes, missing, tables) = (texts(rows, CHANGE)?, texts(rows, MISSING)?, texts(rows, TABLE)?);
     let action = |((change, missing), table): ((Option<&str>, Option<&str>), Option<&str>)| {
         let unchanged: Option<Vec<String>> = missing.and_then(|text| serde_json::from_str(text).ok());
         Ok(match (change.unwrap_or_default(), unchanged) {

@@ -156,13 +156,13 @@ impl Publisher {
         let (name, key) = (&layout.table, list(layout.key.iter().map(quoted)));
         let source =
             layout.source.as_ref().filter(|_| !self.config.has_many() && table.column(TABLE).is_some());
-        if source.is_some() || self.state.merged {
+        if source.is_some() || self.state.origins.len() > 1 {
             let unknown =
                 if source.is_some() { format!("ifNull(toString({TABLE}), '') = ''") } else { "1".to_owned() };
             let rows: u64 =
                 self.client.value(&format!("SELECT count() FROM {name} FINAL WHERE {unknown}")).await?;
             if rows > 0 {
-                return Err(unfit(name, format!("a source table was truncated, and {rows} rows do not say which table they are from"))
+                return Err(unfit(name, format!("a source table was truncated, and it is not known whether {rows} rows are from it"))
                     .help("give the table a column `_table String`, keep it in the steps, empty the table and use `--reset` with `snapshot: true`"));
             }
         }
@@ -205,9 +205,9 @@ impl Publisher {
     async fn table(&mut self, layout: &Layout) -> Result<Table> {
         let (name, is_replay) = (&layout.table, self.context.pipeline.name.contains(REPLAY));
         if std::mem::replace(&mut self.state.reset, self.context.forgotten) != self.context.forgotten {
-            (self.state.tables, self.state.merged) = (BTreeMap::new(), false);
+            (self.state.tables, self.state.origins) = (BTreeMap::new(), BTreeSet::new());
         }
-        self.state.merged |= self.config.merged && !self.config.has_many();
+        self.state.origins.extend(layout.origins.iter().cloned());
         let (found, source) = (
             Table::describe(&self.client, name).await?,
             layout.source.clone().filter(|_| self.config.has_many()),

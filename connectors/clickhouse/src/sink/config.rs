@@ -41,9 +41,9 @@ pub(crate) struct Config {
     /// The engine adds it: the rows come from one source, in one order.
     #[setting(hidden, default = false)]
     pub(super) ordered: bool,
-    /// The engine adds it: the source lists several tables.
-    #[setting(hidden, default = false)]
-    pub(super) merged: bool,
+    /// The engine adds it: the `tables` of that source.
+    #[setting(hidden, default)]
+    pub(super) listed: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Settings)]

@@ -1,6 +1,6 @@
 //! The columns that are written to a table, and their types there. Each staged object carries its layout.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch, new_empty_array};
@@ -32,6 +32,8 @@ pub(super) struct Layout {
     pub(super) table: TableName,
     /// The value of `_table` that it copies, or that is truncated.
     pub(super) source: Option<String>,
+    /// Without `{_table}`: the source tables whose changes the sink has received.
+    pub(super) origins: BTreeSet<String>,
     /// Names and types.
     pub(super) columns: Vec<(String, String)>,
     /// Empty if rows are appended.
@@ -78,7 +80,8 @@ impl Layout {
             fitted(&name, column, &new_empty_array(field.data_type()), &kind)?;
             columns.push((column.to_owned(), kind));
         }
-        Self { table: name, source: None, columns, key, truncates: false }.completed(config)
+        Self { table: name, source: None, origins: BTreeSet::new(), columns, key, truncates: false }
+            .completed(config)
     }
 
     /// For `{_table}`. `added` are the columns that steps have computed.
@@ -121,6 +124,7 @@ impl Layout {
         Self {
             table,
             source: Some(definition.qualified()),
+            origins: BTreeSet::new(),
             columns,
             key: definition.key.clone(),
             truncates: false,

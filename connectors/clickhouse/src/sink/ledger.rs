@@ -1,6 +1,6 @@
 //! The table that records what each sink has written. A sink's row with the greatest `revision` counts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_connector_sdk::staged::Entry;
 use conveyor_model::sink::SinkContext;
@@ -25,8 +25,8 @@ pub(super) struct State {
     /// The tables that were written since the reset at this epoch, each with the table that it copies.
     pub(super) reset: Option<Epoch>,
     pub(super) tables: BTreeMap<String, Option<String>>,
-    /// Since that reset, the source has listed several tables at some time.
-    pub(super) merged: bool,
+    /// The `origins` of all layouts since that reset.
+    pub(super) origins: BTreeSet<String>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! Converts rows to their table's types, and stages them. Each staged object is one insert or one truncate.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, UInt8Array};
@@ -15,10 +15,11 @@ use conveyor_model::sink::{Refused, Sink, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Batch, Epoch, Result};
 
-use super::changes::{Action, actions};
+use super::changes::{Action, actions, add_origins};
 use super::config::{Config, WriteMode};
 use super::dry_run;
 use super::layout::Layout;
+use super::ledger::Ledger;
 use crate::client::{Client, broken};
 use crate::codes;
 use crate::sql::TableName;
@@ -38,6 +39,7 @@ pub(super) struct Writer {
     /// As they were at their first use in this epoch.
     tables: BTreeMap<TableName, Option<Table>>,
     open: BTreeMap<TableName, VecDeque<Insert>>,
+    origins: BTreeSet<String>,
     held: u64,
     staged: Vec<StagedRef>,
     bytes: u64,
@@ -59,12 +61,19 @@ impl Writer {
                 && !config.replay_overwrites,
             tables: BTreeMap::new(),
             open: BTreeMap::new(),
+            origins: BTreeSet::new(),
             held: 0,
             staged: Vec::new(),
             bytes: 0,
             retry: config.server.retry(),
             config,
         };
+        if writer.config.mode == WriteMode::Changes && !writer.config.has_many() {
+            let state = Ledger::new(writer.client.clone(), &writer.config, context)?.read().await?;
+            if state.reset == context.forgotten {
+                writer.origins = state.origins;
+            }
+        }
         // An insert without rows creates the table, and checks that a copy starts empty.
         if !writer.config.has_many()
             && (writer.config.mode == WriteMode::Changes
@@ -89,7 +98,13 @@ impl Writer {
     async fn add_rows(&mut self, rows: &RecordBatch) -> Result<Refused> {
         let name = self.config.name()?;
         self.describe(&name).await?;
-        self.add(&Layout::of_rows(&self.config, &self.schema, self.tables[&name].as_ref())?, rows).await
+        let mut layout = Layout::of_rows(&self.config, &self.schema, self.tables[&name].as_ref())?;
+        if self.config.mode == WriteMode::Changes {
+            layout.origins.clone_from(&self.origins);
+            add_origins(rows, &mut layout, &self.config.listed)?;
+            self.origins.clone_from(&layout.origins);
+        }
+        self.add(&layout, rows).await
     }
 
     async fn add_tables(&mut self, rows: &RecordBatch) -> Result<Refused> {

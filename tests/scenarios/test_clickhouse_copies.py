@@ -48,14 +48,10 @@ def test_a_late_commit_wins_and_a_deleted_row_stays_deleted(pg, ch, job):
     job.run()
 
 
-@pytest.mark.parametrize("target", ["clickhouse", "postgres"])
-def test_a_copy_follows_a_renamed_table(target, pg, ch, job):
-    pg.execute("CREATE TABLE a (n int PRIMARY KEY); INSERT INTO a VALUES (1), (2), (3)")
-    sink, numbers = ch.at(mode="changes", key=["n"]), lambda: ch.numbers("t FINAL")
-    if target == "postgres":
-        sink = {"postgres": {"url": pg.url, "password": PASSWORD, "table": "t", "mode": "changes", "key": ["n"]}}
-        numbers = lambda: [n for (n,) in pg.execute("SELECT n FROM t ORDER BY n")]
-        pg.execute("CREATE TABLE t (n int PRIMARY KEY)")
+def test_a_copy_in_postgres_follows_a_renamed_table(pg, job):
+    pg.execute("CREATE TABLE a (n int PRIMARY KEY); INSERT INTO a VALUES (1), (2), (3); CREATE TABLE t (n int PRIMARY KEY)")
+    sink = {"postgres": {"url": pg.url, "password": PASSWORD, "table": "t", "mode": "changes", "key": ["n"]}}
+    numbers = lambda: [n for (n,) in pg.execute("SELECT n FROM t ORDER BY n")]
     job.define(pg.changes("public.a"), sink).run()
     pg.execute("DELETE FROM a WHERE n = 1; ALTER TABLE a RENAME TO b; UPDATE b SET n = 4 WHERE n = 2")
     job.define(pg.changes("public.b"), sink).run()
@@ -79,24 +75,32 @@ def test_a_renamed_table_stops_a_copy_whose_key_has_its_name(key, steps, pg, ch,
 TWO_TABLES = "CREATE TABLE a (n int PRIMARY KEY); CREATE TABLE b (n int PRIMARY KEY); INSERT INTO a VALUES (1)"
 
 
-@pytest.mark.parametrize("adds_column", [False, True])
-def test_a_truncate_stops_at_rows_of_an_unknown_table(adds_column, pg, ch, job):
-    pg.execute(TWO_TABLES + "; INSERT INTO b VALUES (2)")
+def test_a_truncate_stops_at_rows_without_the_name_of_their_table(pg, ch, job):
+    pg.execute(TWO_TABLES)
     ch("CREATE TABLE t (n Int32, _version UInt64, _deleted UInt8) ENGINE = ReplacingMergeTree(_version, _deleted) ORDER BY n")
-    for table in "ab":
-        job.define(pg.changes(f"public.{table}"), ch.at(mode="changes", key=["n"])).run()
-    if adds_column:
-        ch("ALTER TABLE t ADD COLUMN _table String")
-    pg.execute("TRUNCATE b")
-    job.fails("not known whether 2 rows")
-    assert ch.numbers("t FINAL") == [1, 2]
+    job.define(pg.changes("public.a"), ch.at(mode="changes", key=["n"])).run()
+    ch("ALTER TABLE t ADD COLUMN _table String")
+    pg.execute("TRUNCATE a")
+    job.fails("have no name in `_table`")
     ch("TRUNCATE t")
-    pg.execute("INSERT INTO b VALUES (3)")
+    pg.execute("INSERT INTO a VALUES (3)")
     job.run("run", "--reset")
     assert ch.numbers("t FINAL") == [3]
-    pg.execute("TRUNCATE b")
+
+
+@pytest.mark.parametrize("edit", ["INSERT INTO b VALUES (1)", "DROP TABLE b; ALTER TABLE a RENAME TO b"])
+def test_another_table_name_stops_a_copy_until_it_is_reset(edit, pg, ch, job):
+    pg.execute(TWO_TABLES)
+    sink = ch.at(mode="changes", key=["n"])
+    job.define(pg.changes("public.a"), sink).run()
+    pg.execute(edit)
+    job.define(pg.changes("public.b"), sink).fails("its key does not keep the rows")
+    assert ch("SELECT n, _table FROM t FINAL") == [[1, "public.a"]]
+    ch("DROP TABLE t")
+    job.run("run", "--reset")
+    pg.execute("UPDATE b SET n = 2")
     job.run()
-    assert ch.numbers("t FINAL") == []
+    assert ch("SELECT n, _table FROM t FINAL") == [[2, "public.b"]]
 
 
 def test_several_tables_need_their_name_in_the_key(pg, ch, job):

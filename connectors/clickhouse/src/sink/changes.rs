@@ -37,12 +37,11 @@ pub(super) fn add_origins(rows: &RecordBatch, layout: &mut Layout, listed: &[Str
             layout.origins.insert(name.to_owned());
         }
     }
-    // It has several names if it was renamed or replaced.
-    let is_one_table = matches!(listed, [only] if !only.contains('*'));
-    if layout.origins.len() > 1 && !is_one_table && !layout.key.iter().any(|name| name == TABLE) {
+    // A renamed table cannot be told from another one that takes its place.
+    if layout.origins.len() > 1 && !layout.key.iter().any(|name| name == TABLE) {
         let names = list(layout.origins.iter().map(quoted));
         return Err(unfit(&layout.table, format!("its key does not keep the rows of {names} apart")).help(
-            "keep `_table` in the steps. If the sink gets several tables, add `_table` to `key`, create the table again, and use `--reset` with `snapshot: true`",
+            "keep `_table` in the steps, and add it to `key` if the sink gets several tables. Then, or after a rename, create the table again and use `--reset` with `snapshot: true`",
         ));
     }
     Ok(())

@@ -156,14 +156,16 @@ impl Publisher {
         let (name, key) = (&layout.table, list(layout.key.iter().map(quoted)));
         let source =
             layout.source.as_ref().filter(|_| !self.config.has_many() && table.column(TABLE).is_some());
-        if source.is_some() || self.state.origins.len() > 1 {
-            let unknown =
-                if source.is_some() { format!("ifNull(toString({TABLE}), '') = ''") } else { "1".to_owned() };
-            let rows: u64 =
-                self.client.value(&format!("SELECT count() FROM {name} FINAL WHERE {unknown}")).await?;
+        if source.is_some() {
+            let unnamed =
+                format!("SELECT count() FROM {name} FINAL WHERE ifNull(toString({TABLE}), '') = ''");
+            let rows: u64 = self.client.value(&unnamed).await?;
             if rows > 0 {
-                return Err(unfit(name, format!("a source table was truncated, and it is not known whether {rows} rows are from it"))
-                    .help("give the table a column `_table String`, keep it in the steps, empty the table and use `--reset` with `snapshot: true`"));
+                return Err(unfit(
+                    name,
+                    format!("a source table was truncated, and {rows} rows have no name in `_table`"),
+                )
+                .help("empty the table and use `--reset` with `snapshot: true`"));
             }
         }
         let statement = match source {

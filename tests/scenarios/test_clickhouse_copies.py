@@ -115,6 +115,13 @@ def test_several_tables_need_their_name_in_the_key(pg, ch, job):
     pg.execute("INSERT INTO a VALUES (2), (3); INSERT INTO b VALUES (2); DELETE FROM a WHERE n = 2; TRUNCATE a")
     job.run()
     assert ch.numbers("t FINAL") == [1, 2]
+    sink = ch.at(mode="changes", key=["_table", "n"])
+    job.define(pg.changes("public.a"), sink).run()
+    pg.execute("DELETE FROM b WHERE n = 1")
+    job.define(source, sink).fails("2 rows of `public.b` from before")
+    ch("TRUNCATE t")
+    job.run("run", "--reset")
+    assert ch.numbers("t FINAL") == [2]
 
 
 STATEMENTS = [

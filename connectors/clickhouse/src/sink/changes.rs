@@ -47,6 +47,16 @@ pub(super) fn add_origins(rows: &RecordBatch, layout: &mut Layout, listed: &[Str
     Ok(())
 }
 
+/// Whether one of these names, written as in PostgreSQL, is that of an origin.
+pub(super) fn is_listed(listed: &[String], origin: &str) -> bool {
+    let folded =
+        |(at, part): (usize, &str)| if at % 2 == 0 { part.to_ascii_lowercase() } else { part.to_owned() };
+    listed.iter().any(|written| {
+        let name: String = written.split('"').enumerate().map(folded).collect();
+        written == origin || [format!("public.{name}"), name].contains(&origin.replace('"', ""))
+    })
+}
+
 pub(super) fn actions(rows: &RecordBatch, layout: &Layout, is_ordered: bool) -> Result<Vec<Action>> {
     let (changes, missing, tables) = (texts(rows, CHANGE)?, texts(rows, MISSING)?, texts(rows, TABLE)?);
     let action = |((change, missing), table): ((Option<&str>, Option<&str>), Option<&str>)| {

@@ -210,6 +210,7 @@ impl Publisher {
             (self.state.tables, self.state.origins) = (BTreeMap::new(), BTreeSet::new());
         }
         self.state.origins.extend(layout.origins.iter().cloned());
+        self.state.listed.clone_from(&self.config.listed);
         let (found, source) = (
             Table::describe(&self.client, name).await?,
             layout.source.clone().filter(|_| self.config.has_many()),

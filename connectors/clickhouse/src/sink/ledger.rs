@@ -27,6 +27,8 @@ pub(super) struct State {
     pub(super) tables: BTreeMap<String, Option<String>>,
     /// The `origins` of all layouts since that reset.
     pub(super) origins: BTreeSet<String>,
+    /// The `tables` of the source at the last write.
+    pub(super) listed: Vec<String>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -9,21 +9,22 @@ use arrow::datatypes::{Field, SchemaRef};
 use async_trait::async_trait;
 use conveyor_connector_sdk::retry::Retry;
 use conveyor_connector_sdk::tables::{self, Part};
+use conveyor_model::changes::TABLE;
 use conveyor_model::dead_letter::{REPLAY, RowError};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::{Refused, Sink, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Batch, Epoch, Result};
 
-use super::changes::{Action, actions, add_origins};
+use super::changes::{Action, actions, add_origins, is_listed};
 use super::config::{Config, WriteMode};
 use super::dry_run;
 use super::layout::Layout;
 use super::ledger::Ledger;
 use crate::client::{Client, broken};
 use crate::codes;
-use crate::sql::TableName;
-use crate::table::{DELETED, Table};
+use crate::sql::{TableName, literal};
+use crate::table::{DELETED, Table, unfit};
 
 /// Rows are staged at this size. Each insert makes a part, so they should be few.
 pub(super) const INSERT_BYTES: u64 = 32 << 20;
@@ -72,6 +73,7 @@ impl Writer {
             let state = Ledger::new(writer.client.clone(), &writer.config, context)?.read().await?;
             if state.reset == context.forgotten {
                 writer.origins = state.origins;
+                writer.check_listed_again(&state.listed).await?;
             }
         }
         // An insert without rows creates the table, and checks that a copy starts empty.
@@ -82,6 +84,27 @@ impl Writer {
             writer.add_rows(&RecordBatch::new_empty(context.schema.clone())).await?;
         }
         Ok(writer)
+    }
+
+    /// A source table that was left out for a while gets a new snapshot, which would not remove the rows deleted since.
+    async fn check_listed_again(&self, before: &[String]) -> Result<()> {
+        let (name, is_shared) = (self.config.name()?, self.config.key.iter().any(|column| column == TABLE));
+        for origin in self
+            .origins
+            .iter()
+            .filter(|origin| is_listed(&self.config.listed, origin) && !is_listed(before, origin))
+        {
+            let own = if is_shared { format!("WHERE {TABLE} = {}", literal(origin)) } else { String::new() };
+            let rows: u64 = self.client.value(&format!("SELECT count() FROM {name} FINAL {own}")).await?;
+            if rows > 0 {
+                return Err(unfit(
+                    &name,
+                    format!("it has {rows} rows of `{origin}` from before that was left out of the source"),
+                )
+                .help("empty the table and use `--reset` with `snapshot: true`"));
+            }
+        }
+        Ok(())
     }
 
     async fn describe(&mut self, name: &TableName) -> Result<Option<&Table>> {

@@ -119,8 +119,8 @@ def test_several_tables_need_their_name_in_the_key(pg, ch, job):
     job.define(pg.changes("public.a"), sink).run()
     pg.execute("DELETE FROM b WHERE n = 1")
     job.define(source, sink).fails("2 rows of `public.b` from before")
-    ch("TRUNCATE t")
-    job.run("run", "--reset")
+    ch("INSERT INTO t (_table, n, _version, _deleted) SELECT _table, n, _version + 1, 1 FROM t FINAL WHERE _table = 'public.b'")
+    job.run()
     assert ch.numbers("t FINAL") == [2]
 
 

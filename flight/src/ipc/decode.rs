@@ -13,6 +13,7 @@ use arrow_schema::{Schema, SchemaRef};
 
 use super::check::{Limits, check};
 use super::deep::root_as_message;
+use super::text;
 
 /// The schema in the flatbuffer of an IPC message.
 pub(crate) fn schema_of(header: &[u8]) -> Result<Schema, String> {
@@ -30,6 +31,8 @@ pub(crate) fn schema_of(header: &[u8]) -> Result<Schema, String> {
 pub(crate) struct Decoder {
     /// As the sender wrote it: dictionaries are numbered.
     wire: SchemaRef,
+    /// The same with bytes in place of text.
+    unvalidated: SchemaRef,
     /// As the receiver has it: the same fields, numbered or not.
     schema: SchemaRef,
     dictionaries: HashMap<i64, ArrayRef>,
@@ -40,7 +43,13 @@ pub(crate) struct Decoder {
 impl Decoder {
     /// For rows that were encoded with the schema `wire`, which become rows of `schema`.
     pub(crate) fn new(wire: Schema, schema: SchemaRef) -> Self {
-        Self { wire: Arc::new(wire), schema, dictionaries: HashMap::new(), kept: HashMap::new() }
+        Self {
+            unvalidated: text::as_bytes(&wire),
+            wire: Arc::new(wire),
+            schema,
+            dictionaries: HashMap::new(),
+            kept: HashMap::new(),
+        }
     }
 
     /// Decodes a frame's rows and returns how many bytes of `body` they used. `body` holds the bodies of
@@ -96,8 +105,9 @@ impl Decoder {
     fn rows(&mut self, header: &[u8], body: &Buffer) -> Result<RecordBatch, String> {
         let message = root_as_message(header).map_err(|e| e.to_string())?;
         let batch = message.header_as_record_batch().ok_or("no rows")?;
-        let wire = self.wire.clone();
+        let wire = self.unvalidated.clone();
         let rows = read_record_batch(body, batch, wire, &self.dictionaries, None, &message.version())
+            .and_then(|rows| text::validated(&rows, &self.wire))
             .map_err(|e| e.to_string())?;
         rows.with_schema(self.schema.clone()).map_err(|e| e.to_string())
     }

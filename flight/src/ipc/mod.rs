@@ -7,6 +7,7 @@ mod deep;
 mod encode;
 #[cfg(test)]
 mod tests;
+mod text;
 
 pub(crate) use check::Limits;
 pub(crate) use decode::{Decoder, schema_of};

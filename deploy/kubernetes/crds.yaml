@@ -6746,7 +6746,7 @@ spec:
                             type: string
                             nullable: true
                           skipLateRows:
-                            description: "With `incremental`: continues without rows that have appeared behind the last value, instead of stopping. Default: false."
+                            description: "With `incremental`: continues when rows appear or disappear behind the last value. Those that appear are not read. Default: false."
                             type: boolean
                             nullable: true
                         nullable: true
@@ -9737,7 +9737,7 @@ spec:
                       type: string
                       nullable: true
                     skipLateRows:
-                      description: "With `incremental`: continues without rows that have appeared behind the last value, instead of stopping. Default: false."
+                      description: "With `incremental`: continues when rows appear or disappear behind the last value. Those that appear are not read. Default: false."
                       type: boolean
                       nullable: true
                   nullable: true

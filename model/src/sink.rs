@@ -245,8 +245,7 @@ pub struct SinkContext {
     pub subtask: u32,
     /// Number of subtasks.
     pub parallelism: u32,
-    /// For a committer: the last epoch committed before a reset. Output up to it remains in the target but
-    /// does not belong to this run.
+    /// The last epoch committed before a reset. Output up to it remains in the target but does not belong to this run.
     pub forgotten: Option<Epoch>,
     /// The clock.
     pub clock: Arc<dyn Clock>,

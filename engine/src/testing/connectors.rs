@@ -175,7 +175,7 @@ pub(crate) struct Target {
     failed: bool,
     /// Calls of `prepare` never return.
     pub(crate) silent: bool,
-    /// Calls of `commit` that are still to fail so.
+    /// Calls of `commit` with rows that are still to fail so. On a busy machine the first epoch may have none.
     pub(crate) commit_down: u32,
     files: u64,
 }
@@ -335,7 +335,7 @@ impl Committer for TargetSink {
             tokio::time::sleep(pause).await;
         }
         self.with(|target| {
-            if target.commit_down > 0 {
+            if target.commit_down > 0 && rows > 0 {
                 target.commit_down -= 1;
                 return Err(down());
             }

@@ -4,6 +4,7 @@ mod backup;
 mod cluster;
 pub(crate) mod copies;
 mod dlq;
+pub(crate) mod embedding;
 mod files;
 mod flags;
 pub mod help;

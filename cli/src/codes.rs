@@ -20,6 +20,8 @@ pub(crate) const EDGE_MOVES: &str = "edge-moves";
 pub(crate) const FOLDER_EXISTS: &str = "folder-exists";
 /// The folder cannot be written. Run the command in a writable directory. (input)
 pub(crate) const FOLDER_UNWRITABLE: &str = "folder-unwritable";
+/// The pipeline cannot run with the `inputs` or `outputs` of the Python package. (input)
+pub(crate) const FRAMES: &str = "frames";
 /// `--pipeline` and `--parallelism` apply only to manifests. Leave them out, or give `-f`. (input)
 pub(crate) const GRAPH_FLAGS: &str = "graph-flags";
 /// The lease is shorter than two heartbeats. (input)

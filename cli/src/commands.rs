@@ -49,19 +49,24 @@ use conveyor_planner::Diagnostic;
 use conveyor_telemetry::Telemetry;
 
 use crate::args::copies::{CopyCommand, CutoverArgs};
+use crate::args::embedding::Embedding;
 use crate::args::{Args, ClusterArgs, Command, Global};
 use crate::cluster::{Client, context as contexts};
 use crate::manifests::{Failure, Loaded};
 use crate::node::Node;
-use crate::{codes, crash, exit, output};
+use crate::{codes, crash, events, exit, output};
 
 /// Runs the command with these connectors and returns the process's exit code.
 pub async fn execute(args: Args, registry: &Registry) -> u8 {
+    execute_with(args, Embedding::default(), registry).await
+}
+
+pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registry) -> u8 {
     let global = &args.global;
     let telemetry = telemetry(&args.command);
     let done = match args.command {
         Command::New(args) => new::run(global, &args).map_err(Failure::from),
-        Command::Run(args) => run::run(global, &args, registry).await,
+        Command::Run(args) => run::run(global, &args, &more.frames, registry).await,
         Command::Validate(args) => validate::run(global, &args, registry).await,
         Command::Test(args) => test::run(global, args, registry).await,
         Command::Plan(args) => return plan::run(global, &args, registry).await,
@@ -76,7 +81,7 @@ pub async fn execute(args: Args, registry: &Registry) -> u8 {
         Command::Get(args) => get::run(&args).await,
         Command::Certs(args) => certs::run(global, args),
         Command::Apply(args) => apply::run(global, &args, registry).await,
-        Command::Describe(args) => describe::run(&args).await,
+        Command::Describe(args) => describe::run(&args, more.wait).await,
         Command::Delete(args) => remote::delete(global, &args, registry).await,
         Command::Pause(args) => remote::act(global, &args, Action::Pause).await,
         Command::Resume(args) => remote::act(global, &args, Action::Resume).await,
@@ -132,6 +137,7 @@ fn client(args: &ClusterArgs) -> Result<Client> {
         Error::bad_input(codes::NO_CLUSTER, "no cluster is specified")
             .help("give --endpoint or --context, or choose one with `conveyorctl context use`")
     })?;
+    events::emit("cluster", serde_json::json!(target));
     Client::new(&target)
 }
 

@@ -9,7 +9,7 @@ use crate::args::copies::CopyCommand;
 use crate::args::objects::join_kind_and_name;
 use crate::machine::{self, Machine};
 use crate::output::talk;
-use crate::{commands, crash, exit, logging, settings};
+use crate::{commands, crash, events, exit, logging, settings};
 
 /// Runs `conveyorctl` with these connectors, which are available to every command, including `router` and
 /// `sidecar`. It parses the process's arguments. Call it once, from an otherwise empty `main`.
@@ -27,15 +27,25 @@ pub fn main(registry: Registry) -> ExitCode {
         }
     }));
     let line = Vec::from_iter(join_kind_and_name(std::env::args_os()));
-    let (global, command) = match CopyCommand::parse(&line) {
-        Some((global, command)) => {
-            (global.clone(), commands::execute_copy(global, command, &registry).boxed_local())
+    let (mut global, process, command) = match CopyCommand::parse(&line) {
+        Some((global, process, command)) => {
+            (global.clone(), process, commands::execute_copy(global, command, &registry).boxed_local())
         }
-        None => match settings::parse(line) {
-            Ok(args) => (args.global.clone(), commands::execute(args, &registry).boxed_local()),
+        None => match settings::parse_all(line) {
+            Ok((args, mut more)) => {
+                let (global, process) = (args.global.clone(), std::mem::take(&mut more.process));
+                (global, process, commands::execute_with(args, more, &registry).boxed_local())
+            }
             Err(code) => return ExitCode::from(code),
         },
     };
+    if process.events {
+        events::turn_on();
+        global.log_json = true;
+    }
+    if let Some(parent) = process.parent {
+        std::thread::spawn(move || exit_after(parent));
+    }
     logging::init(&global);
     crash::arm_from_environment();
     machine::watch(&Machine::here());
@@ -52,4 +62,13 @@ pub fn main(registry: Registry) -> ExitCode {
     // Readers of standard input and other blocking calls must not hold up the exit.
     conveyor_engine::shut_down(runtime);
     ExitCode::from(code)
+}
+
+/// Polls, since macOS has no signal for this, and the parent's other children may keep a pipe open.
+fn exit_after(parent: u32) {
+    while std::os::unix::process::parent_id() == parent {
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+    talk(format_args!("error: process {parent} has ended, or is not the parent of this one"));
+    std::process::exit(1);
 }

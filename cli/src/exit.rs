@@ -2,6 +2,7 @@
 
 use conveyor_model::Error;
 
+use crate::events;
 use crate::output::talk;
 
 /// Success.
@@ -15,6 +16,10 @@ pub const UNREACHABLE: u8 = 3;
 
 /// Prints an error for the user and returns its exit code.
 pub fn report(error: &Error) -> u8 {
-    talk(format_args!("error: {error}"));
+    if events::is_on() {
+        events::error(error);
+    } else {
+        talk(format_args!("error: {error}"));
+    }
     error.kind().exit_code()
 }

@@ -13,6 +13,7 @@ pub mod commands;
 #[doc(hidden)]
 pub mod crash;
 mod entry;
+mod events;
 #[doc(hidden)]
 pub mod exit;
 #[doc(hidden)]

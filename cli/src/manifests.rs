@@ -69,9 +69,13 @@ pub(crate) async fn compile(
     look_outside: bool,
     known: Known,
 ) -> Result<Loaded, Failure> {
+    conveyor_compile::manifests::compile(documents, &selection(files, look_outside, known)?, registry).await
+}
+
+pub(crate) fn selection(files: &Files, look_outside: bool, known: Known) -> Result<Selection> {
     let machine = Machine::here();
     machine::check_threads(&machine, machine.cores())?;
-    let selection = Selection {
+    Ok(Selection {
         pipeline: files.pipeline.clone(),
         namespace: files.namespace.clone(),
         parallelism: files.parallelism.unwrap_or_else(|| machine.parallelism()),
@@ -79,8 +83,7 @@ pub(crate) async fn compile(
         kept: known.plans,
         ended: known.ended,
         restore: known.positions,
-    };
-    conveyor_compile::manifests::compile(documents, &selection, registry).await
+    })
 }
 
 /// Adds advice to the errors about missing objects, which a cluster may store. `advice` gets the kind in lower case.

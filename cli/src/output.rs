@@ -11,10 +11,13 @@ pub use conveyor_control::letters::readable;
 
 pub use self::stream::Rows;
 use crate::args::Format;
-use crate::codes;
+use crate::{codes, events};
 
 /// Writes a message line to standard error, ignoring a closed pipe.
 pub fn talk(text: impl std::fmt::Display) {
+    if events::is_on() {
+        return events::emit("message", serde_json::json!({"text": text.to_string().trim_end()}));
+    }
     // One write, so that the lines of several threads stay whole.
     drop(std::io::stderr().write_all(format!("{text}\n").as_bytes()));
 }

@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 use conveyor_engine::{Metrics, NodeSnapshot, Snapshot};
 use conveyor_model::PipelineId;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use serde_json::json;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::Global;
+use crate::events;
 use crate::summary::human;
 
 /// Redraw interval on a terminal.
@@ -70,7 +72,9 @@ pub fn start(global: &Global, all: Vec<(PipelineId, Arc<Metrics>)>) -> Shown {
     let end = CancellationToken::new();
     let terminal = io::stderr().is_terminal() && !global.quiet && !global.log_json;
     let views: Vec<View> = all.into_iter().map(|(id, metrics)| View::new(id, metrics)).collect();
-    let task = if terminal {
+    let task = if events::is_on() {
+        tokio::spawn(report(views, end.clone()))
+    } else if terminal {
         tokio::spawn(live(views, end.clone()))
     } else {
         tokio::spawn(lines(views, end.clone()))
@@ -103,6 +107,30 @@ async fn lines(mut views: Vec<View>, end: CancellationToken) {
             let lines = view.sample();
             tracing::info!("{}", lines.iter().map(|l| l.trim()).collect::<Vec<_>>().join(" | "));
         }
+    }
+}
+
+/// Emits events at the start, after each interval and at the end.
+async fn report(views: Vec<View>, end: CancellationToken) {
+    let began = SystemTick::now();
+    loop {
+        let is_last = end.is_cancelled();
+        for View { id, metrics, .. } in &views {
+            let now = metrics.snapshot();
+            let node = |n: &NodeSnapshot| {
+                json!({"name": n.name, "kind": n.kind, "thisRun": n.counters, "bytesRead": n.bytes_read,
+                    "bytesTotal": n.bytes_total, "waitsFor": n.waits.as_ref().map(|wait| wait.why.to_string())})
+            };
+            let nodes: Vec<_> = now.nodes.iter().map(node).collect();
+            let edges: Vec<_> = now.edges.iter().map(|edge| &edge.name).collect();
+            let members = json!({"pipeline": id.to_string(), "seconds": began.elapsed().as_secs_f64(),
+                "epoch": now.epoch.committed, "nodes": nodes, "edges": edges});
+            events::emit("progress", members);
+        }
+        if is_last {
+            return;
+        }
+        end.run_until_cancelled(tokio::time::sleep(REDRAW)).await;
     }
 }
 

@@ -12,6 +12,7 @@ use clap::{Arg, ArgAction, Command, CommandFactory as _, FromArgMatches as _};
 use conveyor_model::Error;
 use conveyor_planner::{Document, Setting};
 
+use crate::args::embedding::Embedding;
 use crate::args::{Args, SchemaCommand, help};
 use crate::codes;
 use crate::manifests::Failure;
@@ -39,7 +40,10 @@ enum EarlyExit {
 /// # Errors
 /// The exit code, also if help was requested.
 pub fn parse(line: impl IntoIterator<Item = OsString>) -> Result<Args, u8> {
-    let line: Vec<OsString> = line.into_iter().collect();
+    parse_all(line.into_iter().collect()).map(|(args, _)| args)
+}
+
+pub(crate) fn parse_all(line: Vec<OsString>) -> Result<(Args, Embedding), u8> {
     resolve(&line).map_err(|refused| match refused {
         EarlyExit::Usage(mut error) => {
             help::suggest(&mut error, &line);
@@ -54,7 +58,7 @@ pub fn parse(line: impl IntoIterator<Item = OsString>) -> Result<Args, u8> {
     })
 }
 
-fn resolve(line: &[OsString]) -> Result<Args, EarlyExit> {
+fn resolve(line: &[OsString]) -> Result<(Args, Embedding), EarlyExit> {
     let mut command = help::command();
     if std::env::var_os("HTTP_PORT").is_none() && std::env::var_os("GRAPHQL_PORT").is_some() {
         command =
@@ -77,7 +81,7 @@ fn resolve(line: &[OsString]) -> Result<Args, EarlyExit> {
         let command = SchemaCommand::from_arg_matches(schema).map_err(EarlyExit::Usage)?;
         args.command = crate::args::Command::Schemas(command);
     }
-    Ok(args)
+    Ok((args, Embedding::of(&matches).map_err(EarlyExit::Usage)?))
 }
 
 /// The commands that take one pipeline.

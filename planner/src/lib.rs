@@ -16,6 +16,7 @@ mod diff;
 mod documents;
 mod edits;
 mod explain;
+mod frames;
 mod graph;
 mod json_schema;
 mod kubectl;

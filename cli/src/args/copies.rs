@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use clap::{Args as ClapArgs, Command, FromArgMatches as _};
 
+use super::embedding::ProcessArgs;
 use super::{Files, Format, Global, help};
 
 pub(crate) enum CopyCommand {
@@ -51,7 +52,7 @@ impl CopyCommand {
     }
 
     /// `None` for any other command, and for a line with a mistake.
-    pub(crate) fn parse(line: &[OsString]) -> Option<(Global, Self)> {
+    pub(crate) fn parse(line: &[OsString]) -> Option<(Global, ProcessArgs, Self)> {
         line.iter().find(|word| *word == "verify" || *word == "cutover")?;
         let matches = help::command().try_get_matches_from(line).ok()?;
         let command = match matches.subcommand()? {
@@ -61,6 +62,10 @@ impl CopyCommand {
             }
             _ => return None,
         };
-        Some((Global::from_arg_matches(&matches).ok()?, command))
+        Some((
+            Global::from_arg_matches(&matches).ok()?,
+            ProcessArgs::from_arg_matches(&matches).ok()?,
+            command,
+        ))
     }
 }

@@ -62,7 +62,7 @@ const HEADINGS: [(&str, &[&str]); 4] = [
         "Certificates and tokens",
         &["tls_ca", "tls_cert", "tls_key", "http_tls_cert", "http_tls_key", "tokens", "insecure"],
     ),
-    ("Messages", &["verbose", "quiet", "log_json", "no_color"]),
+    ("Messages", &["verbose", "quiet", "log_json", "events", "no_color"]),
 ];
 
 /// Other tools' names for our commands.
@@ -92,6 +92,7 @@ pub fn command() -> Command {
     let command =
         Args::command().mut_subcommand("schema", |verb| verb.subcommands(named.get_subcommands().cloned()));
     let command = super::copies::CopyCommand::add_to(command);
+    let command = super::embedding::Embedding::add_to(command);
     let command = with_usage(command.term_width(WIDTH), "conveyorctl").mut_args(under_heading);
     let header = command.get_styles().get_header();
     let mut verbs = String::new();

@@ -8,12 +8,15 @@ use crate::manifests::Failure;
 use crate::output;
 
 /// Shows its status, then its tasks, nodes, dead letters and edges.
-pub(super) async fn run(args: &OnePipelineArgs) -> Result<(), Failure> {
+pub(super) async fn run(args: &OnePipelineArgs, wait: Option<std::time::Duration>) -> Result<(), Failure> {
     if let Some(key) = super::objects::key(&args.pipeline.name, &args.pipeline.namespace) {
         return super::objects::show(args, &key, false).await;
     }
     let client = super::client(&args.cluster)?;
     let id = args.pipeline.id();
+    if let Some(within) = wait {
+        super::wait::applied(&client, &id, within).await?;
+    }
     let status = client.status(&id).await?;
     if args.output != Format::Text {
         output::documents(vec![status.json], args.output)?;

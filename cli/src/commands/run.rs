@@ -3,6 +3,7 @@
 mod accept;
 mod dashboard;
 mod dry;
+mod frames;
 mod host;
 mod pipeline;
 mod ports;
@@ -21,40 +22,37 @@ use conveyor_model::plan::{NodeInput, NodeOutput};
 use conveyor_model::{Error, Result};
 use conveyor_net::{Tls, Tokens};
 use conveyor_planner::Compiled;
+use conveyor_sandbox::dry_run::with_read_only_sources;
 use conveyor_sidecar::{Clients, Listen};
 use futures::future::join_all;
 use tokio_util::sync::CancellationToken;
 
 use self::accept::{Accepted, check_outputs};
 use self::pipeline::{PipelineRun, Resources, Start};
+use crate::args::embedding::FrameArgs;
 use crate::args::{Format, Global, RunArgs};
 use crate::machine::{self, Machine};
-use crate::manifests::{self, Failure, Known};
+use crate::manifests::{self, Failure, Known, Loaded};
 use crate::node::Node;
 use crate::output::talk;
 use crate::signals::Signals;
-use crate::{codes, metrics_server, output, progress, summary};
+use crate::{codes, events, metrics_server, output, progress, summary};
 
 /// Default address for `flight` sources: the sidecars' port.
 const FLIGHT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7070);
 
 /// Runs all pipelines of the manifests and waits for their end.
-pub(super) async fn run(global: &Global, args: &RunArgs, registry: &Registry) -> Result<(), Failure> {
+pub(super) async fn run(
+    global: &Global,
+    args: &RunArgs,
+    given: &FrameArgs,
+    registry: &Registry,
+) -> Result<(), Failure> {
     if args.dry_run {
         return dry::run(global, args, registry).await;
     }
-    let known = if args.reset { Known::default() } else { Node::continued(&args.data, registry).await };
-    let loaded = manifests::load_in(&args.data, &args.files, registry, known).await?;
-    if !global.quiet {
-        loaded.warnings.iter().for_each(|w| talk(format_args!("{w}\n")));
-    }
-    if let Some(warning) =
-        machine::warning(loaded.compiled.iter().map(|c| &c.plan), registry, &Machine::here())
-    {
-        talk(format_args!("warning: {warning}"));
-    }
-    check_streams(args, registry, &loaded.compiled)?;
-    ports::check(registry, &loaded.compiled)?;
+    let given = Some(given).filter(|given| !given.frame_in.is_empty() || !given.frame_out.is_empty());
+    let loaded = load(global, args, given, registry).await?;
     let clients = serve_clients(args, &loaded.compiled).await?;
     let shutdown = Shutdown { drain: CancellationToken::new(), stop: CancellationToken::new() };
     let signals = Signals::catch().map(|caught| tokio::spawn(follow_signals(caught, shutdown.clone())));
@@ -92,7 +90,9 @@ pub(super) async fn run(global: &Global, args: &RunArgs, registry: &Registry) ->
         .drain_when_idle
         .map(|after| tokio::spawn(drain_when_idle(after, running.clone(), shutdown.drain.clone())));
     let close = if args.close_windows { shutdown.drain.clone() } else { CancellationToken::new() };
-    let resources = Resources { node: &node, registry, clients: clients.as_ref(), room, close };
+    let read_only = given.map(|_| with_read_only_sources(registry));
+    let connectors = read_only.as_ref().unwrap_or(registry);
+    let resources = Resources { node: &node, registry: connectors, clients: clients.as_ref(), room, close };
     let ends = if let Some(port) = port {
         let dashboard = port.serve(args, &resources, &running, &loaded.objects).await?;
         join_all(running.iter().map(|one| dashboard.run(global, one, &resources, &shutdown))).await
@@ -110,6 +110,30 @@ pub(super) async fn run(global: &Global, args: &RunArgs, registry: &Registry) ->
     conclude(global, args, registry, &running, ends)
 }
 
+/// Compiles the pipelines, shows their warnings, and checks that they can share this process.
+async fn load(
+    global: &Global,
+    args: &RunArgs,
+    given: Option<&FrameArgs>,
+    registry: &Registry,
+) -> Result<Loaded, Failure> {
+    let loaded = if let Some(given) = given {
+        frames::load(args, given, registry).await?
+    } else {
+        let known = if args.reset { Known::default() } else { Node::continued(&args.data, registry).await };
+        manifests::load_in(&args.data, &args.files, registry, known).await?
+    };
+    super::validate::print(global, &loaded.warnings);
+    if let Some(warning) =
+        machine::warning(loaded.compiled.iter().map(|c| &c.plan), registry, &Machine::here())
+    {
+        talk(format_args!("warning: {warning}"));
+    }
+    check_streams(args, registry, &loaded.compiled)?;
+    ports::check(registry, &loaded.compiled)?;
+    Ok(loaded)
+}
+
 /// Serves Arrow Flight if requested, or if a source requires it.
 async fn serve_clients(args: &RunArgs, all: &[Compiled]) -> Result<Option<Clients>> {
     let fed = all.iter().any(|compiled| conveyor_sidecar::is_fed(&compiled.plan));
@@ -125,6 +149,7 @@ async fn serve_clients(args: &RunArgs, all: &[Compiled]) -> Result<Option<Client
         if e.code() == codes::LISTEN_BIND { e.help("give another address with --flight ADDR") } else { e }
     })?;
     tracing::info!("Arrow Flight at {}", clients.uri());
+    events::emit("flight", serde_json::json!({"uri": clients.uri().to_string()}));
     Ok(Some(clients))
 }
 
@@ -179,9 +204,11 @@ fn conclude(
         let (id, Start { plan, metrics, windows, .. }) = (&one.id, one.current());
         let error = match end {
             Ok(done) => {
+                let document = windows.add_to(summary::json(id, &done));
+                events::emit("summary", document.clone());
                 if args.output != Format::Text {
-                    documents.push(windows.add_to(summary::json(id, &done)));
-                } else if !global.quiet {
+                    documents.push(document);
+                } else if !global.quiet && !events::is_on() {
                     talk(
                         summary::text(&plan, &done)
                             + &summary::destinations(&plan, registry)

@@ -5,6 +5,7 @@ use conveyor_planner::{Diagnostic, Severity};
 use serde_json::json;
 
 use crate::args::{Format, Global, ValidateArgs};
+use crate::events;
 use crate::manifests::{self, Failure, Known, Loaded};
 use crate::output::{self, talk};
 
@@ -70,6 +71,14 @@ pub(super) fn add_new(all: &mut Vec<Diagnostic>, mut more: Vec<Diagnostic>) {
 
 /// Shows diagnostics on standard error, with a closing count.
 pub(super) fn print(global: &Global, diagnostics: &[Diagnostic]) {
+    if events::is_on() {
+        for diagnostic in diagnostics {
+            let mut members = document(diagnostic);
+            members["text"] = diagnostic.to_string().into();
+            events::emit("diagnostic", members);
+        }
+        return;
+    }
     let errors = diagnostics.iter().filter(|d| d.severity == Severity::Error).count();
     for diagnostic in diagnostics {
         if !global.quiet || diagnostic.severity == Severity::Error {

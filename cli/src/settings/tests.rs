@@ -14,7 +14,7 @@ fn router(text: &str, more: &[&str]) -> Result<crate::args::RouterArgs, String> 
     let (_folder, path) = file(text);
     let line = ["conveyorctl", "router", "--config", &path].into_iter().chain(more.iter().copied());
     let line: Vec<OsString> = line.map(OsString::from).collect();
-    match resolve(&line) {
+    match resolve(&line).map(|(args, _)| args) {
         Ok(Args { command: crate::args::Command::Router(args), .. }) => Ok(args),
         Ok(_) => panic!("another verb"),
         Err(EarlyExit::Usage(error)) => Err(error.to_string()),
@@ -104,7 +104,7 @@ fn a_verb_about_a_pipeline_takes_the_word_before_its_name() {
     use crate::args::Command::{Delete, Describe, Tap};
     let of = |line: &str| {
         let line: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-        match resolve(&line) {
+        match resolve(&line).map(|(args, _)| args) {
             Ok(Args { command: Describe(args), .. }) => Some(args.pipeline.id().to_string()),
             Ok(Args { command: Tap(args), .. }) => Some(format!("{} {}", args.pipeline.id(), args.edge)),
             Ok(Args { command: Delete(args), .. }) => args.name,

@@ -20,6 +20,7 @@ use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 pub use self::sinks::with_offline_sinks;
+pub use self::sources::with_read_only_sources;
 use self::sources::{Sampled, Samples};
 use crate::run::{published, remove_timers};
 use crate::{Capture, MemoryBudget, Sandbox};
@@ -74,7 +75,8 @@ impl DryRun {
         let (mut plan, samples) = (plan.clone(), Samples::default());
         let mut connectors = Registry { lookups: registry.lookups.clone(), ..Registry::default() };
         for connector in registry.sources.values().cloned() {
-            connectors.add_source(Sampled { connector, run: self.clone(), samples: samples.clone() });
+            let Self { limit, idle, interrupt, .. } = self.clone();
+            connectors.add_source(Sampled { connector, limit, idle, interrupt, samples: samples.clone() });
         }
         sandbox.output.replace_sinks(&mut plan, &mut connectors);
         remove_timers(&mut plan);

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
-use conveyor_model::connector::ConnectorSpec;
+use conveyor_model::connector::{ConnectorSpec, Registry};
 use conveyor_model::source::{
     DiscoverRequest, Discovered, FirstEventTime, Read, Source, SourceConnector, SourceContext, SourceRows,
 };
@@ -13,16 +14,35 @@ use conveyor_model::waits::Waiting;
 use conveyor_model::{Positions, Result};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
-use super::{DryRun, Ending, Sample};
+use super::{Ending, Sample};
 
 /// By the name of the source.
 pub(super) type Samples = Arc<Mutex<BTreeMap<String, Sample>>>;
 
+/// The same connectors, for running a plan whose sources have one subtask each: they read all that exists, as in a dry run without a limit.
+pub fn with_read_only_sources(registry: &Registry) -> Registry {
+    let mut connectors = registry.clone();
+    for connector in connectors.sources.values_mut() {
+        let (interrupt, samples) = Default::default();
+        *connector = Arc::new(Sampled {
+            connector: connector.clone(),
+            limit: usize::MAX,
+            idle: None,
+            interrupt,
+            samples,
+        });
+    }
+    connectors
+}
+
 #[derive(Clone)]
 pub(super) struct Sampled {
     pub(super) connector: Arc<dyn SourceConnector>,
-    pub(super) run: DryRun,
+    pub(super) limit: usize,
+    pub(super) idle: Option<Duration>,
+    pub(super) interrupt: CancellationToken,
     pub(super) samples: Samples,
 }
 
@@ -85,7 +105,7 @@ impl Reader {
 
     /// The records within the limit, whether they were parsed or not.
     fn cut(&mut self, mut read: SourceRows) -> SourceRows {
-        let (room, parsed) = (self.of.run.limit - self.records, read.batch.num_rows());
+        let (room, parsed) = (self.of.limit - self.records, read.batch.num_rows());
         if parsed + read.rejected.len() > room {
             read.rejected.sort_by_key(|record| record.row.position);
             let mut rows = 0;
@@ -114,11 +134,11 @@ impl Source for Reader {
             return Ok(self.end(Ending::Limit));
         }
         let since = *self.idle_since.get_or_insert_with(Instant::now);
-        let idle = self.of.run.idle.filter(|_| !self.source.has_input());
+        let idle = self.of.idle.filter(|_| !self.source.has_input());
         // No read follows one that is dropped here, so it need not be cancel-safe.
         let read = tokio::select! {
             biased;
-            () = self.of.run.interrupt.cancelled() => Err(Ending::Interrupted),
+            () = self.of.interrupt.cancelled() => Err(Ending::Interrupted),
             () = tokio::time::sleep_until(since + idle.unwrap_or_default()), if idle.is_some() => Err(Ending::Idle),
             read = self.source.read() => Ok(read?),
         };
@@ -148,6 +168,14 @@ impl Source for Reader {
 
     fn set_first_event_time(&mut self, first: FirstEventTime) {
         self.source.set_first_event_time(first);
+    }
+
+    fn progress(&self) -> Option<(u64, u64)> {
+        self.source.progress()
+    }
+
+    fn has_input(&self) -> bool {
+        self.source.has_input()
     }
 
     fn set_level(&mut self, newest: u32) {

@@ -1,0 +1,62 @@
+//! Flags for programs that start `conveyorctl`. The hidden ones are private to the Python package.
+
+use std::time::Duration;
+
+use clap::{ArgMatches, Args as ClapArgs, Command, FromArgMatches as _};
+
+/// They are apart from [`Args`](super::Args), since a new field there would break programs that build it.
+#[derive(Default)]
+pub(crate) struct Embedding {
+    pub(crate) process: ProcessArgs,
+    pub(crate) frames: FrameArgs,
+    pub(crate) wait: Option<Duration>,
+}
+
+#[derive(Default, ClapArgs)]
+pub(crate) struct ProcessArgs {
+    /// Writes messages, errors and progress on standard error as JSON events, one per line.
+    #[arg(long, global = true)]
+    pub(crate) events: bool,
+    /// Exits as soon as this process is no longer its parent.
+    #[arg(long, global = true, hide = true, value_name = "PID")]
+    pub(crate) parent: Option<u32>,
+}
+
+#[derive(Default, ClapArgs)]
+pub(crate) struct FrameArgs {
+    /// Replaces a source or lookup with an Arrow IPC file.
+    #[arg(long, hide = true, value_name = "NAME=FILE", value_parser = parse_pair)]
+    pub(crate) frame_in: Vec<(String, String)>,
+    /// Replaces a sink with a folder of Arrow IPC files.
+    #[arg(long, hide = true, value_name = "NAME=DIR", value_parser = parse_pair)]
+    pub(crate) frame_out: Vec<(String, String)>,
+}
+
+#[derive(ClapArgs)]
+struct WaitArgs {
+    /// First waits up to this long, as `apply --wait` does.
+    #[arg(long, value_name = "DURATION", value_parser = super::parse_duration)]
+    wait: Option<Duration>,
+}
+
+fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=').map(|(name, path)| (name.to_owned(), path.to_owned())).ok_or("write NAME=PATH")
+}
+
+impl Embedding {
+    pub(super) fn add_to(command: Command) -> Command {
+        ProcessArgs::augment_args(command)
+            .mut_subcommand("run", FrameArgs::augment_args)
+            .mut_subcommand("describe", WaitArgs::augment_args)
+    }
+
+    pub(crate) fn of(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut all = Self { process: ProcessArgs::from_arg_matches(matches)?, ..Self::default() };
+        match matches.subcommand() {
+            Some(("run", of)) => all.frames = FrameArgs::from_arg_matches(of)?,
+            Some(("describe", of)) => all.wait = WaitArgs::from_arg_matches(of)?.wait,
+            _ => {}
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,53 @@
+//! A run with data frames in place of sources or sinks. Its progress is discarded, so its sources are only read, as in a dry run.
+
+use arrow::ipc::writer::StreamWriter;
+use conveyor_compile::manifests::{choose, compile_in, refuse_disabled};
+use conveyor_model::connector::Registry;
+use conveyor_model::plan::NodeInput;
+use conveyor_model::text::hex;
+use conveyor_model::{Error, Result};
+use conveyor_planner::Objects;
+use serde_json::json;
+
+use crate::args::RunArgs;
+use crate::args::embedding::FrameArgs;
+use crate::manifests::{self, Failure, Known, Loaded};
+use crate::{codes, events};
+
+/// Compiles the pipeline, and reports the columns of its sinks: one without rows writes no file.
+pub(super) async fn load(args: &RunArgs, frames: &FrameArgs, registry: &Registry) -> Result<Loaded, Failure> {
+    let refuse = |why: &str, help: &str| Error::bad_input(codes::FRAMES, why).help(help);
+    if args.data.data_dir.exists() {
+        return Err(refuse("a run with frames needs a new data directory", "give one with --data-dir").into());
+    }
+    let documents = manifests::read_with_values(&args.files, registry)?;
+    let selection = manifests::selection(&args.files, true, Known::default())?;
+    let replace = |objects: &mut Objects| -> Result<()> {
+        match &choose(objects, &selection, false)?[..] {
+            [] => Ok(()),
+            [id] => {
+                objects.use_frames(id, &frames.frame_in, &frames.frame_out).map_err(|e| e.in_pipeline(id))
+            }
+            _ => Err(refuse("the manifests contain several pipelines", "choose one with `pipeline=NAME`")),
+        }
+    };
+    let loaded = compile_in(Some(&replace), &documents, &selection, registry).await?;
+    refuse_disabled(&loaded)?;
+    for node in loaded.compiled.iter().flat_map(|compiled| &compiled.plan.nodes) {
+        if let NodeInput::Source(source) = &node.input
+            && !registry.sources[source.connector.as_str()].can_read_again(&source.config)
+        {
+            let why = "this source cannot be read again, so a run that keeps no progress would lose its rows";
+            return Err(refuse(why, "give it a frame in `inputs`, or run without frames")
+                .at(&source.name)
+                .into());
+        }
+        if let Some(sink) = node.sink() {
+            let stream = StreamWriter::try_new(Vec::new(), &node.schema).and_then(StreamWriter::into_inner);
+            let stream =
+                stream.map_err(|e| refuse("Arrow IPC cannot hold these columns", "cast them").because(e))?;
+            events::emit("columns", json!({"sink": sink.name, "arrow": hex(&stream)}));
+        }
+    }
+    Ok(loaded)
+}

@@ -1,0 +1,67 @@
+//! Replaces inputs and outputs of a pipeline with Arrow IPC files, for a run whose progress is not kept.
+
+use conveyor_model::plan::Mode;
+use conveyor_model::{Error, PipelineId, Result};
+use serde_json::json;
+
+use crate::codes;
+use crate::diagnostic::{Located, did_you_mean};
+use crate::manifest::defs::ConnectorDef;
+use crate::manifest::tables::GIVEN_CONNECTOR;
+use crate::objects::Objects;
+
+impl Objects {
+    /// Takes pairs of a name and a path: `inputs` for sources and lookups, and `outputs` for sinks. Each source gets one subtask,
+    /// and a stream whose sources are all replaced becomes a job.
+    ///
+    /// # Errors
+    /// If the pipeline has no such part.
+    pub fn use_frames(
+        &mut self,
+        pipeline: &PipelineId,
+        inputs: &[(String, String)],
+        outputs: &[(String, String)],
+    ) -> Result<()> {
+        // Its mistakes are reported when it is compiled.
+        let Some(graph) = self.graphs.get_mut(pipeline).filter(|graph| !graph.broken) else { return Ok(()) };
+        graph.sources.iter_mut().for_each(|source| source.parallelism = Some(1));
+        if graph.sources[..graph.first_effect]
+            .iter()
+            .all(|source| inputs.iter().any(|(name, _)| *name == source.name.value))
+        {
+            graph.mode = Mode::Job;
+        }
+        if graph.sinks.iter().all(|sink| outputs.iter().any(|(name, _)| *name == sink.def.name.value)) {
+            (graph.dlq.path, graph.dlq.store) = (None, None);
+        }
+        let sources =
+            graph.sources[..graph.first_effect].iter_mut().map(|def| (&def.name, &mut def.connector));
+        let lookups = graph.lookups.values_mut().map(|def| (&def.name, &mut def.connector));
+        replace(sources.chain(lookups).collect(), inputs, codes::UNKNOWN_SOURCE, "source or lookup")?;
+        let sinks = graph.sinks.iter_mut().map(|sink| (&sink.def.name, &mut sink.def.connector));
+        replace(sinks.collect(), outputs, codes::UNKNOWN_SINK, "sink")
+    }
+}
+
+fn replace(
+    mut parts: Vec<(&Located<String>, &mut Option<ConnectorDef>)>,
+    files: &[(String, String)],
+    code: &'static str,
+    kind: &str,
+) -> Result<()> {
+    for (wanted, path) in files {
+        let found: Vec<_> = (0..parts.len()).filter(|at| parts[*at].0.value == *wanted).collect();
+        let [at] = found[..] else {
+            let (count, help) = match found.len() {
+                0 => ("no", did_you_mean(wanted, parts.iter().map(|(name, _)| name.value.as_str()))),
+                _ => ("more than one", Some("give them different names".to_owned())),
+            };
+            return Err(Error::bad_input(code, format!("the pipeline has {count} {kind} `{wanted}`"))
+                .maybe_help(help));
+        };
+        let (name, connector) = &mut parts[at];
+        let config = json!({"path": path, "format": "ipc"});
+        **connector = Some(ConnectorDef { name: GIVEN_CONNECTOR.to_owned(), config, at: name.at.clone() });
+    }
+    Ok(())
+}

@@ -266,7 +266,7 @@ pub struct RunArgs {
     pub reset: bool,
     /// For a data directory restored from a backup: resumes from the newest checkpoint in the store. No other
     /// process may still be running the pipelines.
-    #[arg(long, conflicts_with = "reset")]
+    #[arg(long)]
     pub restored: bool,
     /// Prints the rows that each sink would get, and the dead letters. Writes, commits and changes nothing.
     #[arg(long, conflicts_with = "restored")]

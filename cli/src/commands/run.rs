@@ -65,12 +65,13 @@ pub(super) async fn run(
     let mut accepted = Vec::new();
     for compiled in &loaded.compiled {
         if args.restored {
-            restored::bring_up(&node, &compiled.plan.pipeline).await?;
+            restored::bring_up(&node, &compiled.plan).await?;
         }
         accepted.push(Accepted::check(&node, registry, compiled.plan.clone(), args).await?);
     }
     let warnings = accept::check_identities(&node, &loaded, registry, args).await?;
-    if !global.quiet {
+    // They assume that another run may have read the same sources.
+    if !global.quiet && given.is_none_or(|given| given.frame_in.is_empty()) {
         manifests::show_warnings(&warnings);
     }
     let room = MemoryBudget::new(Machine::here().memory().bytes / 4, node.scratch());

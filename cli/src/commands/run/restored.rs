@@ -1,8 +1,9 @@
 //! Recovers a data directory that was lost or restored from a backup, by catching its log up with the store.
 
 use conveyor_engine::SystemClock;
-use conveyor_model::log::{Command, Outcome};
+use conveyor_model::log::{Command, Outcome, PlanVersion};
 use conveyor_model::manifest::Manifests as _;
+use conveyor_model::plan::Plan;
 use conveyor_model::{Clock as _, Error, Incarnation, PipelineId, Result};
 use conveyor_router::control::restore::newest;
 
@@ -13,7 +14,8 @@ use crate::output::talk;
 /// Advances the log to the store's newest epoch of a pipeline. Does nothing if the log already has that epoch
 /// and no other process has started the pipeline.
 /// Fails if the store is unavailable, or the newest epoch is corrupt.
-pub(super) async fn bring_up(node: &Node, id: &PipelineId) -> Result<()> {
+pub(super) async fn bring_up(node: &Node, plan: &Plan) -> Result<()> {
+    let id = &plan.pipeline;
     let known = node.log.read(id).await?;
     let mut state = known.clone().unwrap_or_default();
     if state.plan.is_none() {
@@ -27,6 +29,13 @@ pub(super) async fn bring_up(node: &Node, id: &PipelineId) -> Result<()> {
     }
     let overtaken = holder.incarnation > state.incarnation
         || holder.incarnation == state.incarnation && holder.start != state.start;
+    let at_us = SystemClock::new().wall_us();
+    if state.plan.is_none() && !newer && overtaken && holder.life == state.life {
+        // It ended before its first commit, so no epoch names a plan.
+        let plan = node.store.put_plan(plan).await?;
+        (state.version, state.plan) = (state.version + 1, Some(plan.clone()));
+        state.plans.push(PlanVersion { version: state.version, plan, at_us });
+    }
     if state.plan.is_none() || holder.life != state.life || !newer && !overtaken {
         return Ok(());
     }
@@ -41,7 +50,6 @@ pub(super) async fn bring_up(node: &Node, id: &PipelineId) -> Result<()> {
     }
     // This name is unique.
     let backup = format!("the store, at epoch {epoch}, {}", uuid::Uuid::new_v4().simple());
-    let at_us = SystemClock::new().wall_us();
     let pipeline = id.clone();
     let restore = Command::RestorePipeline { pipeline, state: Box::new(state), backup, over_deleted, at_us };
     agreed(node.log.propose(restore).await?, id)?;

@@ -54,11 +54,13 @@ nav:
           - tasks/parameters.md
           - tasks/development-and-production.md
           - tasks/schedule.md
+          - tasks/orchestrators.md
           - tasks/run-a-job-again.md
           - tasks/change-a-running-pipeline.md
           - repair.md
           - dashboard.md
       - Your own code:
+          - python.md
           - tasks/python-function.md
           - services.md
           - wasm.md

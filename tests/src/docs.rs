@@ -250,7 +250,7 @@ impl Checkout {
         shell.env("CONVEYOR_PORT", format!("{}7100", self.ports));
         shell.env("FLIGHT_ADDRESS", format!("127.0.0.1:{}7070", self.ports));
         shell.env("CONVEYOR_PYTHON", &self.python).env("PYTHONDONTWRITEBYTECODE", "1");
-        shell.env_remove("CONVEYOR_CRASH_AT");
+        shell.env("CONVEYOR_BIN", bin.join("conveyorctl")).env_remove("CONVEYOR_CRASH_AT");
         let done = shell.output().context("bash")?;
         let said = String::from_utf8_lossy(&done.stderr);
         ensure!(done.status.success(), "{}\n{said}", done.status);

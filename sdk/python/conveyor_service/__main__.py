@@ -3,10 +3,23 @@
 import argparse
 import importlib.util
 import sys
+from collections.abc import Callable
 from importlib.machinery import SourceFileLoader
+from itertools import takewhile
 from pathlib import Path
+from typing import Any
 
 from . import LedgerSink, Service, serve, transform
+
+
+def as_service(function: Callable[..., Any], name: str) -> Service:
+    if isinstance(function, type) and issubclass(function, LedgerSink):
+        function = function()
+    if isinstance(function, Service):
+        return function
+    service = transform(name=name)(function)
+    service.undecorated = True
+    return service
 
 
 def load(file: Path, name: str) -> Service:
@@ -19,17 +32,15 @@ def load(file: Path, name: str) -> Service:
     spec = importlib.util.spec_from_loader(module_name, loader)
     assert spec is not None
     module = sys.modules[module_name] = importlib.util.module_from_spec(spec)
+    if packages := list(takewhile(lambda folder: (folder / "__init__.py").is_file(), file.resolve().parents)):
+        # For relative imports.
+        sys.path.append(str(packages[-1].parent))
+        module.__package__, module.__spec__ = ".".join(folder.name for folder in reversed(packages)), None
     loader.exec_module(module)
 
     found = getattr(module, name, None)
-    if isinstance(found, type) and issubclass(found, LedgerSink):
-        found = found()
-    if isinstance(found, Service):
-        return found
     if callable(found):
-        service = transform(name=name)(found)
-        service.undecorated = True
-        return service
+        return as_service(found, name)
     own = [key for key, value in vars(module).items() if getattr(value, "__module__", None) == module_name]
     sys.exit(f"error: {file} has no function `{name}`; it defines: {', '.join(own) or 'none'}")
 

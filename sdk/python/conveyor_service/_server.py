@@ -2,6 +2,7 @@
 
 import base64
 import dataclasses
+import hmac
 import json
 import os
 import signal
@@ -72,22 +73,27 @@ class _WatchedRead(Read):
         return super().__getattribute__(name)
 
 
-class _Trace(flight.ServerMiddleware):
+class _Trace(flight.ServerMiddleware):  # type: ignore[misc, unused-ignore]
     def __init__(self, parent: str) -> None:
         self.parent = parent
 
 
-class _Traces(flight.ServerMiddlewareFactory):
+class _Headers(flight.ServerMiddlewareFactory):  # type: ignore[misc, unused-ignore]
     """Only middleware sees the headers of a call."""
 
+    def __init__(self, token: str | None) -> None:
+        self._authorization = None if token is None else f"Bearer {token}".encode()
+
     def start_call(self, info: flight.CallInfo, headers: dict[str, list[str]]) -> _Trace | None:
+        if self._authorization and not hmac.compare_digest("".join(headers.get("authorization", ())).encode(), self._authorization):
+            raise flight.FlightUnauthenticatedError("the token is missing or wrong")
         return _Trace(headers["traceparent"][0]) if "traceparent" in headers else None
 
 
-class Server(flight.FlightServerBase):
-    """Serves from the moment it is created. Port 0 picks a free one, which `port` then gives."""
+class Server(flight.FlightServerBase):  # type: ignore[misc, unused-ignore]
+    """Serves from the moment it is created. Port 0 picks a free one, which `port` then gives. With `token`, each call must bear it."""
 
-    def __init__(self, service: Service, host: str = "127.0.0.1", port: int = 0) -> None:
+    def __init__(self, service: Service, host: str = "127.0.0.1", port: int = 0, *, token: str | None = None) -> None:
         if not isinstance(service, Service):
             raise TypeError(f"{service!r} is not a service: decorate it, for example with @transform")
         keep_integers_in_pandas()
@@ -97,7 +103,7 @@ class Server(flight.FlightServerBase):
         self._service = service
         self._draining = False
         self._ledger_locks: dict[tuple[str, str], threading.Lock] = {}
-        super().__init__(f"grpc://[{host}]:{port}" if ":" in host else f"grpc://{host}:{port}", middleware={"trace": _Traces()})
+        super().__init__(f"grpc://[{host}]:{port}" if ":" in host else f"grpc://{host}:{port}", middleware={"trace": _Headers(token)})
 
     def drain(self, seconds: float) -> bool:
         """Refuses new calls and waits for the running ones. Returns whether they ended in time."""
@@ -228,7 +234,7 @@ class Server(flight.FlightServerBase):
 
         def stopping() -> bool:
             # The context is freed with the call.
-            return ended or self._draining or context.is_cancelled()
+            return ended or self._draining or bool(context.is_cancelled())
 
         try:
             if self._draining:
@@ -250,6 +256,8 @@ def _unless_stopping(stage: Stage) -> None:
 
 def _unpack(chunk: Any, schema: pa.Schema) -> tuple[pa.Table, Any]:
     """A chunk's rows, and its position as JSON."""
+    if isinstance(chunk, _Fatal):
+        raise chunk
     if not isinstance(chunk, Chunk):
         raise _Fatal(f"the source yielded a {type(chunk).__name__} instead of `Chunk(rows, position)`")
     rows = completed(chunk.rows)

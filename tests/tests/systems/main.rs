@@ -15,6 +15,7 @@ mod kubernetes;
 mod logrotate;
 mod object_stores;
 mod outages;
+mod package;
 mod plain_grpc;
 mod postgres;
 mod processes;

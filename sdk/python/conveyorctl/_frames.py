@@ -1,0 +1,126 @@
+"""Data frames as Arrow batches and IPC files, converted a slice at a time."""
+
+import re
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+
+from . import _pandas
+from ._errors import ConveyorError, InvalidError, RunError
+
+Frame = Any
+"""Anything with `__arrow_c_stream__`: data of pandas, Polars, DuckDB or pyarrow. pandas' own type stubs omit the method."""
+
+SLICE_BYTES = 2 << 20
+
+
+def batches(name: str, frame: Frame) -> Iterator[pa.RecordBatch]:
+    """At least one batch, all with the same schema."""
+    with _reading(f"the frame for `{name}`"):
+        if isinstance(frame, getattr(sys.modules.get("pandas"), "DataFrame", ())):
+            reader = _pandas.reader(frame)
+        elif hasattr(frame, "__arrow_c_stream__"):
+            if isinstance(frame, getattr(sys.modules.get("polars"), "DataFrame", ())):
+                # Polars would export their addresses.
+                if objects := [label for label, kind in getattr(frame, "schema").items() if kind == sys.modules["polars"].Object]:
+                    raise TypeError(f"the column `{objects[0]}` holds Python objects")
+            reader = pa.RecordBatchReader.from_stream(frame)
+        else:
+            advice = "give a frame of pandas or Polars (after `collect()`), a DuckDB relation or a pyarrow table"
+            raise InvalidError(f"the input `{name}` is a {type(frame).__name__}, which has no `__arrow_c_stream__`", "frame", advice)
+        names = reader.schema.names
+        if not names or len(set(names)) < len(names):
+            raise InvalidError(f"the frame for `{name}` has the columns {names}", "frame", "it needs at least one, each with its own name")
+        fields = []
+        for field in reader.schema:
+            with _reading(f"the column `{field.name}` of `{name}`"):
+                fields.append(field.with_type(_map_leaves(field.type, _plain)))
+        schema, is_empty = pa.schema(fields), True
+        for batch in reader:
+            batch.validate()
+            step = max(SLICE_BYTES * batch.num_rows // max(_size(batch), 1), 1)
+            for start in range(0, batch.num_rows, step):
+                columns = batch.slice(start, step).columns
+                yield pa.RecordBatch.from_arrays([_convert(c, kind) for c, kind in zip(columns, schema.types)], schema=schema)
+                is_empty = False
+        if is_empty:
+            yield pa.RecordBatch.from_arrays([pa.nulls(0, kind) for kind in schema.types], schema=schema)
+
+
+def _size(batch: pa.RecordBatch) -> int:
+    # Dictionaries grow when they are decoded.
+    return max(int(batch.nbytes), 32 * len(batch))
+
+
+@contextmanager
+def _reading(what: str) -> Iterator[None]:
+    try:
+        yield
+    except ConveyorError:
+        raise
+    except Exception as error:
+        raise InvalidError(f"{what} cannot be read as Arrow data: {error}", "frame", "cast the column to one type that Arrow has, such as text") from error
+
+
+def _map_leaves(kind: pa.DataType, change: Callable[[pa.DataType], pa.DataType]) -> pa.DataType:
+    def inner(field: pa.Field) -> pa.Field:
+        return field.with_type(_map_leaves(field.type, change))
+
+    if pa.types.is_struct(kind):
+        return pa.struct([inner(field) for field in kind])
+    if pa.types.is_map(kind):
+        return pa.map_(inner(kind.key_field), inner(kind.item_field), kind.keys_sorted)
+    if pa.types.is_list(kind) or pa.types.is_fixed_size_list(kind):
+        return pa.list_(inner(kind.value_field), getattr(kind, "list_size", -1))
+    return pa.large_list(inner(kind.value_field)) if pa.types.is_large_list(kind) else change(kind)
+
+
+def _plain(kind: pa.DataType) -> pa.DataType:
+    """A slice of a view or dictionary keeps all its data, and many functions of pyarrow take no views."""
+    if getattr(kind, "extension_name", "") in ("pandas.period", "pandas.interval"):
+        raise TypeError(f"only pandas knows the type {kind.extension_name}")
+    if pa.types.is_dictionary(kind):
+        return _map_leaves(kind.value_type, _plain)
+    return pa.string() if pa.types.is_string_view(kind) else pa.binary() if pa.types.is_binary_view(kind) else kind
+
+
+def _convert(array: pa.Array, kind: pa.DataType) -> pa.Array:
+    if array.type == kind:
+        return array
+    # pyarrow cannot decode a dictionary of views in one step.
+    encoded = _map_leaves(array.type, lambda k: pa.dictionary(k.index_type, _plain(k)) if pa.types.is_dictionary(k) else _plain(k))
+    return array.cast(encoded).cast(kind)
+
+
+def write(name: str, frame: Frame, path: Path) -> pa.Schema:
+    rest = batches(name, frame)
+    first = next(rest)
+    try:
+        with pa.OSFile(str(path), "wb") as file, pa.ipc.new_file(file, first.schema) as writer:
+            writer.write_batch(first)
+            for batch in rest:
+                writer.write_batch(batch)
+    except OSError as error:
+        raise RunError(f"the frame for `{name}` cannot be written to {path}: {error}", "frame-file", "set TMPDIR to a folder with room") from error
+    return first.schema
+
+
+def read(folder: Path, empty: bytes, zones: Mapping[str, str]) -> pa.Table:
+    """Maps a sink's files into memory. `empty` is an IPC stream with its schema. The engine keeps times in UTC, and `zones` labels them again."""
+    files = sorted(folder.glob("part-*"), key=lambda file: [int(number) for number in re.findall(r"\d+", file.name)])
+    tables = []
+    for file in files:
+        with pa.memory_map(str(file)) as mapped:
+            tables.append(pa.ipc.open_file(mapped).read_all())
+    table = pa.concat_tables(tables) if tables else pa.ipc.open_stream(empty).read_all()
+    for at, field in enumerate(table.schema):
+        kind = _map_leaves(field.type, _plain)
+        if getattr(kind, "tz", None) and field.name in zones:
+            kind = pa.timestamp(kind.unit, zones[field.name])
+        if kind != field.type:
+            table = table.set_column(at, field.with_type(kind), table.column(at).cast(kind))
+    return table

@@ -1,0 +1,64 @@
+"""Reads a pandas frame a slice at a time. pandas' own stream converts all of it at once, and drops a named range index."""
+
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import datetime, timezone
+from typing import Any
+
+import pyarrow as pa
+
+ROWS = 1 << 16
+# What `infer_dtype` calls the objects that pyarrow converts exactly.
+_EXACT = {"empty", "string", "bytes", "boolean", "integer"}
+
+
+def reader(frame: Any) -> pa.RecordBatchReader:
+    columns = [_Column(label, values) for label, values in frame.items()]
+    for level, label in enumerate(frame.index.names):
+        values = frame.index.get_level_values(level)
+        if label is not None and not (label in frame.columns and values.array.equals(frame[label].array)):
+            columns.append(_Column(label, values))
+    schema = pa.schema([(column.name, column.type) for column in columns])
+    tables = (pa.Table.from_arrays([column.slice(start) for column in columns], schema=schema) for start in range(0, len(frame), ROWS))
+    return pa.RecordBatchReader.from_batches(schema, (batch for table in tables for batch in table.to_batches()))
+
+
+class _Column:
+    def __init__(self, label: object, values: Any) -> None:
+        self.name, self._has_objects = str(label), values.dtype == object
+        self._values = values.to_numpy() if isinstance(values.dtype, sys.modules["numpy"].dtype) else values.array
+        with self._named():
+            self.type = pa.infer_type(self._values, from_pandas=True) if self._has_objects else pa.array(self._values[:0]).type
+
+    @contextmanager
+    def _named(self) -> Iterator[None]:
+        try:
+            yield
+        except (ValueError, TypeError, OverflowError, NotImplementedError) as error:
+            raise TypeError(f"the column `{self.name}`: {error}") from error
+
+    def slice(self, start: int) -> Any:
+        values = self._values[start : start + ROWS]
+        with self._named():
+            array = pa.array(values, self.type if self._has_objects else None, from_pandas=True)
+            # pyarrow cuts objects to the type that it has inferred, such as a time to a date.
+            if self._has_objects and sys.modules["pandas"].api.types.infer_dtype(values) not in _EXACT:
+                for row, (given, converted) in enumerate(zip(values, array.to_pylist()), start):
+                    if not _is_same(given, converted):
+                        raise ValueError(f"its value in row {row} would change as {self.type}")
+            return array
+
+
+def _is_same(given: Any, converted: Any) -> bool:
+    if isinstance(converted, dict):
+        return isinstance(given, dict) and given.keys() <= converted.keys() and all(_is_same(given.get(key), item) for key, item in converted.items())
+    if isinstance(converted, list):
+        if hasattr(given, "dtype") and given.dtype.kind in "iuf" and given.tolist() == converted:
+            return True
+        return not isinstance(given, (str, bytes, dict)) and all(map(_is_same, given, converted))
+    if converted is None:
+        return bool(sys.modules["pandas"].isna(given))
+    if isinstance(given, datetime) and given.tzinfo and getattr(converted, "tzinfo", None):
+        given, converted = given.astimezone(timezone.utc), converted.astimezone(timezone.utc)
+    return bool(given == converted) and (isinstance(converted, bool) or not isinstance(given, bool))

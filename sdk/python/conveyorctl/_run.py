@@ -1,0 +1,250 @@
+"""Runs pipelines in a child process."""
+
+import atexit
+import hashlib
+import os
+import secrets
+import threading
+import warnings
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
+from typing import Any, Self, Unpack
+
+from . import _frames
+from ._display import Display
+from ._errors import ConveyorWarning, Interrupted, InvalidError, RunError
+from ._flight import Access, FlightPipeline
+from ._manifest import Manifests, prepare
+from ._plan import PlanOptions, data_dir
+from ._process import LOG, Duration, Events, check_keywords, duration, flags, spawn
+from ._results import Progress, Result, RunFiles
+
+PROGRESS_SECONDS = 0.25
+EXIT_DRAIN_SECONDS = 10
+
+_LOSSES = {"deadLetters": "rows became dead letters: see `result.dead_letters()`", "late": "rows were late", "droppedValues": "values were dropped"}
+_SAME_TARGET = (
+    "A run with `inputs` or `outputs` keeps no progress, so it cannot continue the output of another run. Name the sink in `outputs`, "
+    "or declare a parameter with `identifies: true` and give each load its own value, as in `values={'batch': '2026-03-01'}`."
+)
+
+
+class RunOptions(PlanOptions, total=False):
+    """Those without a description are the flags of `conveyorctl run`."""
+
+    inputs: Mapping[str, _frames.Frame] | None
+    """Frames in place of sources and lookups."""
+    outputs: Sequence[str] | None
+    """Sinks whose rows go to `Result.table` instead of their destination."""
+    progress: bool
+    on_progress: Callable[[Progress], object] | None
+    """Called from another thread, four times a second and at the end."""
+    env: Mapping[str, str] | None
+    """More environment variables, such as secrets."""
+    drain_when_idle: Duration | None
+    final: bool
+    reset: bool
+    restored: bool
+    accept_state_loss: bool
+    flight: str | None
+    metrics: str | None
+
+
+def run(manifests: Manifests, **options: Unpack[RunOptions]) -> Result:
+    """Runs pipelines until they end. Ctrl-C drains them and raises `Interrupted`; a second one stops them at once."""
+    return Run(manifests, options, serves_flight=False).wait()
+
+
+def start(manifests: Manifests, **options: Unpack[RunOptions]) -> "Run":
+    """Starts pipelines, and returns once they are planned and started."""
+    started = Run(manifests, options, serves_flight=True)
+    started._wait_for(started._started)
+    if not started._events.of("progress"):
+        started.wait()
+    return started
+
+
+class Run(FlightPipeline):
+    """Pipelines that `start` has started. The end of a `with` block drains them, and so does the end of Python."""
+
+    def __init__(self, manifests: Manifests, options: RunOptions, *, serves_flight: bool) -> None:
+        check_keywords(options, RunOptions.__optional_keys__)
+        rest: dict[str, Any] = {name: value for name, value in options.items() if value is not None}
+        inputs, outputs, variables = rest.pop("inputs", {}), rest.pop("outputs", ()), rest.pop("env", {})
+        if not isinstance(inputs, Mapping):
+            raise InvalidError(f"`inputs` is a {type(inputs).__name__}", "argument", "name the source, as in `inputs={'orders': frame}`")
+        outputs = [outputs] if isinstance(outputs, str) else list(outputs)
+        self._on_progress, self._display = rest.pop("on_progress", None), Display() if rest.pop("progress", False) else None
+        self._files, self._events, self._owner = RunFiles(), Events(), os.getpid()
+        self._started, self._exited, self._ended = threading.Event(), threading.Event(), threading.Event()
+        self._has_frames, self._is_draining, self._may_idle = bool(inputs or outputs), False, "drain_when_idle" in rest
+        self._token: str | None = None
+        if self._may_idle:
+            rest["drain_when_idle"] = duration(rest["drain_when_idle"])
+        if serves_flight and "flight" not in rest:
+            self._token, tokens = secrets.token_hex(32), self._files.folder / "tokens"
+            tokens.write_text(f"admin python {hashlib.sha256(self._token.encode()).hexdigest()}\n")
+            rest |= {"flight": "127.0.0.1:0", "tokens": tokens}
+        with ExitStack() as stack:
+            files, own = prepare(manifests, self._files.folder, stack, [*inputs, *outputs])
+            if self._has_frames:
+                rest = self._with_frames(rest, dict(inputs), outputs, stack)
+            place = {name: rest.pop(name, None) for name in ("store", "store_settings")}
+            self._files.data_flags = flags(data_dir=data_dir(rest.pop("data_dir", None)), **place)
+            self._files.variables = variables
+            self._process = spawn(["run", *files, *self._files.data_flags, *flags(**rest)], own | dict(variables))
+            self._stack = stack.pop_all()
+        atexit.register(self._at_exit)
+        threading.Thread(target=self._read, daemon=True).start()
+        threading.Thread(target=self._report, daemon=True).start()
+
+    def _with_frames(self, rest: dict[str, Any], inputs: Mapping[str, Any], outputs: Sequence[str], stack: ExitStack) -> dict[str, Any]:
+        if kept := [name for name in ("data_dir", "store", "reset", "restored") if rest.get(name)]:
+            raise InvalidError(f"`{kept[0]}` has no effect on a run with `inputs` or `outputs`, which keeps no progress", "argument", "leave it out")
+        folder = self._files.folder
+        paths = {name: folder / f"input-{id(frame)}.arrow" for name, frame in inputs.items()}
+        # A stream that is given twice can be read only once.
+        for path, name in {path: name for name, path in paths.items()}.items():
+            stack.callback(path.unlink, missing_ok=True)
+            schema = _frames.write(name, inputs[name], path)
+            self._files.zones |= {field.name: field.type.tz for field in schema if getattr(field.type, "tz", None)}
+        self._files.outputs = {name: folder / f"output-{number}" for number, name in enumerate(outputs)}
+        # One subtask keeps the order of the rows.
+        return {"parallelism": 1, **rest, "frame_in": paths, "frame_out": self._files.outputs, "data_dir": folder / "data", "store": folder / "store"}
+
+    def _read(self) -> None:
+        try:
+            with self._stack, self._process:
+                for line in self._process.stderr or ():
+                    self._events.add(line)
+                    if self._events.of("progress"):
+                        self._started.set()
+        finally:
+            self._exited.set()
+            self._started.set()
+
+    def _report(self) -> None:
+        """It has its own thread, so that a slow callback does not block the engine's messages."""
+        try:
+            is_last = False
+            while not is_last:
+                is_last = self._exited.wait(PROGRESS_SECONDS)
+                now = [Progress(event) for event in self._events.of("progress")]
+                if now and self._display:
+                    self._display.show(now, is_last)
+                for one in now if self._on_progress else ():
+                    self._on_progress(one)
+        except Exception:
+            LOG.exception("progress is no longer reported, and the run continues")
+        finally:
+            self._exited.wait()
+            atexit.unregister(self._at_exit)
+            self._ended.set()
+
+    def _at_exit(self) -> None:
+        if os.getpid() == self._owner:
+            self._begin_drain()
+            self._exited.wait(EXIT_DRAIN_SECONDS)
+            self.kill()
+
+    def _begin_drain(self) -> None:
+        # A second signal would stop it without a drain.
+        if not self._is_draining:
+            self._is_draining = True
+            self._process.terminate()
+
+    def _wait_for(self, event: threading.Event, timeout: float | None = None) -> None:
+        try:
+            has_happened = event.wait(timeout)
+        except BaseException as interruption:
+            # Also an orchestrator's timeout, which a signal handler raises.
+            try:
+                self._begin_drain()
+                self._ended.wait()
+            except KeyboardInterrupt:
+                pass
+            finally:
+                self.kill()
+            if not isinstance(interruption, KeyboardInterrupt):
+                raise
+            error = Interrupted()
+            error.result = self._result()
+            raise error from None
+        if not has_happened:
+            raise TimeoutError(f"the run continues after {timeout} s")
+
+    def _result(self) -> Result | None:
+        return Result(self._events, self._files) if self._events.of("progress") else None
+
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
+    @property
+    def running(self) -> bool:
+        return not self._exited.is_set()
+
+    @property
+    def progress(self) -> Progress:
+        """The newest counters."""
+        return Progress(self._only())
+
+    @property
+    def edges(self) -> list[str]:
+        """The names that `tap` takes."""
+        return list(self._only()["edges"])
+
+    def _only(self) -> dict[str, Any]:
+        if len(events := self._events.of("progress")) != 1:
+            raise InvalidError(f"the run has {len(events)} pipelines", "argument", "start one with `pipeline=NAME`")
+        return events[0]
+
+    def _access(self) -> Access:
+        if not self.running:
+            self.wait()
+            raise RunError("the run has ended", "not-running", "start it again")
+        return Access(self._only()["pipeline"], [self._events.of("flight")[0]["uri"]], None, self._token)
+
+    def wait(self, timeout: float | None = None) -> Result:
+        """Waits for the end. After `timeout` seconds it raises `TimeoutError`, and the run continues."""
+        self._wait_for(self._ended, timeout)
+        result, summaries = Result(self._events, self._files), self._events.of("summary")
+        if self._process.returncode:
+            error = self._events.error(self._process.returncode)
+        elif not (self._is_draining or self._may_idle or all(one["finished"] for one in summaries)):
+            error = RunError("a signal has drained the run before the end of its input", "stopped", "run it again")
+        else:
+            for counter, text in _LOSSES.items():
+                if count := sum(node["thisRun"].get(counter, 0) for one in summaries for node in one["nodes"]):
+                    warnings.warn(f"{count:,} {text}", ConveyorWarning, stacklevel=3)
+            return result
+        error.result = self._result()
+        if error.code == "dlq-ratio":
+            error.add_note("In Python, `error.result.dead_letters()` has the rows that failed.")
+        if self._has_frames:
+            if error.code in ("target-taken", "ledger-ahead"):
+                error.add_note(_SAME_TARGET)
+            nodes = error.result.nodes.values() if error.result else ()
+            # Another run would not know what this one has written.
+            error.retryable &= not any(node.kind == "sink" and node.rows_in and node.name not in self._files.outputs for node in nodes)
+        raise error
+
+    def drain(self, timeout: float | None = None) -> Result:
+        """Stops the sources, and waits until all that was read is committed."""
+        self._begin_drain()
+        return self.wait(timeout)
+
+    def kill(self) -> None:
+        """Stops at once. The next run resumes from the last checkpoint."""
+        self._process.kill()
+        self._exited.wait()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._begin_drain()
+        if kind:
+            self._wait_for(self._ended)
+        else:
+            self.wait()

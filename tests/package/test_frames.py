@@ -1,0 +1,174 @@
+"""Frames of each library come back with equal values. FRAME_SEEDS sets the number of random tables."""
+
+import os
+import random
+from datetime import date, datetime, timezone
+from decimal import Decimal
+from pathlib import Path
+
+import conveyorctl as conveyor
+import duckdb
+import pandas as pd
+import polars as pl
+import pyarrow as pa
+import pytest
+from polars.testing import assert_frame_equal
+from support import START, through, written
+
+NANOSECONDS = [0, -1, 1_700_000_000_123_456_789, -(2**62), 2**62 + 1]
+LEAVES = {
+    pa.bool_(): [True, False],
+    pa.int8(): [-128, 127],
+    pa.int64(): [-(2**63), 2**63 - 1, 2**53 + 1, 0],
+    pa.uint64(): [0, 2**64 - 1, 2**63],
+    pa.float32(): [0.5, float("-inf")],
+    pa.float64(): [0.1, 5e-324, 1.7976931348623157e308, float("inf")],
+    pa.string(): ["", "é\0😀", "NULL", "longer than twelve bytes"],
+    pa.binary(): [b"", b"\xff\0" * 9],
+    pa.decimal128(38, 9): [Decimal("9" * 29 + "." + "9" * 9), Decimal("-0.000000001")],
+    pa.decimal128(5, 2): [Decimal("-999.99"), Decimal("0.10")],
+    pa.date32(): [date.min, date.max],
+    pa.time64("us"): [0, 86_399_999_999],
+    pa.duration("us"): [-1, 10**15],
+    pa.timestamp("ns"): NANOSECONDS,
+    pa.timestamp("ns", "UTC"): NANOSECONDS,
+    pa.timestamp("us", "UTC"): [-1, 1_700_000_000_123_456],
+}
+
+
+def random_type(rng, depth=2):
+    match rng.randrange(4) if depth else 0:
+        case 1:
+            return pa.list_(random_type(rng, depth - 1))
+        case 2:
+            return pa.struct({name: random_type(rng, depth - 1) for name in ("a", "b c")})
+        case 3:
+            return pa.map_(pa.string(), random_type(rng, depth - 1))
+    return rng.choice(list(LEAVES))
+
+
+def random_value(rng, kind):
+    if rng.random() < 0.2:
+        return None
+    if pa.types.is_struct(kind):
+        return {field.name: random_value(rng, field.type) for field in kind}
+    if pa.types.is_map(kind):
+        return [(key, random_value(rng, kind.item_type)) for key in "xyz"[: rng.randrange(4)]]
+    if pa.types.is_list(kind):
+        return [random_value(rng, kind.value_type) for _ in range(rng.randrange(4))]
+    return rng.choice(LEAVES.get(kind, NANOSECONDS))
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("FRAME_SEEDS", 5))))
+@pytest.mark.parametrize("library", ["pyarrow", "pandas", "polars", "duckdb"])
+def test_values_come_back_equal(library, seed, monkeypatch):
+    monkeypatch.setattr("conveyorctl._frames.SLICE_BYTES", 4000)
+    monkeypatch.setattr("conveyorctl._pandas.ROWS", 37)
+    rng, rows = random.Random(seed), [0, 1, 200][min(seed % 10, 2)]
+    kinds = [*LEAVES, pa.timestamp("ns", "Asia/Kathmandu"), *(random_type(rng) for _ in range(8))]
+    table = pa.table({f"C.{n}": pa.array([random_value(rng, kind) for _ in range(rows + 3)], kind) for n, kind in enumerate(kinds)})
+    if library == "polars":
+        frame = pl.DataFrame(table)[3:]
+        assert_frame_equal(pl.DataFrame(through(frame)), frame, check_exact=True)
+    elif library == "duckdb":
+        relation = duckdb.from_arrow(table).limit(rows)
+        assert pa.table(duckdb.from_arrow(through(relation))).equals(pa.table(relation))
+    else:
+        frame = table if library == "pyarrow" else table.to_pandas(types_mapper=pd.ArrowDtype)
+        assert through(frame[3:]).equals(table[3:])
+
+
+def test_numpy_types_and_indexes_of_pandas():
+    times = pd.to_datetime([1, None, 2**62], utc=True).tz_convert("Europe/Berlin")
+    frame = pd.DataFrame({"n": [2**63 - 1, 0, -1], "x": [0.5, None, 1], "text": ["a", None, ""], "at": times, "d": [Decimal("1.5"), None, Decimal("100.25")]})
+    pd.testing.assert_frame_equal(through(frame).to_pandas(), frame)
+    pd.testing.assert_frame_equal(through(frame.iloc[[2, 0, 1]]).to_pandas(), frame.iloc[[2, 0, 1]].reset_index(drop=True))
+    assert through(frame.rename_axis("row"))["row"].to_pylist() == [0, 1, 2]
+    assert through(pd.DataFrame({"n": pd.array([2**63 - 1, None]), "none": None})).to_pydict() == {"n": [2**63 - 1, None], "none": [None, None]}
+    assert through(frame[:0]).column_names == list(frame)
+
+
+def test_categories_return_as_their_values():
+    values = ["a", None, "longer than twelve bytes"]
+    assert through(pd.DataFrame({"c": pd.Categorical(values)}))["c"].to_pylist() == values
+    frame = pl.DataFrame({"c": pl.Series(values, dtype=pl.Categorical)}).with_columns(s=pl.struct("c"), l=pl.concat_list("c"))
+    assert through(frame).to_pylist() == frame.to_dicts()
+    chunks = pa.chunked_array([pa.array([value], pa.string()).dictionary_encode() for value in values])
+    assert through(pa.table({"c": chunks}))["c"].to_pylist() == values
+
+
+def test_rows_keep_their_order_through_checkpoints():
+    table = pa.table({"id": range(1_000_000)})
+    assert through(table, conveyor.Pipeline("p", checkpoint={"interval": "5ms"}).source("in").filter("id >= 5")).equals(table[5:])
+
+
+def failing_stream():
+    yield pa.record_batch({"id": [1]})
+    raise OSError("the connection is lost")
+
+
+@pytest.mark.parametrize(
+    "frame, cause",
+    [
+        ([1, 2], "is a list"),
+        (pd.DataFrame({"odd": [1, "a"]}), "`odd`"),
+        (pd.DataFrame({"odd": [2**70]}), "`odd`"),
+        (pd.DataFrame({"odd": [date(2020, 1, 1), datetime(2020, 1, 1, 5)]}), "row 1 would change"),
+        (pd.DataFrame({"odd": [datetime(2020, 1, 1), datetime(2020, 1, 1, tzinfo=timezone.utc)]}), "row 1 would change"),
+        (pd.DataFrame({"odd": pd.period_range("2020", periods=1)}), "pandas.period"),
+        (pd.DataFrame([[1, 2]], columns=["a", "a"]), "own name"),
+        (pd.DataFrame({"k": ["a"]}).groupby("k").agg({"k": "count"}), "own name"),
+        (pd.DataFrame({"odd": [{"at": [pd.Timestamp(1001)]}]}), "would change"),
+        (pd.DataFrame({"odd": [1.5, True]}), "would change"),
+        (pl.DataFrame({"odd": [object()]}), "`odd`"),
+        (pa.RecordBatchReader.from_batches(pa.schema({"id": "int64"}), failing_stream()), "connection is lost"),
+    ],
+)
+def test_bad_frames_name_their_cause(frame, cause):
+    with pytest.raises(conveyor.InvalidError, match=cause):
+        through(frame)
+
+
+def test_real_progress_is_left_alone():
+    Path("in.csv").write_text("id\n1\n2\n")
+    pipeline = conveyor.Pipeline("p", mode="job").source("in", file={"path": "in.csv"}).sink("out", file={"path": "out"})
+    Path("p.yaml").write_text(pipeline.to_yaml())
+    for expected in (2, 0):
+        assert conveyor.run("p.yaml", outputs=["out"]).table("out")["id"].to_pylist() == [1, 2]
+        assert conveyor.run("p.yaml").nodes["out"].rows_out == expected
+    with pytest.raises(conveyor.ConveyorError, match="its own value"):
+        conveyor.run("p.yaml", inputs={"in": pa.table({"id": [3]})})
+    with pytest.raises(conveyor.InvalidError, match="no sink `uot`"):
+        conveyor.run("p.yaml", outputs=["uot"])
+    assert written() == [1, 2]
+
+
+def test_each_load_into_a_real_sink_has_its_own_value():
+    pipeline = conveyor.Pipeline("p", mode="job", params={"batch": {"identifies": True}}).source("in").sink("out", file={"path": "out"})
+    for n in (1, 2):
+        pipeline.run(inputs={"in": pa.table({"id": [n]})}, values={"batch": n})
+    with pytest.raises(conveyor.ConveyorError):
+        pipeline.run(inputs={"in": pa.table({"id": [2]})}, values={"batch": 2})
+    assert written() == [1, 2]
+
+
+def test_sources_are_not_consumed():
+    from conveyor_service import Chunk, source
+
+    acknowledged = []
+    queue = source(schema=pa.schema({"id": "int64"}), ack=lambda *call: acknowledged.append(call))(lambda read: [Chunk({"id": [1]}, 1)])
+    pipeline = conveyor.Pipeline("p", mode="job").source("in", queue).sink("out", blackhole={})
+    assert len(pipeline.run(outputs=["out"]).table("out")) == 1 and not acknowledged
+    with pytest.raises(conveyor.InvalidError, match="cannot be read again"):
+        conveyor.Pipeline("p").source("in", flight={}, schema={"id": "int64"}).sink("out").run(outputs=["out"])
+
+
+def test_joins_and_lookups_take_frames():
+    pipeline = START.filter("id > 0").source("b").define("Lookup", "c", file={"path": "none.csv"}).join(with_="b", on="id").lookup(table="c", on="id").sink("out")
+    inputs = {"in": pa.table({"id": [1, 2]}), "b": pl.DataFrame({"id": [2], "x": ["b"]}), "c": pd.DataFrame({"id": [2], "y": ["c"]})}
+    assert pipeline.run(inputs=inputs, outputs=["out"]).table("out").to_pylist() == [{"id": 2, "x": "b", "y": "c"}]
+
+
+def test_a_stream_can_be_given_twice():
+    stream = pa.table({"id": [1]}).to_reader()
+    assert len(START.source("b").sink("out").run(inputs={"in": stream, "b": stream}, outputs=["out"]).table("out")) == 2

@@ -185,6 +185,7 @@ fn the_package_installs_a_program_with_pages_completions_and_units() {
     let listed = String::from_utf8_lossy(&listed).into_owned();
     assert!(listed.lines().any(|line| line.ends_with("/bin/conveyorctl")), "{listed}");
     assert!(succeed(Command::new("sha256sum").args(["-c", "SHA256SUMS"]).current_dir(&made)).is_ok());
+    succeed(Command::new(root().join("deploy/release/check")).arg(&made)).expect("each of them runs a job");
 }
 
 #[test]

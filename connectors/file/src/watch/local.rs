@@ -188,7 +188,7 @@ impl Local {
 
     /// Forgets a folder and all below it.
     fn lose(&mut self, path: &str, changes: &mut Changes) {
-        let below = join(path, "");
+        let below = prefix(path);
         let lost: Vec<String> = std::iter::once(path.to_owned())
             .chain(
                 self.folders
@@ -236,10 +236,10 @@ impl Local {
 
     /// Forgets subfolders that have disappeared.
     fn lose_folders(&mut self, path: &str, content: &Content, changes: &mut Changes) {
-        let below = join(path, "");
+        let below = prefix(path);
         let there: std::collections::HashSet<&str> = content.folders.iter().map(|name| &**name).collect();
         let known = self.folders.range(below.clone()..).take_while(|(path, _)| path.starts_with(&below));
-        let gone = known.filter_map(|(path, _)| {
+        let gone = known.filter(|(other, _)| *other != path).filter_map(|(path, _)| {
             let name = path[below.len()..].split('/').next().unwrap_or_default();
             (!there.contains(name)).then(|| format!("{below}{name}"))
         });
@@ -270,5 +270,38 @@ impl Local {
         changes.gone.extend(before.into_keys());
         self.folders.insert(path.to_owned(), Folder { stamp: content.stamp, since_us, files });
         Ok(())
+    }
+}
+
+/// What the paths below a folder begin with.
+fn prefix(folder: &str) -> String {
+    if folder.is_empty() { String::new() } else { format!("{folder}/") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::store::{StoreOptions, locate};
+    use conveyor_objects::EnvSecrets;
+
+    /// A folder that is forgotten also loses its notifications, so that new files would wait for the next full scan.
+    #[test]
+    fn a_scan_forgets_only_the_folders_that_are_gone() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["day=1", "day=10"] {
+            std::fs::create_dir(dir.path().join(name)).unwrap();
+            std::fs::write(dir.path().join(name).join("a.csv"), "id\n").unwrap();
+        }
+        let location = locate(dir.path().to_str().unwrap(), &StoreOptions::default(), &EnvSecrets).unwrap();
+        let mut local = Local::new(&location, &[], true).unwrap();
+        let mut scan = || {
+            let mut changes = Changes::default();
+            local.look(true, &[], 0, &mut changes).unwrap();
+            changes.come.iter().for_each(|found| local.told(&found.folder, &found.known));
+            (changes.come.len(), changes.gone.len())
+        };
+        assert_eq!([scan(), scan()], [(2, 0), (0, 0)]);
+        std::fs::remove_dir_all(dir.path().join("day=1")).unwrap();
+        assert_eq!(scan(), (0, 1));
     }
 }

@@ -22,8 +22,7 @@ impl Objects {
         inputs: &[(String, String)],
         outputs: &[(String, String)],
     ) -> Result<()> {
-        // Its mistakes are reported when it is compiled.
-        let Some(graph) = self.graphs.get_mut(pipeline).filter(|graph| !graph.broken) else { return Ok(()) };
+        let Some(graph) = self.graphs.get_mut(pipeline) else { return Ok(()) };
         graph.sources.iter_mut().for_each(|source| source.parallelism = Some(1));
         if graph.sources[..graph.first_effect]
             .iter()
@@ -37,9 +36,12 @@ impl Objects {
         let sources =
             graph.sources[..graph.first_effect].iter_mut().map(|def| (&def.name, &mut def.connector));
         let lookups = graph.lookups.values_mut().map(|def| (&def.name, &mut def.connector));
-        replace(sources.chain(lookups).collect(), inputs, codes::UNKNOWN_SOURCE, "source or lookup")?;
+        let read =
+            replace(sources.chain(lookups).collect(), inputs, codes::UNKNOWN_SOURCE, "source or lookup");
         let sinks = graph.sinks.iter_mut().map(|sink| (&sink.def.name, &mut sink.def.connector));
-        replace(sinks.collect(), outputs, codes::UNKNOWN_SINK, "sink")
+        let written = replace(sinks.collect(), outputs, codes::UNKNOWN_SINK, "sink");
+        // A part may be missing because of a mistake that compiling reports.
+        if graph.broken { Ok(()) } else { read.and(written) }
     }
 }
 
@@ -49,6 +51,7 @@ fn replace(
     code: &'static str,
     kind: &str,
 ) -> Result<()> {
+    let mut end = Ok(());
     for (wanted, path) in files {
         let found: Vec<_> = (0..parts.len()).filter(|at| parts[*at].0.value == *wanted).collect();
         let [at] = found[..] else {
@@ -56,12 +59,13 @@ fn replace(
                 0 => ("no", did_you_mean(wanted, parts.iter().map(|(name, _)| name.value.as_str()))),
                 _ => ("more than one", Some("give them different names".to_owned())),
             };
-            return Err(Error::bad_input(code, format!("the pipeline has {count} {kind} `{wanted}`"))
+            end = Err(Error::bad_input(code, format!("the pipeline has {count} {kind} `{wanted}`"))
                 .maybe_help(help));
+            continue;
         };
         let (name, connector) = &mut parts[at];
         let config = json!({"path": path, "format": "ipc"});
         **connector = Some(ConnectorDef { name: GIVEN_CONNECTOR.to_owned(), config, at: name.at.clone() });
     }
-    Ok(())
+    end
 }

@@ -169,6 +169,12 @@ def test_joins_and_lookups_take_frames():
     assert pipeline.run(inputs=inputs, outputs=["out"]).table("out").to_pylist() == [{"id": 2, "x": "b", "y": "c"}]
 
 
+def test_a_mistake_does_not_bring_back_a_replaced_source():
+    with pytest.raises(conveyor.InvalidError) as invalid:
+        through(pa.table({"id": [1]}), START.join(with_="nothing", on="id"))
+    assert [found.code for found in invalid.value.diagnostics] == ["unknown-step"]
+
+
 def test_a_stream_can_be_given_twice():
     stream = pa.table({"id": [1]}).to_reader()
     assert len(START.source("b").sink("out").run(inputs={"in": stream, "b": stream}, outputs=["out"]).table("out")) == 2

@@ -24,9 +24,14 @@ EXIT_DRAIN_SECONDS = 10
 
 _LOSSES = {"deadLetters": "rows became dead letters: see `result.dead_letters()`", "late": "rows were late", "droppedValues": "values were dropped"}
 _SAME_TARGET = (
-    "A run with `inputs` or `outputs` keeps no progress, so it cannot continue the output of another run. Name the sink in `outputs`, "
-    "or declare a parameter with `identifies: true` and give each load its own value, as in `values={'batch': '2026-03-01'}`."
+    "a run with `inputs` or `outputs` keeps no progress, so it cannot continue the output of another run. Name the sink in `outputs`, "
+    "or declare a parameter with `identifies: true` and give each load its own value, as in `values={'batch': '2026-03-01'}`"
 )
+_HELP_WITH_FRAMES = {
+    "target-taken": _SAME_TARGET,
+    "ledger-ahead": _SAME_TARGET,
+    "dlq-ratio": "see the rows with `error.result.dead_letters()`, and correct them or raise dlq.maxRatio",
+}
 
 
 class RunOptions(PlanOptions, total=False):
@@ -219,11 +224,9 @@ class Run(FlightPipeline):
                     warnings.warn(f"{count:,} {text}", ConveyorWarning, stacklevel=3)
             return result
         error.result = self._result()
-        if error.code == "dlq-ratio":
-            error.add_note("In Python, `error.result.dead_letters()` has the rows that failed.")
         if self._has_frames:
-            if error.code in ("target-taken", "ledger-ahead"):
-                error.add_note(_SAME_TARGET)
+            if advice := _HELP_WITH_FRAMES.get(error.code):
+                error.args, error.help = (str(error).replace(error.help or advice, advice),), advice
             nodes = error.result.nodes.values() if error.result else ()
             # Another run would not know what this one has written.
             error.retryable &= not any(node.kind == "sink" and node.rows_in and node.name not in self._files.outputs for node in nodes)

@@ -41,11 +41,11 @@ def command(file: Path) -> float:
         return seconds(lambda: subprocess.run([conveyor.binary(), "run", "-q", "p.yaml"], cwd=folder, check=True))
 
 
-def package(frame: object, expected: int) -> tuple[float, float, int]:
+def package(frame: object, expected: int, parallelism: int) -> tuple[float, float, int]:
     """The seconds of `run`, those including `table`, and how far the peak of resident memory rose during `run`."""
     Path("/proc/self/clear_refs").write_text("5")
     before, start = mebibytes("VmRSS"), time.perf_counter()
-    result = conveyor.Pipeline("p", mode="job").source("in").filter(CONDITION).sink("out").run(inputs={"in": frame}, outputs=["out"])
+    result = conveyor.Pipeline("p", mode="job").source("in").filter(CONDITION).sink("out").run(inputs={"in": frame}, outputs=["out"], parallelism=parallelism)
     ran, rise = time.perf_counter() - start, mebibytes("VmHWM") - before
     assert len(result.table("out")) == expected
     return ran, time.perf_counter() - start, rise
@@ -56,6 +56,7 @@ def main() -> None:
     parser.add_argument("--bytes", type=int, default=1_000_000_000)
     parser.add_argument("--pairs", type=int, default=5)
     parser.add_argument("--libraries", nargs="+", default=["pyarrow", "pandas", "polars"])
+    parser.add_argument("--parallelism", type=int, default=1, help="of the package; the command uses all cores")
     args = parser.parse_args()
     print("| frame | rows | command, s | `run`, s | with `table`, s | ratio | more memory in Python, MiB |\n|---|---|---|---|---|---|---|")
     for table in (make(args.bytes // ROW_BYTES), make(10)):
@@ -66,7 +67,7 @@ def main() -> None:
             subprocess.run(["sync", file.name], check=True)
             for library in args.libraries:
                 frame = table if library == "pyarrow" else table.to_pandas() if library == "pandas" else __import__(library).from_arrow(table)
-                *times, rises = zip(*((command(Path(file.name)), *package(frame, expected)) for _ in range(args.pairs)))
+                *times, rises = zip(*((command(Path(file.name)), *package(frame, expected, args.parallelism)) for _ in range(args.pairs)))
                 plain, ran, whole = map(statistics.median, times)
                 print(f"| {library} | {len(table):,} | {plain:.2f} | {ran:.2f} | {whole:.2f} | {whole / plain:.2f} | {max(rises)} |", flush=True)
 

@@ -6,12 +6,12 @@ use serde_json::json;
 
 use crate::codes;
 use crate::diagnostic::{Located, did_you_mean};
-use crate::manifest::defs::ConnectorDef;
+use crate::manifest::defs::{ConnectorDef, SourceDef};
 use crate::manifest::tables::GIVEN_CONNECTOR;
 use crate::objects::Objects;
 
 impl Objects {
-    /// Takes pairs of a name and a path: `inputs` for sources and lookups, and `outputs` for sinks. Each source gets one subtask,
+    /// Takes pairs of a name and a path: `inputs` for sources and lookups, and `outputs` for sinks. Each other source gets one subtask,
     /// and a stream whose sources are all replaced becomes a job.
     ///
     /// # Errors
@@ -23,11 +23,9 @@ impl Objects {
         outputs: &[(String, String)],
     ) -> Result<()> {
         let Some(graph) = self.graphs.get_mut(pipeline) else { return Ok(()) };
-        graph.sources.iter_mut().for_each(|source| source.parallelism = Some(1));
-        if graph.sources[..graph.first_effect]
-            .iter()
-            .all(|source| inputs.iter().any(|(name, _)| *name == source.name.value))
-        {
+        let is_given = |source: &SourceDef| inputs.iter().any(|(name, _)| *name == source.name.value);
+        graph.sources.iter_mut().for_each(|source| source.parallelism = (!is_given(source)).then_some(1));
+        if graph.sources[..graph.first_effect].iter().all(is_given) {
             graph.mode = Mode::Job;
         }
         if graph.sinks.iter().all(|sink| outputs.iter().any(|(name, _)| *name == sink.def.name.value)) {

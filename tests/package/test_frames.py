@@ -102,6 +102,11 @@ def test_rows_keep_their_order_through_checkpoints():
     assert through(table, conveyor.Pipeline("p", checkpoint={"interval": "5ms"}).source("in").filter("id >= 5")).equals(table[5:])
 
 
+def test_a_large_frame_can_be_read_in_parallel():
+    table = pa.table({"id": range(50_000), "text": ["x" * 1000] * 50_000})
+    assert through(table, parallelism=3).sort_by("id").equals(table)
+
+
 def failing_stream():
     yield pa.record_batch({"id": [1]})
     raise OSError("the connection is lost")

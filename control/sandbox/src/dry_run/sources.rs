@@ -21,7 +21,7 @@ use super::{Ending, Sample};
 /// By the name of the source.
 pub(super) type Samples = Arc<Mutex<BTreeMap<String, Sample>>>;
 
-/// The same connectors, for running a plan whose sources have one subtask each: they read all that exists, as in a dry run without a limit.
+/// The same connectors, whose sources read all that exists, as in a dry run without a limit. Only a file source may have several subtasks.
 pub fn with_read_only_sources(registry: &Registry) -> Registry {
     let mut connectors = registry.clone();
     for connector in connectors.sources.values_mut() {
@@ -118,8 +118,8 @@ impl Reader {
         }
         self.records += read.batch.num_rows() + read.rejected.len();
         self.idle_since = None;
-        // Uncommitted bytes would start epochs, whose checkpoints take memory.
-        SourceRows { bytes: 1, ..read }
+        // Uncommitted bytes would start epochs, whose checkpoints take memory in a dry run.
+        if self.of.limit == usize::MAX { read } else { SourceRows { bytes: 1, ..read } }
     }
 }
 

@@ -4,6 +4,7 @@ import itertools
 import json
 import shutil
 from decimal import Decimal
+from pathlib import Path
 
 import pytest
 from rigs import forward, numbered, serve
@@ -99,6 +100,27 @@ def test_a_crash_that_separates_a_token_from_its_rows_stops_the_sink(unsynced, r
     job.define(sink=ch.at(inDoubt=decision), parallelism=1).run()
     ch("DROP VIEW system.asynchronous_metrics")
     assert ch.numbers() == list(range(5))
+
+
+@pytest.mark.parametrize("lost_part, others", [("1_*_0", "(8), (9)"), (None, "(8), (9)"), (None, None)])
+def test_the_rows_of_an_insert_are_looked_for_after_a_crash(lost_part, others, ch, job):
+    def crash(send):
+        before = set(Path(folder).iterdir())
+        send()
+        ch.server.kill()
+        for part in set(Path(folder).glob(lost_part)) - before if lost_part else ():
+            shutil.rmtree(part)
+        ch.server.start()
+        ch(f"INSERT INTO t VALUES {others}" if others else "OPTIMIZE TABLE t FINAL")
+
+    ch(f"CREATE TABLE t (n Int64) ENGINE = MergeTree PARTITION BY n % 2 ORDER BY n {WINDOW} = 100, max_bytes_to_merge_at_max_space_in_pool = 1")
+    [[[folder]]] = ch("SELECT data_paths FROM system.tables WHERE database = currentDatabase() AND name = 't'")
+    ch("INSERT INTO t VALUES (1), (3)")
+    intercept(ch, "deduplication_token", crash)
+    job.add(numbered(0, 5))
+    job.define(sink=ch.at(), parallelism=1)
+    job.fails("clickhouse-in-doubt") if lost_part else job.run()
+    assert ch.numbers() == sorted([*range(5), *([] if lost_part else [1, 3]), *([8, 9] if others else [])])
 
 
 @pytest.mark.parametrize(

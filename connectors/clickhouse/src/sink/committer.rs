@@ -142,11 +142,22 @@ impl Publisher {
         // A row with a key can be written again, and must then get its new version.
         let token = format!("{object}-{}", if layout.key.is_empty() { current.resends } else { first });
         let ids = [("query_id", object.as_str()), ("insert_deduplication_token", &token)];
-        self.insert(name, &self.refitted(&layout, &table, rows)?, versions, ids).await?;
-        if let Some((window, mark)) = windows.iter().zip(earlier.iter().flatten()).next()
-            && window.may_have_lost_part(&self.client, mark).await?
-        {
-            return self.resolve_doubt(current, rows, "its repeat has added nothing to the table").await;
+        let sent = self.refitted(&layout, &table, rows)?;
+        self.insert(name, &sent, versions, ids).await?;
+        for (at, window) in windows.iter().enumerate() {
+            let why = match window
+                .restarted_since(&self.client, earlier.as_deref().unwrap_or_default())
+                .await?
+            {
+                Some(_) if at > 0 => {
+                    "the server has restarted since, so a materialized view may lack its rows"
+                }
+                Some(mark) if !window.has_gained(&self.client, &table, mark, &sent).await? => {
+                    "after a restart of the server and a repeat, its rows were not all found among the new ones"
+                }
+                _ => continue,
+            };
+            return self.resolve_doubt(current, rows, why).await;
         }
         Ok(())
     }

@@ -1,11 +1,12 @@
 //! How long a table remembers the tokens of inserts.
 
+use arrow::array::RecordBatch;
 use conveyor_model::Result;
 use serde::{Deserialize, Serialize};
 
-use crate::client::Client;
+use crate::client::{Client, exception};
 use crate::codes;
-use crate::sql::{TableName, split};
+use crate::sql::{TableName, list, quoted, split};
 use crate::table::{Table, unfit};
 
 const PLAIN: &str = "non_replicated_deduplication_window";
@@ -18,6 +19,7 @@ pub(super) struct Mark {
     uuid: String,
     /// Grows by at least one with each token.
     blocks: u64,
+    rows: u64,
     /// The server's time, in seconds.
     time: u64,
     /// See [`Window::boot_time`].
@@ -97,12 +99,15 @@ impl Window {
     /// The current mark, and the time of the newest part.
     pub(super) async fn mark(&self, client: &Client) -> Result<(Mark, u64)> {
         let query = format!(
-            "SELECT {}(block), toUInt32(now()), toUInt32(max(time)) FROM (SELECT max(max_block_number) + 1 AS block, max(modification_time) AS time FROM system.parts WHERE {} GROUP BY partition_id)",
+            "SELECT {}(block), sum(live), toUInt32(now()), toUInt32(max(time)) FROM (SELECT max(max_block_number) + 1 AS block, sumIf(rows, active) AS live, max(modification_time) AS time FROM system.parts WHERE {} GROUP BY partition_id)",
             if self.seconds.is_some() { "sum" } else { "max" },
             self.table.condition("table")
         );
-        let (blocks, time, newest) = client.row(&query).await?;
-        Ok((Mark { uuid: self.uuid.clone(), blocks, time, boot: self.boot_time(client).await? }, newest))
+        let (blocks, rows, time, newest) = client.row(&query).await?;
+        Ok((
+            Mark { uuid: self.uuid.clone(), blocks, rows, time, boot: self.boot_time(client).await? },
+            newest,
+        ))
     }
 
     /// When the server's machine started. A plain table does not sync its tokens, so they last only as long as the page cache.
@@ -118,11 +123,44 @@ impl Window {
         }
     }
 
-    /// Whether a plain table has got no part since a mark, and the server has restarted. It logs a token before it adds the part.
-    pub(super) async fn may_have_lost_part(&self, client: &Client, then: &Mark) -> Result<bool> {
-        Ok(self.seconds.is_none()
-            && then.precedes_restart(client).await?
-            && self.mark(client).await?.0.blocks == then.blocks)
+    /// Its mark, if the server has restarted since. A plain table logs a token before it adds the part, so after a crash it may drop
+    /// the repeat of rows that it does not have.
+    pub(super) async fn restarted_since<'a>(
+        &self,
+        client: &Client,
+        marks: &'a [Mark],
+    ) -> Result<Option<&'a Mark>> {
+        match marks.iter().find(|then| then.uuid == self.uuid && self.seconds.is_none()) {
+            Some(then) if then.precedes_restart(client).await? => Ok(Some(then)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Whether each of these rows was added since a mark, as often as it occurs.
+    pub(super) async fn has_gained(
+        &self,
+        client: &Client,
+        table: &Table,
+        then: &Mark,
+        rows: &RecordBatch,
+    ) -> Result<bool> {
+        let columns = || rows.schema_ref().fields().iter().filter_map(|field| table.column(field.name()));
+        let structure = list(columns().map(|column| format!("{} {}", quoted(&column.name), column.kind)));
+        let names = list(columns().filter(|column| column.is_readable).map(|column| quoted(&column.name)));
+        if names.is_empty() {
+            return Ok(false);
+        }
+        // A part is named PARTITION_FIRST_LAST_LEVEL. One that was merged with older rows counts only if the number of rows confirms it.
+        let block = if self.mark(client).await?.0.rows == then.rows + rows.num_rows() as u64 { 3 } else { 2 };
+        let hash = format!("sipHash128(formatRow('TSV', {names}))");
+        let query = format!(
+            "SELECT 1 FROM (SELECT {hash} AS conveyor_hash, 1 AS conveyor_count FROM conveyor_rows UNION ALL SELECT {hash}, -1 FROM {} \
+             WHERE toUInt64OrZero(splitByChar('_', _part)[{block}]) >= {} AND {hash} IN (SELECT {hash} FROM conveyor_rows)) \
+             GROUP BY conveyor_hash HAVING sum(conveyor_count) > 0 LIMIT 1",
+            self.table, then.blocks
+        );
+        let missing = client.text(client.post_with(&query, &structure, rows)?).await?;
+        exception(&missing).map_or(Ok(missing.is_empty()), Err)
     }
 
     /// Whether it has all tokens since one of these marks, with half of the window to spare.

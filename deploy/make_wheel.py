@@ -83,6 +83,7 @@ def main() -> None:
             entry.external_attr = (0o100755 if "/scripts/" in path else 0o100644) << 16
             archive.writestr(entry, data, zipfile.ZIP_DEFLATED, args.level)
     if args.level == 9 and wheel.stat().st_size > MOST_BYTES:
+        wheel.unlink()
         sys.exit(f"error: {wheel} has more than {MOST_BYTES:,} bytes; give a release build, or --fast for a wheel that is not published")
     print(wheel)
 

@@ -65,7 +65,9 @@ impl Service<http::Request<Body>> for FlightServer {
         match request.uri().path() {
             EDGE_PATH => {
                 let (registry, settings) = (self.registry.clone(), self.settings.clone());
-                async move { Ok(serve(&registry, &settings, request.into_body()).await) }.boxed()
+                // The headers are freed now, since thousands of calls may be waiting to start.
+                let body = request.into_body();
+                async move { Ok(serve(&registry, &settings, body).await) }.boxed()
             }
             PUT_PATH => self.public.clone().max_decoding_message_size(PUT_MESSAGE_BYTES).call(request),
             _ => self.public.call(request),

@@ -1,5 +1,6 @@
 //! Operator chaining: the fused steps of one task, run in sequence without channels between them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_model::batch::BATCH_ROWS;
@@ -7,7 +8,7 @@ use conveyor_model::credit::{MAX_WINDOW, cost};
 use conveyor_model::plan::Port;
 use conveyor_model::step::Step;
 use conveyor_model::step_status::StepStatus;
-use conveyor_model::{Batch, Error, Result, RowCounters, Watermark};
+use conveyor_model::{Batch, Error, Origin, Result, RowCounters, Watermark};
 
 use crate::edge::combine::counted_rows;
 use crate::metrics::{OpenSpan, StageMeter};
@@ -196,8 +197,7 @@ impl Chain {
 
     async fn rows(&mut self, at: usize, port: Port, batch: Batch, flow: &mut Flow) -> Result<()> {
         let link = &mut self.links[at];
-        let first = batch.origin().segments().first().filter(|_| port != Port::Partial);
-        let place = first.map(|s| (s.split.clone(), first_position(&batch)));
+        let origin = (port != Port::Partial).then(|| batch.origin().clone());
         let (rows_in, busy) = (counted_rows(port, &batch), link.meter.busy());
         let span = link.meter.span(&batch);
         let batch = span.mark(batch);
@@ -209,7 +209,9 @@ impl Chain {
             }
         }
         let mut out = Emitter::default();
-        link.operator.on_input(port, batch, &mut out).map_err(|e| locate(e.at(&link.info.name), place))?;
+        link.operator
+            .on_input(port, batch, &mut out)
+            .map_err(|e| locate(e.at(&link.info.name), origin.as_ref().and_then(first_place)))?;
         drop(busy);
         let Some(whole) = out.take_given_back() else {
             self.pass_on(at, rows_in, Some(span), out, flow);
@@ -309,8 +311,8 @@ impl Chain {
     }
 }
 
-fn first_position(batch: &Batch) -> Option<u64> {
-    (!batch.is_empty()).then(|| batch.origin().get(0).position)
+fn first_place(origin: &Origin) -> Option<(Arc<str>, Option<u64>)> {
+    Some((origin.segments().first()?.split.clone(), (!origin.is_empty()).then(|| origin.get(0).position)))
 }
 
 fn locate(error: Error, place: Option<(std::sync::Arc<str>, Option<u64>)>) -> Error {

@@ -3,9 +3,13 @@
 //! A row's identity is `(source, split, position, sub)`, independent of batch boundaries and parallelism. The
 //! position is a record's byte offset in a text file, its row number in a columnar file, or its log offset.
 
+mod segments;
+
 use std::sync::Arc;
 
 use arrow_buffer::{BooleanBuffer, ScalarBuffer};
+
+use self::segments::Segments;
 
 /// Positions of consecutive rows of one split.
 #[derive(Debug, Clone, PartialEq)]
@@ -97,7 +101,7 @@ pub struct RowRef {
 /// Where each row of a batch came from, as runs of rows of one split. Cheap to clone and to slice.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Origin {
-    segments: Vec<Segment>,
+    segments: Segments,
     marks: Option<ScalarBuffer<i64>>,
 }
 
@@ -107,7 +111,25 @@ pub const NO_MARK: i64 = i64::MIN;
 impl Origin {
     /// The origin of rows that all come from one split.
     pub fn new(source: Arc<str>, split: Arc<str>, rows: RowIds) -> Self {
-        Self { segments: vec![Segment { source, split, rows }], marks: None }
+        Self { segments: Segments::Known(vec![Segment { source, split, rows }]), marks: None }
+    }
+
+    /// The same for `len` rows whose positions are costly. They are computed on first use, which may never come.
+    pub fn lazy(
+        source: Arc<str>,
+        split: Arc<str>,
+        len: usize,
+        rows: impl FnOnce() -> RowIds + Send + 'static,
+    ) -> Self {
+        Self { segments: Segments::lazy(source, split, len, Box::new(rows)), marks: None }
+    }
+
+    /// The source and split of the last row.
+    pub fn last_split(&self) -> Option<(Arc<str>, Arc<str>)> {
+        match &self.segments {
+            Segments::Known(all) => all.last().map(|last| (last.source.clone(), last.split.clone())),
+            Segments::Lazy(lazy) => Some((lazy.source.clone(), lazy.split.clone())),
+        }
     }
 
     /// For each row, the watermark that its split had just before it if the row was behind that, else [`NO_MARK`].
@@ -129,7 +151,7 @@ impl Origin {
     /// An origin of `segments`, which are these rows of `self`.
     fn selection(&self, segments: Vec<Segment>, rows: impl Iterator<Item = usize>) -> Self {
         let marks = self.marks.as_ref().map(|marks| rows.map(|row| marks[row]).collect());
-        Self { segments, marks: None }.with_marks(marks)
+        Self { segments: Segments::Known(segments), marks: None }.with_marks(marks)
     }
 
     /// The runs, in row order.
@@ -139,7 +161,10 @@ impl Origin {
 
     /// Number of rows.
     pub fn len(&self) -> usize {
-        self.segments.iter().map(|s| s.rows.len()).sum()
+        match &self.segments {
+            Segments::Known(all) => all.iter().map(|s| s.rows.len()).sum(),
+            Segments::Lazy(lazy) => lazy.len,
+        }
     }
 
     /// Whether there are no rows.
@@ -153,7 +178,7 @@ impl Origin {
     /// If `row` is out of bounds.
     pub fn get(&self, row: usize) -> RowRef {
         let mut row = row;
-        for s in &self.segments {
+        for s in self.segments() {
             if row < s.rows.len() {
                 let (position, sub) = s.rows.get(row);
                 return RowRef { source: s.source.clone(), split: s.split.clone(), position, sub };
@@ -168,7 +193,7 @@ impl Origin {
     pub fn slice(&self, offset: usize, length: usize) -> Self {
         let mut segments = Vec::with_capacity(1);
         let (mut skip, mut want) = (offset, length);
-        for s in &self.segments {
+        for s in self.segments() {
             let n = s.rows.len();
             if skip >= n {
                 skip -= n;
@@ -190,7 +215,7 @@ impl Origin {
     pub fn filter(&self, keep: &BooleanBuffer) -> Self {
         let mut segments = Vec::with_capacity(self.segments.len());
         let mut at = 0;
-        for s in &self.segments {
+        for s in self.segments() {
             let n = s.rows.len();
             let rows = s.rows.pick(keep.slice(at, n).set_indices().collect::<Vec<_>>().into_iter());
             at += n;
@@ -254,7 +279,7 @@ impl Origin {
     #[must_use]
     pub fn expand(&self, indices: &[u32], last: &mut Option<RowRef>) -> Self {
         let mut expanded = self.take(indices);
-        for segment in &mut expanded.segments {
+        for segment in expanded.segments.to_mut() {
             let mut numbered = Vec::with_capacity(segment.rows.len());
             for row in 0..segment.rows.len() {
                 let (position, _) = segment.rows.get(row);
@@ -306,7 +331,7 @@ impl Origin {
             marks.resize(rows, NO_MARK);
             marks.into()
         });
-        Self { segments, marks }
+        Self { segments: Segments::Known(segments), marks }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Loops with the widest vector instructions that the processor has.
+//! Processor instructions that the compiler does not choose by itself: the widest vectors, and prefetching.
 
 use arrow_buffer::ToByteSlice as _;
 use fearless_simd::{Level, dispatch};
@@ -10,6 +10,25 @@ const LOW: usize = cfg!(target_endian = "big") as usize;
 #[inline(always)]
 pub fn vectorized<R>(work: impl FnOnce() -> R) -> R {
     dispatch!(Level::new(), _ => work())
+}
+
+/// How many iterations ahead a loop prefetches, to hide the latency of main memory.
+pub const PREFETCH_DISTANCE: usize = 24;
+
+/// Starts loading `values[at]` into the cache. `at` may be out of bounds. Does nothing except on x86-64.
+#[inline(always)]
+#[allow(
+    unsafe_code,
+    unused_variables,
+    reason = "the standard library's portable `prefetch_read` is unstable"
+)]
+pub fn prefetch<T>(values: &[T], at: usize) {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: every x86-64 processor has SSE, and a prefetch cannot fault on any address.
+    unsafe {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        _mm_prefetch::<_MM_HINT_T0>(values.as_ptr().wrapping_add(at).cast());
+    }
 }
 
 /// The least `n` so that all values are in `-2^n..2^n`, or `None` if one needs more than an `i64`.

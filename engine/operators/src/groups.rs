@@ -16,6 +16,7 @@ use arrow::datatypes::DataType;
 use arrow_row::{RowConverter, SortField};
 use conveyor_model::distinct::Distinct;
 use conveyor_model::floats::canonical;
+use conveyor_model::simd::prefetch;
 use conveyor_model::{Error, Result};
 
 use super::layout::kernel;
@@ -204,8 +205,12 @@ impl Keys<&[u8]> for Strings {
         hasher.finish()
     }
 
-    fn touch(&self, group: usize) -> u64 {
-        self.get(group).first().copied().map_or(0, u64::from)
+    fn prefetch(&self, group: usize) {
+        prefetch(&self.offsets, group);
+    }
+
+    fn prefetch_rest(&self, group: usize) {
+        prefetch(&self.bytes, self.offsets[group]);
     }
 
     fn equals(&self, group: usize, key: &&[u8]) -> bool {

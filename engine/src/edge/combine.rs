@@ -70,8 +70,8 @@ impl Combining {
         let Some(closed) = closed.filter(|_| self.is_enabled) else {
             return Ok(Some(batch));
         };
-        if let Some(last) = batch.origin().segments().last() {
-            self.split = (last.source.clone(), last.split.clone());
+        if let Some(last) = batch.origin().last_split() {
+            self.split = last;
         }
         let rest = self.combiner.add(batch, closed)?;
         if self.combiner.is_full() {

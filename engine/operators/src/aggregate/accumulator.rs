@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BinaryArray, Int64Array};
 use conveyor_model::Result;
+use conveyor_model::simd::{PREFETCH_DISTANCE, prefetch};
 
 use super::codec;
 
 /// The number of a group among so few fits a byte.
 pub(super) const FEW: usize = 256;
+const CACHED_BYTES: usize = 128 << 10;
 
 /// Sums that do not fit their type: the row of the result, and the exact value.
 pub(super) type Overflows = Vec<(usize, String)>;
@@ -62,13 +64,12 @@ impl<F: Function> States<F> {
         values: impl IntoIterator<Item = V>,
         mut apply: impl FnMut(&mut F::State, V),
     ) {
-        let (states, mut heap) = (self.groups.as_mut_slice(), self.heap);
-        for (group, value) in groups.iter().zip(values) {
-            let state = &mut states[*group as usize];
+        let mut heap = self.heap;
+        scatter(&mut self.groups, groups, values, |state, value| {
             heap -= F::heap(state);
             apply(state, value);
             heap += F::heap(state);
-        }
+        });
         self.heap = heap;
     }
 }
@@ -157,11 +158,29 @@ impl<F: Function> Accumulator for Typed<F> {
     }
 }
 
+/// Applies each value to the state of its group, with prefetching if the states exceed the CPU cache.
+#[inline]
+fn scatter<S, V>(
+    states: &mut [S],
+    groups: &[u32],
+    values: impl IntoIterator<Item = V>,
+    mut apply: impl FnMut(&mut S, V),
+) {
+    let later =
+        groups.get(PREFETCH_DISTANCE..).filter(|_| size_of_val(states) > CACHED_BYTES).unwrap_or_default();
+    for (row, (group, value)) in groups.iter().zip(values).enumerate() {
+        if let Some(later) = later.get(row) {
+            prefetch(states, *later as usize);
+        }
+        apply(&mut states[*group as usize], value);
+    }
+}
+
 /// Counts one row for each entry of `groups`.
 pub(super) fn count(counts: &mut [u64], groups: &[u32]) {
     match counts {
         [only] => *only += groups.len() as u64,
-        counts => groups.iter().for_each(|group| counts[*group as usize] += 1),
+        counts => scatter(counts, groups, groups, |count, _| *count += 1),
     }
 }
 

@@ -1,8 +1,10 @@
 //! The hash index of a group table: linear probing over slots of 32 hash bits and a group number.
 
-use std::hint::{black_box, select_unpredictable};
+use std::hint::select_unpredictable;
 
-/// Keys that are hashed and prefetched together.
+use conveyor_model::simd::{PREFETCH_DISTANCE, prefetch};
+
+/// Keys that are hashed together.
 const BLOCK: usize = 128;
 /// Up to this many slots, the index and its keys stay in the CPU cache.
 const CACHED_SLOTS: usize = 1 << 15;
@@ -13,8 +15,10 @@ const HASH: u64 = !0 << 32;
 pub(super) trait Keys<K> {
     /// A hash whose upper half is well mixed.
     fn hash(key: &K) -> u64;
-    /// Reads the start of a group's key, to bring it into the cache.
-    fn touch(&self, group: usize) -> u64;
+    /// Prefetches a group's key, or its offset.
+    fn prefetch(&self, group: usize);
+    /// Follows a little later, when that offset is in the cache.
+    fn prefetch_rest(&self, _group: usize) {}
     fn equals(&self, group: usize, key: &K) -> bool;
     /// Adds the key of the next group.
     fn append(&mut self, key: &K);
@@ -43,15 +47,15 @@ impl Index {
 
     /// Finds or adds the group of each key.
     pub(super) fn assign<K, S: Keys<K>>(&mut self, known: &mut S, keys: &[K], groups: &mut [u32]) {
+        if self.slots.len() > CACHED_SLOTS && self.len > 0 {
+            return self.assign_with_prefetch(known, keys, groups);
+        }
         let mut hashes = [0; BLOCK];
         for (keys, groups) in keys.chunks(BLOCK).zip(groups.chunks_mut(BLOCK)) {
             self.reserve(keys.len());
             let hashes = &mut hashes[..keys.len()];
             for (hash, key) in hashes.iter_mut().zip(keys) {
                 *hash = S::hash(key) & HASH;
-            }
-            if self.slots.len() > CACHED_SLOTS && self.len > 0 {
-                self.prefetch(known, hashes);
             }
             for ((key, hash), group) in keys.iter().zip(hashes).zip(groups) {
                 *group = self.probe(known, key, *hash);
@@ -86,16 +90,26 @@ impl Index {
         (((hash >> 32) * self.slots.len() as u64) >> 32) as usize
     }
 
-    /// Reads the slots and then their keys in loops without unpredictable branches, so that cache misses overlap.
-    fn prefetch<K>(&self, known: &impl Keys<K>, hashes: &[u64]) {
-        black_box(hashes.iter().fold(0, |all, hash| all ^ self.slots[self.home(*hash)]));
-        black_box(hashes.iter().fold(0, |all, hash| {
-            let home = self.home(*hash);
-            let (first, second) = (self.slots[home], self.slots[(home + 1) & (self.slots.len() - 1)]);
-            let slot = select_unpredictable(first & HASH == *hash, first, second);
-            let group = (slot as u32).saturating_sub(1) * u32::from(slot & HASH == *hash);
-            all ^ known.touch(group as usize)
-        }));
+    /// While one key is probed, the stored key of a later one is prefetched, and the slot of a still later one.
+    fn assign_with_prefetch<K, S: Keys<K>>(&mut self, known: &mut S, keys: &[K], groups: &mut [u32]) {
+        self.reserve(if self.adds { keys.len() } else { 0 });
+        let hashes =
+            Vec::from_iter(keys.iter().map(|key| S::hash(key) & HASH).chain([0; 2 * PREFETCH_DISTANCE]));
+        let (mut recent, ahead) = ([0; 16], hashes.windows(2 * PREFETCH_DISTANCE + 1));
+        for (row, ((key, group), hashes)) in keys.iter().zip(groups).zip(ahead).enumerate() {
+            let (soon, later) = (hashes[PREFETCH_DISTANCE], self.home(hashes[2 * PREFETCH_DISTANCE]));
+            prefetch(&self.slots, later);
+            prefetch(&self.slots, later + 2);
+            if let Some(near) = self.slots[self.home(soon)..].first_chunk::<3>() {
+                let found = near
+                    .iter()
+                    .fold(1, |found, slot| select_unpredictable(slot & HASH == soon, *slot as u32, found));
+                let likely = found.saturating_sub(1) as usize;
+                known.prefetch(likely);
+                known.prefetch_rest(std::mem::replace(&mut recent[row % 16], likely));
+            }
+            *group = self.probe(known, key, hashes[0]);
+        }
     }
 
     pub(super) fn reserve(&mut self, more: usize) {

@@ -6,6 +6,7 @@ use arrow::array::{Array, ArrayData, ArrayRef, AsArray as _, MAX_INLINE_VIEW_LEN
 use arrow::buffer::{Buffer, NullBuffer};
 use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
+use conveyor_model::simd::prefetch;
 
 use super::index::{Index, Keys};
 
@@ -143,8 +144,8 @@ impl<const N: usize> Keys<[u64; N]> for Vec<u64> {
     }
 
     #[inline]
-    fn touch(&self, group: usize) -> u64 {
-        self[group * N]
+    fn prefetch(&self, group: usize) {
+        prefetch(self, group * N);
     }
 
     #[inline]

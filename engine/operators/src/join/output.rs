@@ -99,11 +99,23 @@ impl Output {
         right: &[ArrayRef],
         out: &mut Emitter,
     ) -> Result<BooleanBuffer> {
-        let count = left[0].len();
-        let positions =
-            hashes(&left[0]).zip(hashes(&right[0])).map(|(left, right)| identity::combine(left, right));
-        let origin = identity::results(&self.name, positions.collect(), None);
-        let mut batch = Batch::new(self.assemble(&left[1..], &right[1..], None, count)?, origin);
+        let identities = [left[0].clone(), right[0].clone()];
+        self.lazy_pairs([&left[1..], &right[1..]], left[0].len(), move || identities, out)
+    }
+
+    /// The same from the values, and a function that gives the identities.
+    pub(super) fn lazy_pairs(
+        &self,
+        values: [&[ArrayRef]; 2],
+        count: usize,
+        identities: impl FnOnce() -> [ArrayRef; 2] + Send + 'static,
+        out: &mut Emitter,
+    ) -> Result<BooleanBuffer> {
+        let origin = identity::lazy_results(&self.name, count, move || {
+            let [left, right] = identities();
+            hashes(&left).zip(hashes(&right)).map(|(left, right)| identity::combine(left, right)).collect()
+        });
+        let mut batch = Batch::new(self.assemble(values[LEFT], values[RIGHT], None, count)?, origin);
         let mut kept = BooleanArray::new(BooleanBuffer::new_set(count), None);
         if let Some(filter) = &self.filter {
             let (evaluated, mut failed) = (filter.evaluate(batch.rows()), Failed::default());

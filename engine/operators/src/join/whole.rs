@@ -5,6 +5,7 @@
 
 mod dense;
 mod pass;
+mod rows;
 mod table;
 
 use std::ops::RangeInclusive;
@@ -21,7 +22,8 @@ use conveyor_model::step_status::StepStatus;
 use conveyor_model::{Batch, Result, Watermark, credit};
 
 use self::pass::Pass;
-use self::table::{Rows, Table};
+use self::rows::Rows;
+use self::table::Table;
 use super::chunk::Shape;
 use super::input::{Input, null_keys};
 use super::later_runs::{Earlier, HAS_EARLIER, may_repeat};

@@ -141,3 +141,15 @@ pub(crate) fn results(step: &Arc<str>, positions: Vec<u64>, sub: Option<Vec<u32>
         RowIds::Listed { at: positions.into(), sub: sub.map(Into::into) },
     )
 }
+
+/// The same, computed only if it is used: rows that go straight into an aggregate never need it.
+pub(crate) fn lazy_results(
+    step: &Arc<str>,
+    len: usize,
+    positions: impl FnOnce() -> Vec<u64> + Send + 'static,
+) -> Origin {
+    Origin::lazy(step.clone(), RESULTS.into(), len, move || RowIds::Listed {
+        at: positions().into(),
+        sub: None,
+    })
+}

@@ -3,12 +3,13 @@
 //! A table or a chunk has either new rows or *written* ones, whose results an earlier run has appended. Pairs of two written
 //! rows are not emitted. An outer join still finds them, to know which rows were written without a match.
 
-use arrow::array::{ArrayRef, BooleanBufferBuilder, UInt32Array};
+use arrow::array::{BooleanBufferBuilder, UInt32Array};
 use arrow::compute::take_arrays;
 use conveyor_model::Result;
 
 use super::WholeJoin;
-use super::table::{Rows, Table};
+use super::rows::Rows;
+use super::table::Table;
 use crate::groups::ABSENT;
 use crate::join::output::{PART_BYTES, PART_ROWS};
 use crate::join::{LEFT, RIGHT};
@@ -104,7 +105,12 @@ impl Pass {
         if let Some((side, rows, mut rest)) = self.unmatched.take().filter(|(.., rest)| rest.len() > 0) {
             let part = UInt32Array::from_iter_values(rest.by_ref().take(self.limit));
             out.produced(part.len() as u64);
-            out.emit(join.output.alone(side, take(&rows.keys, &part)?, &take(&rows.columns, &part)?)?);
+            let columns = [vec![rows.hashes_at(&part)()], rows.values_at(&part)?].concat();
+            out.emit(join.output.alone(
+                side,
+                take_arrays(&rows.keys, &part, None).map_err(kernel)?,
+                &columns,
+            )?);
             self.unmatched = Some((side, rows, rest));
         } else if let Some((mut table, mut matches)) = self.table.take() {
             if self.probed < self.chunks.len() {
@@ -146,11 +152,17 @@ impl Pass {
         };
         let (rows, found) = probe.pairs(table, self.limit);
         if !rows.is_empty() {
-            let mut both = [take(&table.rows.columns, &found)?, take(&probe.rows.columns, &rows)?];
+            let mut both = [(&table.rows, &found), (&probe.rows, &rows)];
             both.rotate_left(self.side);
-            let mut unused = Emitter::default();
-            let kept =
-                join.output.pairs(&both[LEFT], &both[RIGHT], if are_written { &mut unused } else { out })?;
+            let [left, right] = both.map(|(all, rows)| all.values_at(rows));
+            let hashes = both.map(|(all, rows)| all.hashes_at(rows));
+            let out = if are_written { &mut Emitter::default() } else { out };
+            let kept = join.output.lazy_pairs(
+                [&left?, &right?],
+                rows.len(),
+                || hashes.map(|compute| compute()),
+                out,
+            )?;
             if join.inputs[self.side].is_outer {
                 of_table.add(
                     &table.rows,
@@ -209,17 +221,4 @@ fn unmatched(
 ) -> Result<Option<(usize, Rows, std::vec::IntoIter<u32>)>> {
     let which = join.inputs[side].is_outer.then(|| matches.unmatched(&rows, join)).transpose()?;
     Ok(which.map(|which| (side, rows, which.into_iter())))
-}
-
-/// Copies nothing if `rows` are all rows in order.
-fn take(columns: &[ArrayRef], rows: &UInt32Array) -> Result<Vec<ArrayRef>> {
-    let is_all = |column: &ArrayRef| {
-        column.len() == rows.len()
-            && rows.values().iter().zip(0..).fold(true, |all, (row, at)| all & (*row == at))
-    };
-    if columns.first().is_some_and(is_all) {
-        Ok(columns.to_vec())
-    } else {
-        take_arrays(columns, rows, None).map_err(kernel)
-    }
 }

@@ -1,44 +1,16 @@
 //! The hash table of a join of whole inputs.
 
-use std::sync::Arc;
-
-use arrow::array::{ArrayRef, RecordBatch, UInt64Array};
-use arrow::compute::BatchCoalescer;
-use arrow::datatypes::{DataType, Field, Schema};
-use conveyor_model::{Result, credit};
+use arrow::array::{ArrayRef, RecordBatch};
+use arrow::datatypes::DataType;
+use conveyor_model::Result;
 
 use super::WholeJoin;
 use super::dense::DenseKeys;
+use super::rows::Rows;
 use crate::groups::{ABSENT, GroupTable};
 use crate::join::RIGHT;
 use crate::join::input::null_keys;
-use crate::layout::{conform, kernel};
 use crate::state::{ChunkId, HashRange};
-use crate::window::identity;
-
-/// Rows of one input.
-pub(super) struct Rows {
-    pub(super) keys: Vec<ArrayRef>,
-    /// The hash of the identity, then the values.
-    pub(super) columns: Vec<ArrayRef>,
-}
-
-impl Rows {
-    pub(super) fn new(stored: &RecordBatch, keys: usize) -> Self {
-        let (keys, rest) = stored.columns().split_at(keys);
-        let (columns, identities) = rest.split_at(rest.len() - 3);
-        let mut columns = columns.to_vec();
-        // Rows of an earlier release have slots of their own, so no chunk has both forms.
-        if columns[0].null_count() > 0 {
-            columns[0] = Arc::new(UInt64Array::from(identity::hashes(identities)));
-        }
-        Self { keys: keys.to_vec(), columns }
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.columns[0].len()
-    }
-}
 
 /// Numbers the distinct keys.
 enum Groups {
@@ -81,28 +53,12 @@ pub(super) struct Table {
 impl Table {
     pub(super) fn new(join: &WholeJoin, side: usize, chunks: &[ChunkId], range: HashRange) -> Result<Self> {
         let (input, mut key_parts) = (&join.inputs[side], Vec::new());
-        let empty = Rows::new(&RecordBatch::new_empty(join.schemas[side].clone()), input.key_types.len());
-        let keys = if side == RIGHT && input.is_outer { empty.keys.len() } else { 0 };
-        let kept = |rows: &Rows| [&rows.columns[..], &rows.keys[..keys]].concat();
-        let fields = Vec::from_iter(
-            kept(&empty).iter().map(|column| Field::new("", column.data_type().clone(), true)),
-        );
-        let schema = Arc::new(Schema::new(fields));
-        // Unlike `concat`, it frees each chunk before the next is unpacked.
-        let mut whole = BatchCoalescer::new(
-            schema.clone(),
-            chunks.iter().map(|id| join.state.rows_of(*id)).sum::<usize>() + 1,
-        );
-        for id in chunks {
-            let rows = join.read(*id, range)?;
-            whole.push_batch(conform(&schema, kept(&rows), rows.len())?).map_err(kernel)?;
-            key_parts.push(rows.keys);
-        }
-        whole.finish_buffered_batch().map_err(kernel)?;
+        let mut empty = Rows::new(&RecordBatch::new_empty(join.schemas[side].clone()), input.key_types.len());
+        empty.keys.retain(|_| side == RIGHT && input.is_outer);
+        let parts =
+            chunks.iter().map(|id| join.read(*id, range).inspect(|rows| key_parts.push(rows.keys.clone())));
+        let rows = Rows::concat(&empty, chunks.iter().map(|id| join.state.rows_of(*id)).sum(), parts)?;
         let (groups, distinct, mut nexts) = Groups::new(&input.key_types, key_parts)?;
-        let mut columns =
-            whole.next_completed_batch().map_or_else(|| kept(&empty), |rows| rows.into_parts().1);
-        let rows = Rows { keys: columns.split_off(empty.columns.len()), columns };
         if nexts.iter().copied().eq(0..distinct as u32) {
             return Ok(Self { rows, groups, firsts: Vec::new(), nexts: Vec::new() });
         }
@@ -114,13 +70,11 @@ impl Table {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        let rows: u64 =
-            self.rows.keys.iter().chain(&self.rows.columns).map(|column| credit::column_cost(column)).sum();
         let groups = match &self.groups {
             Groups::Dense(keys) => keys.bytes(),
             Groups::Hashed(table) => table.bytes(),
         };
-        rows as usize + groups + size_of::<u32>() * (self.firsts.len() + self.nexts.len())
+        self.rows.bytes() + groups + size_of::<u32>() * (self.firsts.len() + self.nexts.len())
     }
 
     /// The first row that has each key, or [`ABSENT`].

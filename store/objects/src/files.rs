@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use conveyor_model::{Error, Result};
@@ -67,10 +68,24 @@ pub fn make_folders(folders: &[PathBuf]) -> io::Result<()> {
 
 /// Atomically creates a file, through a temporary one, unless the name is taken.
 pub fn create(path: &Path, bytes: &[u8]) -> io::Result<Created> {
+    create_with(path, bytes, |_, _| 0)
+}
+
+/// The same for a file that is unlikely to be read soon, and so bypasses the page cache if it can.
+pub fn create_uncached(path: &Path, bytes: &[u8]) -> io::Result<Created> {
+    create_with(path, bytes, write_direct)
+}
+
+/// `prefix` writes the first bytes, and returns their number.
+fn create_with(path: &Path, bytes: &[u8], prefix: fn(&Path, &[u8]) -> usize) -> io::Result<Created> {
     let folder = path.parent().unwrap_or(Path::new("."));
     make_folder(folder)?;
     let aside = aside_of(path);
-    let written = write_synced(&aside, bytes).and_then(|()| {
+    let written = File::create_new(&aside).and_then(|file| {
+        let done = prefix(&aside, bytes);
+        file.write_all_at(&bytes[done..], done as u64)?;
+        file.sync_all()?;
+        drop(file);
         fail::fail_point!("store-after-put-write");
         name_new(&aside, path)
     });
@@ -123,10 +138,30 @@ fn aside_of(path: &Path) -> PathBuf {
     path.with_file_name(format!(".{name}-{}{ASIDE}", uuid::Uuid::new_v4().simple()))
 }
 
-fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = File::create_new(path)?;
-    file.write_all(bytes)?;
-    file.sync_all()
+/// Writes whole blocks with direct I/O, which takes a tenth of the CPU time of filling the page cache. It stops at any error:
+/// some file systems refuse it, and an ordinary write of the same bytes reports a real fault.
+#[cfg(target_os = "linux")]
+fn write_direct(path: &Path, bytes: &[u8]) -> usize {
+    use rustix::fs::{Mode, OFlags, open};
+    const BLOCK: usize = 1 << 20;
+    const ALIGNMENT: usize = 4096;
+
+    let file = (bytes.len() >= BLOCK)
+        .then(|| open(path, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty()));
+    let Some(Ok(file)) = file else { return 0 };
+    let (file, mut buffer) = (File::from(file), vec![0; BLOCK + ALIGNMENT]);
+    let start = buffer.as_ptr().align_offset(ALIGNMENT);
+    let aligned = &mut buffer[start..][..BLOCK];
+    let written = bytes.chunks_exact(BLOCK).zip((0..).step_by(BLOCK)).take_while(|(block, at)| {
+        aligned.copy_from_slice(block);
+        file.write_all_at(aligned, *at).is_ok()
+    });
+    written.count() * BLOCK
+}
+
+#[cfg(not(target_os = "linux"))]
+fn write_direct(_: &Path, _: &[u8]) -> usize {
+    0
 }
 
 /// A link fails if the name is taken, which a rename does not.
@@ -176,6 +211,16 @@ pub fn none_if_absent<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_uncached_file_has_all_its_bytes() {
+        let (folder, bytes) = (tempfile::tempdir().unwrap(), b"0123456".repeat(400_000));
+        for len in [0, (1 << 20) - 1, 1 << 20, bytes.len() - 1] {
+            let (path, bytes) = (folder.path().join(len.to_string()), &bytes[1..][..len]);
+            assert_eq!(create_uncached(&path, bytes).unwrap(), Created::New);
+            assert!(fs::read(path).unwrap() == bytes, "{len}");
+        }
+    }
 
     /// Fails as FAT does.
     fn no_link(_: &Path, _: &Path) -> io::Result<()> {

@@ -72,9 +72,11 @@ impl Local {
 #[async_trait]
 impl Objects for Local {
     async fn create(&self, key: &str, bytes: Bytes) -> Result<Created> {
+        // State is read only after a restart.
+        let create = if key.ends_with(".state") { files::create_uncached } else { files::create };
         self.blocking("write an object", key, move |path| {
             fail::fail_point!("store-before-put");
-            let created = retry_if_folder_removed(|| files::create(path, &bytes));
+            let created = retry_if_folder_removed(|| create(path, &bytes));
             fail::fail_point!("store-after-put");
             created
         })

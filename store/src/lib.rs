@@ -27,7 +27,7 @@ mod tests;
 pub use conveyor_objects::simulation;
 
 pub use backups::Backups;
-pub use conveyor_objects::{EnvSecrets, Place, StoreOptions};
+pub use conveyor_objects::{EnvSecrets, Place, StoreOptions, set_temporary_folders};
 pub use dlq::{DeadLetterReader, DeadLetterStore};
 pub use failures::FailedUnder;
 pub use sites::Site;

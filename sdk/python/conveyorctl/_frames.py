@@ -3,6 +3,7 @@
 import re
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -100,10 +101,13 @@ def write(name: str, frame: Frame, path: Path) -> pa.Schema:
     rest = batches(name, frame)
     first = next(rest)
     try:
-        with pa.OSFile(str(path), "wb") as file, pa.ipc.new_file(file, first.schema) as writer:
-            writer.write_batch(first)
+        with pa.OSFile(str(path), "wb") as file, pa.ipc.new_file(file, first.schema) as writer, ThreadPoolExecutor(1) as thread:
+            # One batch is written while the next is converted.
+            written = thread.submit(writer.write_batch, first)
             for batch in rest:
-                writer.write_batch(batch)
+                written.result()
+                written = thread.submit(writer.write_batch, batch)
+            written.result()
     except OSError as error:
         raise RunError(f"the frame for `{name}` cannot be written to {path}: {error}", "frame-file", "set TMPDIR to a folder with room") from error
     return first.schema

@@ -39,7 +39,7 @@ pub use pieces::Pieces;
 pub use secret::EnvSecrets;
 pub use settings::{Place, StoreOptions};
 pub use upload::Upload;
-pub use writer::Writer;
+pub use writer::{Writer, set_temporary_folders};
 
 /// The result of a create-if-absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path as FsPath, PathBuf};
+use std::sync::OnceLock;
 
 use conveyor_model::{Error, Result};
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -14,6 +15,17 @@ use crate::upload::Upload;
 
 /// Largest buffer that is kept for reuse.
 const KEPT: usize = 4 << 20;
+
+static TEMPORARY: OnceLock<Vec<PathBuf>> = OnceLock::new();
+
+/// Names folders that nothing reads after a crash, so that the objects of a [`Writer`] there are not synced to disk. Only the first call counts.
+pub fn set_temporary_folders(folders: Vec<PathBuf>) {
+    TEMPORARY.get_or_init(|| folders);
+}
+
+fn needs_sync(path: &FsPath) -> bool {
+    !TEMPORARY.get().into_iter().flatten().any(|folder| path.starts_with(folder))
+}
 
 type Written = (File, Vec<u8>, io::Result<()>);
 
@@ -42,10 +54,12 @@ impl Writer {
             Writer::Local { file, pending, path } => {
                 let spare = settle(file, pending, path).await?;
                 let Some(mut handle) = file.take() else { return Err(lost(path)) };
-                let full = std::mem::replace(bytes, spare);
+                let (full, syncs) = (std::mem::replace(bytes, spare), needs_sync(path));
                 *pending = Some(spawn_blocking(move || {
-                    let result =
-                        handle.write_all(&full).inspect(|()| start_writeback(&mut handle, full.len() as u64));
+                    let result = handle.write_all(&full);
+                    if syncs && result.is_ok() {
+                        start_writeback(&mut handle, full.len() as u64);
+                    }
                     (handle, full, result)
                 }));
                 Ok(())
@@ -61,7 +75,9 @@ impl Writer {
                 settle(&mut file, &mut pending, &path).await?;
                 let Some(handle) = file.take() else { return Err(lost(&path)) };
                 fail::fail_point!("file-stage-before-sync");
-                aside(path, move |_| handle.sync_all()).await?;
+                if needs_sync(&path) {
+                    aside(path, move |_| handle.sync_all()).await?;
+                }
                 fail::fail_point!("file-stage-after-sync");
                 Ok(())
             }

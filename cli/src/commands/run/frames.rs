@@ -20,6 +20,7 @@ pub(super) async fn load(args: &RunArgs, frames: &FrameArgs, registry: &Registry
     if args.data.data_dir.exists() {
         return Err(refuse("a run with frames needs a new data directory", "give one with --data-dir").into());
     }
+    conveyor_store::set_temporary_folders(frames.frame_out.iter().map(|(_, folder)| folder.into()).collect());
     let documents = manifests::read_with_values(&args.files, registry)?;
     let selection = manifests::selection(&args.files, true, Known::default())?;
     let replace = |objects: &mut Objects| -> Result<()> {

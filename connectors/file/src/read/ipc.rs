@@ -18,12 +18,13 @@ use conveyor_formats::ipc::decompressed;
 use conveyor_formats::read::ReadRequest;
 use conveyor_model::nested::MAX_LEVELS;
 use conveyor_model::origin::RowIds;
-use conveyor_model::{Error, Result};
+use conveyor_model::{Error, Result, credit};
+use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::parquet::{group, not_a};
 use super::split::Split;
 use super::{Next, SplitReader, ipc_stream};
-use crate::base::chunks::get;
+use crate::base::chunks::{get, stopped};
 use crate::base::listing::SourceFile;
 use crate::codes;
 
@@ -32,6 +33,8 @@ const TRAILER: u64 = 10;
 /// Maximum decompressed size of one record batch.
 const MAX_BATCH: u64 = 1 << 30;
 
+/// The next record batch is read ahead only if it and the current one are no larger than this.
+const READ_AHEAD_BYTES: u64 = 8 << 20;
 /// Maximum table depth in a footer; the library's default is too low for our deepest columns.
 const MOST_TABLES: usize = 2 * MAX_LEVELS + 8;
 
@@ -164,7 +167,9 @@ pub(crate) async fn splits(file: &Arc<SourceFile>, range_bytes: u64) -> Result<V
 pub(crate) struct IpcReader {
     file: Arc<SourceFile>,
     columns: Columns,
-    decoder: FileDecoder,
+    decoder: Arc<FileDecoder>,
+    /// The index of the next block, while it is read and decoded on another thread.
+    ahead: Option<(usize, JoinHandle<Result<RecordBatch>>)>,
     blocks: Vec<Block>,
     /// First block after the split.
     end: usize,
@@ -194,7 +199,17 @@ impl IpcReader {
         let (start, end) = split.piece.map_or((0, all), |p| (p.start as usize, (p.end as usize).min(all)));
         let (block, row) = ((from >> 32) as usize, (from & u64::from(u32::MAX)) as usize);
         let (block, row) = if block < start { (start, 0) } else { (block, row) };
-        Ok(Self { file, columns, decoder, blocks: footer.batches, end, current: None, block, row })
+        Ok(Self {
+            file,
+            columns,
+            decoder: decoder.into(),
+            ahead: None,
+            blocks: footer.batches,
+            end,
+            current: None,
+            block,
+            row,
+        })
     }
 
     fn place(&self) -> String {
@@ -202,15 +217,31 @@ impl IpcReader {
     }
 
     async fn decode(&mut self) -> Result<RecordBatch> {
-        let block = self.blocks[self.block];
-        let bytes = read_block(&self.file, &block).await?;
-        let url = &self.file.url;
+        let read = |block| read_batch(self.file.clone(), self.decoder.clone(), block);
+        let batch = match self.ahead.take() {
+            Some((block, ahead)) if block == self.block => ahead.await.map_err(stopped)??,
+            _ => read(self.blocks[self.block]).await?,
+        };
+        let is_small = |next: &&Block| credit::cost(&batch).max(next.bodyLength() as u64) <= READ_AHEAD_BYTES;
+        self.ahead = self.blocks[..self.end]
+            .get(self.block + 1)
+            .filter(is_small)
+            .map(|next| (self.block + 1, tokio::spawn(read(*next))));
+        Ok(batch)
+    }
+}
+
+async fn read_batch(file: Arc<SourceFile>, decoder: Arc<FileDecoder>, block: Block) -> Result<RecordBatch> {
+    let bytes = read_block(&file, &block).await?;
+    let decode = move || {
+        let url = &file.url;
         let decoded = guarded(url, || {
-            let batch = self.decoder.read_record_batch(&block, &bytes);
+            let batch = decoder.read_record_batch(&block, &bytes);
             batch.map_err(|e| corrupt(url, "a record batch cannot be read").because(e))
         })?;
         decoded.ok_or_else(|| corrupt(url, "a block holds no record batch"))
-    }
+    };
+    spawn_blocking(decode).await.map_err(stopped)?
 }
 
 #[async_trait]

@@ -102,25 +102,76 @@ def test_a_crash_that_separates_a_token_from_its_rows_stops_the_sink(unsynced, r
     assert ch.numbers() == list(range(5))
 
 
-@pytest.mark.parametrize("lost_part, others", [("1_*_0", "(8), (9)"), (None, "(8), (9)"), (None, None)])
-def test_the_rows_of_an_insert_are_looked_for_after_a_crash(lost_part, others, ch, job):
-    def crash(send):
-        before = set(Path(folder).iterdir())
+@pytest.mark.parametrize(
+    "partition, changes",
+    [
+        ("r % 16", []),
+        ("n", ["RENAME TABLE w TO w2"]),
+        ("n", [f"ALTER TABLE t MODIFY SETTING non_replicated_deduplication_window = {size}" for size in (0, 1000)]),
+    ],
+)
+def test_a_repeat_that_its_token_would_miss_is_not_sent(partition, changes, ch, job):
+    def interrupt(send):
         send()
+        for change in changes:
+            ch(change)
+
+    ch(f"CREATE TABLE t (n Int64, r UInt32 DEFAULT rand()) ENGINE = MergeTree PARTITION BY {partition} ORDER BY n {WINDOW} = 100")
+    ch(f"CREATE TABLE m (n Int64) ENGINE = MergeTree ORDER BY n {WINDOW} = 100")
+    ch("CREATE MATERIALIZED VIEW w TO m AS SELECT n FROM t")
+    intercept(ch, "deduplication_token", interrupt)
+    job.add(numbered(0, 5))
+    job.define(sink=ch.at(), parallelism=1).fails("clickhouse-in-doubt")
+    assert ch.numbers() == [n for [n] in ch("SELECT toInt32(n) FROM m ORDER BY n")] == list(range(5))
+
+
+def test_settings_of_the_user_neither_double_nor_cut_rows(ch, job, other):
+    def with_setting(connector, setting):
+        connector["clickhouse"]["url"] += f"?{setting}"
+        return connector
+
+    ch(f"CREATE TABLE t ENGINE = MergeTree ORDER BY n {WINDOW} = 100 AS SELECT toInt64(number) AS n FROM numbers(30)")
+    job.add(numbered(0, 5))
+    job.define(sink=with_setting(ch.at(), "deduplicate_insert=disable")).fails("`deduplicate_insert` is disabled")
+    other.define(with_setting(ch.at(query="SELECT n FROM t"), "limit=20")).run()
+    assert other.numbers() == list(range(30))
+
+
+@pytest.mark.parametrize("arrives", [True, False])
+def test_equal_rows_of_another_writer_hide_no_loss_in_a_crash(arrives, ch, job):
+    def crash(send):
+        arrives and send()
         ch.server.kill()
-        for part in set(Path(folder).glob(lost_part)) - before if lost_part else ():
+        for part in Path(folder).glob("1_*_0"):
             shutil.rmtree(part)
         ch.server.start()
-        ch(f"INSERT INTO t VALUES {others}" if others else "OPTIMIZE TABLE t FINAL")
+        ch("INSERT INTO t VALUES (1), (3)" if arrives else "INSERT INTO t VALUES (5)")
 
-    ch(f"CREATE TABLE t (n Int64) ENGINE = MergeTree PARTITION BY n % 2 ORDER BY n {WINDOW} = 100, max_bytes_to_merge_at_max_space_in_pool = 1")
+    ch(f"CREATE TABLE t (n Int64) ENGINE = MergeTree PARTITION BY n % 2 ORDER BY n {WINDOW} = 100")
     [[[folder]]] = ch("SELECT data_paths FROM system.tables WHERE database = currentDatabase() AND name = 't'")
-    ch("INSERT INTO t VALUES (1), (3)")
     intercept(ch, "deduplication_token", crash)
     job.add(numbered(0, 5))
     job.define(sink=ch.at(), parallelism=1)
-    job.fails("clickhouse-in-doubt") if lost_part else job.run()
-    assert ch.numbers() == sorted([*range(5), *([] if lost_part else [1, 3]), *([8, 9] if others else [])])
+    job.fails("a token without its rows") if arrives else job.run()
+    assert ch.numbers() == list(range(5 if arrives else 6))
+
+
+@pytest.mark.parametrize(
+    "changes, why, rows",
+    [
+        ("DETACH PARTITION ALL", "forgotten", 0),
+        ("DETACH PARTITION ALL, ATTACH PARTITION ALL", "forgotten", 6),
+        ("DETACH PART 'all_2_2_0', ATTACH PART 'all_2_2_0'", "more of its rows", 11),
+    ],
+)
+def test_detached_parts_stop_the_sink(changes, why, rows, ch, job):
+    ch(f"CREATE TABLE t ENGINE = MergeTree ORDER BY n {WINDOW} = 100 AS SELECT toInt64(-1) AS n")
+    ch("SYSTEM STOP MERGES t")
+    intercept(ch, "deduplication_token", lambda send: send() and ch(f"ALTER TABLE t {changes}") or None)
+    job.add(numbered(0, 5))
+    job.define(sink=ch.at(), parallelism=1).fails(why)
+    job.fails(why)
+    assert ch.count() == rows
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ use crate::client::{Client, exception, unavailable};
 const END: [u8; 8] = [255, 255, 255, 255, 0, 0, 0, 0];
 /// An error's text ends the response, and is no longer than this.
 const TAIL_BYTES: usize = 16 << 10;
-const SETTINGS: [(&str, &str); 7] = [
+const SETTINGS: [(&str, &str); 9] = [
     ("default_format", "ArrowStream"),
     ("max_block_size", "16384"),
     // A string need not be UTF-8.
@@ -20,6 +20,8 @@ const SETTINGS: [(&str, &str); 7] = [
     // Limits of the user's profile must not cut the result silently.
     ("result_overflow_mode", "throw"),
     ("read_overflow_mode", "throw"),
+    ("limit", "0"),
+    ("offset", "0"),
     ("timeout_overflow_mode", "throw"),
 ];
 

@@ -21,7 +21,7 @@ pub(crate) struct Column {
     pub(crate) comment: String,
     pub(crate) is_computed: bool,
     pub(crate) is_readable: bool,
-    is_in_partition_key: bool,
+    pub(crate) is_in_partition_key: bool,
 }
 
 #[derive(Deserialize)]
@@ -34,6 +34,8 @@ pub(crate) struct Table {
     pub(crate) statement: String,
     /// The database and name of each materialized view that it feeds.
     pub(crate) views: Vec<(String, String)>,
+    /// The time of its last `ALTER` on this server, in seconds.
+    pub(crate) altered: u64,
     #[serde(skip)]
     pub(crate) columns: Vec<Column>,
 }
@@ -41,7 +43,7 @@ pub(crate) struct Table {
 impl Table {
     pub(crate) async fn describe(client: &Client, name: &TableName) -> Result<Option<Self>> {
         let table = format!(
-            "SELECT engine_full, sorting_key, comment, uuid, create_table_query, arrayZip(dependencies_database, dependencies_table) FROM system.tables WHERE {}",
+            "SELECT engine_full, sorting_key, comment, uuid, create_table_query, arrayZip(dependencies_database, dependencies_table), toUInt32(metadata_modification_time) FROM system.tables WHERE {}",
             name.condition("name")
         );
         let columns = format!(

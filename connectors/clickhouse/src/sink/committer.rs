@@ -22,7 +22,7 @@ use super::config::{Config, InDoubt, WriteMode};
 use super::ddl;
 use super::layout::Layout;
 use super::ledger::{Current, Ledger, State};
-use super::window::Window;
+use super::window::{Dropped, Window};
 use crate::client::{Client, broken, with_rows};
 use crate::codes;
 use crate::sql::{TableName, list, literal, quoted};
@@ -45,6 +45,14 @@ const INSERT_SETTINGS: [(&str, &str); 11] = [
     ("max_insert_block_size", "1000000000"),
     ("max_insert_threads", "1"),
 ];
+
+// Why an interrupted insert is in doubt.
+const COMPUTED: &str =
+    "a default or a materialized view computes its partitions, so a repeat may not be recognized";
+const FORGOTTEN: &str = "the table may have forgotten its token since, through other inserts, a change of the table, its partitions or its views, or a restart of its machine";
+const CRASHED: &str =
+    "the server has restarted since. It knows the token, but a crash can keep a token without its rows";
+const SURPLUS: &str = "after a repeat, the table has more of its rows than were sent: from another writer, or from a part that was attached";
 
 pub(super) struct Publisher {
     config: Config,
@@ -76,8 +84,8 @@ impl Publisher {
         })
     }
 
-    async fn publish(&mut self, epoch: Epoch, staged: &[StagedRef]) -> Result<()> {
-        let mut next = None;
+    /// `next` follows the last object that the server has confirmed, which the ledger may not have yet.
+    async fn publish(&mut self, epoch: Epoch, staged: &[StagedRef], next: &mut Option<usize>) -> Result<()> {
         loop {
             // Each time, so that a process which was replaced stops.
             self.state = self.ledger.read().await?;
@@ -97,7 +105,7 @@ impl Publisher {
                 self.staging.get(one).await?.pop().ok_or_else(|| broken("a staged object is empty"))?;
             self.apply(name(at), &rows).await?;
             self.retry.on_progress();
-            next = Some(at + 1);
+            *next = Some(at + 1);
         }
     }
 
@@ -114,8 +122,11 @@ impl Publisher {
         let (earlier, mut marks) = (current.marks.clone(), Vec::new());
         for window in &windows {
             match &earlier {
+                Some(_) if window.computes_partitions(name, rows) => {
+                    return self.resolve_doubt(current, rows, COMPUTED).await;
+                }
                 Some(earlier) if window.reaches(&self.client, earlier).await? => {}
-                Some(_) => return self.resolve_doubt(current, rows, "the table may have forgotten its token since, through other inserts or a restart of its machine").await,
+                Some(_) => return self.resolve_doubt(current, rows, FORGOTTEN).await,
                 None => marks.push(window.mark(&self.client).await?.0),
             }
         }
@@ -143,21 +154,19 @@ impl Publisher {
         let token = format!("{object}-{}", if layout.key.is_empty() { current.resends } else { first });
         let ids = [("query_id", object.as_str()), ("insert_deduplication_token", &token)];
         let sent = self.refitted(&layout, &table, rows)?;
+        let (Some(marks), Some(own)) = (earlier, windows.first()) else {
+            return self.insert(name, &sent, versions, ids).await;
+        };
+        let dropped = Dropped::read(&self.client).await?;
         self.insert(name, &sent, versions, ids).await?;
-        for (at, window) in windows.iter().enumerate() {
-            let why = match window
-                .restarted_since(&self.client, earlier.as_deref().unwrap_or_default())
-                .await?
-            {
-                Some(_) if at > 0 => {
-                    "the server has restarted since, so a materialized view may lack its rows"
-                }
-                Some(mark) if !window.has_gained(&self.client, &table, mark, &sent).await? => {
-                    "after a restart of the server and a repeat, its rows were not all found among the new ones"
-                }
-                _ => continue,
-            };
-            return self.resolve_doubt(current, rows, why).await;
+        let is_written = dropped.is_unchanged(&self.client).await?;
+        for window in &windows {
+            if !is_written && window.may_have_crashed(&self.client, &marks).await? {
+                return self.resolve_doubt(current, rows, CRASHED).await;
+            }
+        }
+        if own.has_surplus(&self.client, &table, &marks, &sent).await? {
+            return self.resolve_doubt(current, rows, SURPLUS).await;
         }
         Ok(())
     }
@@ -268,20 +277,20 @@ impl Publisher {
             list(rows.columns().iter().map(|column| array_value_to_string(column, row).unwrap_or_default()))
         };
         match self.config.in_doubt {
-            InDoubt::Resend => {
+            InDoubt::Resend if why != SURPLUS => {
                 self.state.current =
                     Some(Current { marks: None, resends: current.resends + 1, ..current.clone() });
                 Box::pin(self.apply(current.object, rows)).await
             }
             InDoubt::Skip => Ok(()),
-            InDoubt::Fail => {
+            InDoubt::Fail | InDoubt::Resend => {
                 let message = format!(
                     "an insert of {} rows into {} was interrupted, and {why}",
                     rows.num_rows(),
                     Layout::of_staged(rows)?.table
                 );
                 Err(Error::bad_input(codes::CLICKHOUSE_IN_DOUBT, message).help(format!(
-                    "look for its rows, from ({:.100}) to ({:.100}). Start once with `inDoubt: skip` if they are there, and with `inDoubt: resend` if not",
+                    "look for its rows, from ({:.100}) to ({:.100}). Start once with `inDoubt: skip` if each is there once, and with `inDoubt: resend` if none is",
                     show(0), show(rows.num_rows() - 1)
                 )))
             }
@@ -358,7 +367,8 @@ impl Committer for Publisher {
     }
 
     async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
-        while let Err(error) = self.publish(epoch, staged).await {
+        let mut next = None;
+        while let Err(error) = self.publish(epoch, staged, &mut next).await {
             self.retry.pause(error).await?;
         }
         self.retry.done();

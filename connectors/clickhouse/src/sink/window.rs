@@ -1,5 +1,7 @@
 //! How long a table remembers the tokens of inserts.
 
+use std::collections::BTreeSet;
+
 use arrow::array::RecordBatch;
 use conveyor_model::Result;
 use serde::{Deserialize, Serialize};
@@ -24,6 +26,29 @@ pub(super) struct Mark {
     time: u64,
     /// See [`Window::boot_time`].
     boot: Option<i64>,
+    #[serde(default)]
+    definition: String,
+    /// The number of detached parts.
+    #[serde(default)]
+    detached: u64,
+    /// The number of partitions with rows.
+    #[serde(default)]
+    partitions: u64,
+}
+
+/// How many blocks the server has dropped as repeats, in any table, and when it started.
+pub(super) struct Dropped(u64, u64);
+
+impl Dropped {
+    pub(super) async fn read(client: &Client) -> Result<Self> {
+        let query = "SELECT sum(value), toUInt32(now() - uptime()) FROM system.events WHERE event = 'DuplicatedInsertedBlocks'";
+        client.row(query).await.map(|(blocks, started)| Self(blocks, started))
+    }
+
+    pub(super) async fn is_unchanged(&self, client: &Client) -> Result<bool> {
+        let Self(blocks, started) = Self::read(client).await?;
+        Ok(blocks == self.0 && started.abs_diff(self.1) <= 1)
+    }
 }
 
 impl Mark {
@@ -39,6 +64,9 @@ pub(super) struct Window {
     blocks: u64,
     /// Only for replicated tables, which also number the blocks of each partition separately.
     seconds: Option<u64>,
+    /// What its tokens depend on: the size of the window, its last `ALTER`, and the names of its views.
+    definition: String,
+    partition_columns: Vec<String>,
 }
 
 async fn setting(client: &Client, table: &Table, name: &str) -> Result<u64> {
@@ -73,11 +101,36 @@ impl Window {
         } else {
             None
         };
-        Ok(Self { table: name.clone(), uuid: table.uuid.clone(), blocks, seconds })
+        // Each replica has its own time.
+        let altered = (!is_replicated).then_some(table.altered);
+        let definition =
+            serde_json::json!([blocks, seconds, altered, BTreeSet::from_iter(&table.views)]).to_string();
+        let partition_columns = table
+            .columns
+            .iter()
+            .filter(|column| column.is_in_partition_key)
+            .map(|column| column.name.clone())
+            .collect();
+        Ok(Self {
+            table: name.clone(),
+            uuid: table.uuid.clone(),
+            blocks,
+            seconds,
+            definition,
+            partition_columns,
+        })
     }
 
     /// The windows of all tables that an insert reaches. Fails if one has none.
     pub(super) async fn all(client: &Client, name: &TableName, table: &Table) -> Result<Vec<Self>> {
+        // Older servers do not know this setting, so an insert cannot override it.
+        let query = "SELECT toBool(count()) FROM system.settings WHERE name = 'deduplicate_insert' AND value = 'disable'";
+        if client.value(query).await? {
+            let why = "`deduplicate_insert` is disabled, so it would not recognize a repeated insert";
+            let help =
+                "set `deduplicate_insert=enable` in `url`, or give the pipeline `delivery: at_least_once`";
+            return Err(unfit(name, why).help(help));
+        }
         let (mut all, mut views) = (vec![Self::of(client, name, table).await?], table.views.clone());
         while let Some((database, name)) = views.pop() {
             let name = TableName { database: Some(database), name };
@@ -99,13 +152,22 @@ impl Window {
     /// The current mark, and the time of the newest part.
     pub(super) async fn mark(&self, client: &Client) -> Result<(Mark, u64)> {
         let query = format!(
-            "SELECT {}(block), sum(live), toUInt32(now()), toUInt32(max(time)) FROM (SELECT max(max_block_number) + 1 AS block, sumIf(rows, active) AS live, max(modification_time) AS time FROM system.parts WHERE {} GROUP BY partition_id)",
+            "SELECT {0}(block), sum(live), toUInt32(now()), toUInt32(max(time)), countIf(live > 0), (SELECT count() FROM system.detached_parts WHERE {1} AND reason = '') FROM (SELECT max(max_block_number) + 1 AS block, sumIf(rows, active) AS live, max(modification_time) AS time FROM system.parts WHERE {1} GROUP BY partition_id)",
             if self.seconds.is_some() { "sum" } else { "max" },
             self.table.condition("table")
         );
-        let (blocks, rows, time, newest) = client.row(&query).await?;
+        let (blocks, rows, time, newest, partitions, detached) = client.row(&query).await?;
         Ok((
-            Mark { uuid: self.uuid.clone(), blocks, rows, time, boot: self.boot_time(client).await? },
+            Mark {
+                uuid: self.uuid.clone(),
+                blocks,
+                rows,
+                time,
+                boot: self.boot_time(client).await?,
+                definition: self.definition.clone(),
+                detached,
+                partitions,
+            },
             newest,
         ))
     }
@@ -123,53 +185,83 @@ impl Window {
         }
     }
 
-    /// Its mark, if the server has restarted since. A plain table logs a token before it adds the part, so after a crash it may drop
-    /// the repeat of rows that it does not have.
-    pub(super) async fn restarted_since<'a>(
-        &self,
-        client: &Client,
-        marks: &'a [Mark],
-    ) -> Result<Option<&'a Mark>> {
-        match marks.iter().find(|then| then.uuid == self.uuid && self.seconds.is_none()) {
-            Some(then) if then.precedes_restart(client).await? => Ok(Some(then)),
-            _ => Ok(None),
+    fn own<'a>(&self, marks: &'a [Mark]) -> Option<&'a Mark> {
+        marks.iter().find(|then| then.uuid == self.uuid)
+    }
+
+    /// A plain table logs a token before it adds the part, so after a crash it may drop the repeat of rows that it does not have.
+    pub(super) async fn may_have_crashed(&self, client: &Client, marks: &[Mark]) -> Result<bool> {
+        match self.own(marks).filter(|_| self.seconds.is_none()) {
+            Some(then) => then.precedes_restart(client).await,
+            None => Ok(false),
         }
     }
 
-    /// Whether each of these rows was added since a mark, as often as it occurs.
-    pub(super) async fn has_gained(
+    /// Whether the parts since a mark have more of these rows than one insert adds.
+    pub(super) async fn has_surplus(
         &self,
         client: &Client,
         table: &Table,
-        then: &Mark,
+        marks: &[Mark],
         rows: &RecordBatch,
     ) -> Result<bool> {
+        let (Some(then), sent) = (self.own(marks), rows.num_rows() as u64) else { return Ok(false) };
         let columns = || rows.schema_ref().fields().iter().filter_map(|field| table.column(field.name()));
         let structure = list(columns().map(|column| format!("{} {}", quoted(&column.name), column.kind)));
         let names = list(columns().filter(|column| column.is_readable).map(|column| quoted(&column.name)));
-        if names.is_empty() {
+        if names.is_empty() || self.mark(client).await?.0.rows == then.rows + sent {
             return Ok(false);
         }
-        // A part is named PARTITION_FIRST_LAST_LEVEL. One that was merged with older rows counts only if the number of rows confirms it.
-        let block = if self.mark(client).await?.0.rows == then.rows + rows.num_rows() as u64 { 3 } else { 2 };
+        let is_new = match self.seconds {
+            Some(_) => format!(
+                "_part IN (SELECT name FROM system.parts WHERE {} AND modification_time >= {})",
+                self.table.condition("table"),
+                then.time
+            ),
+            // A part is named PARTITION_FIRST_LAST_LEVEL.
+            None => format!("toUInt64OrZero(splitByChar('_', _part)[3]) >= {}", then.blocks),
+        };
         let hash = format!("sipHash128(formatRow('TSV', {names}))");
         let query = format!(
-            "SELECT 1 FROM (SELECT {hash} AS conveyor_hash, 1 AS conveyor_count FROM conveyor_rows UNION ALL SELECT {hash}, -1 FROM {} \
-             WHERE toUInt64OrZero(splitByChar('_', _part)[{block}]) >= {} AND {hash} IN (SELECT {hash} FROM conveyor_rows)) \
-             GROUP BY conveyor_hash HAVING sum(conveyor_count) > 0 LIMIT 1",
-            self.table, then.blocks
+            "SELECT count() FROM {} WHERE {is_new} AND {hash} IN (SELECT {hash} FROM conveyor_rows) HAVING count() > {sent}",
+            self.table
         );
-        let missing = client.text(client.post_with(&query, &structure, rows)?).await?;
-        exception(&missing).map_or(Ok(missing.is_empty()), Err)
+        let surplus = client.text(client.post_with(&query, &structure, rows)?).await?;
+        exception(&surplus).map_or(Ok(!surplus.is_empty()), Err)
+    }
+
+    /// Whether a partition has lost all its older blocks, as when it is attached again under new numbers and without tokens.
+    async fn is_renumbered(&self, client: &Client, then: &Mark) -> Result<bool> {
+        let query = format!(
+            "SELECT uniqExactIf(partition_id, min_block_number < {}), uniqExact(partition_id) FROM system.parts WHERE {} AND active AND rows > 0",
+            then.blocks,
+            self.table.condition("table")
+        );
+        let (older, all): (u64, u64) = client.row(&query).await?;
+        Ok(self.seconds.is_none() && older < then.partitions.min(all))
+    }
+
+    /// Whether the server computes the partitions of rows that are inserted into `table`. Tokens are kept for each partition, and with
+    /// a value such as `now()` a repeat goes to another.
+    pub(super) fn computes_partitions(&self, table: &TableName, rows: &RecordBatch) -> bool {
+        self.partition_columns
+            .iter()
+            .any(|column| self.table != *table || rows.column_by_name(column).is_none())
     }
 
     /// Whether it has all tokens since one of these marks, with half of the window to spare.
     pub(super) async fn reaches(&self, client: &Client, marks: &[Mark]) -> Result<bool> {
         let (now, newest) = self.mark(client).await?;
-        let Some(then) = marks.iter().find(|then| then.uuid == now.uuid) else { return Ok(false) };
+        let Some(then) = self.own(marks) else { return Ok(false) };
         let is_recent = self.seconds.is_none_or(|seconds| newest.saturating_sub(then.time) <= seconds / 2);
         let has_rebooted = then.boot.unwrap_or(0).abs_diff(now.boot.unwrap_or(0)) > BOOT_TIME_JITTER
             && then.precedes_restart(client).await?;
-        Ok(is_recent && !has_rebooted && now.blocks.saturating_sub(then.blocks) <= self.blocks / 2)
+        let is_altered = now.blocks != then.blocks && now.definition != then.definition;
+        Ok(is_recent
+            && !is_altered
+            && !has_rebooted
+            && now.detached <= then.detached
+            && !self.is_renumbered(client, then).await?
+            && now.blocks.saturating_sub(then.blocks) <= self.blocks / 2)
     }
 }

@@ -4,7 +4,7 @@ import importlib
 import json
 import subprocess
 from contextlib import ExitStack
-from datetime import date
+from datetime import date, datetime
 from pathlib import Path
 
 import conveyorctl as conveyor
@@ -12,6 +12,7 @@ import generate
 import pyarrow as pa
 import pytest
 import yaml
+from conveyor_service._tables import to_table
 from conveyorctl._functions import Servers
 from pyarrow import flight
 from support import ROOT, START, through, written
@@ -103,3 +104,12 @@ def test_a_served_function_needs_the_token():
     with ExitStack() as stack, flight.connect("grpc://" + Servers(stack).serve(lambda batch: batch, "")["endpoint"]) as client:
         with pytest.raises(flight.FlightUnauthenticatedError):
             client.list_actions()
+
+
+def test_the_times_that_a_function_returns_are_not_cut():
+    day, naive, zoned = date(2026, 3, 1), datetime(2026, 3, 1, 9), datetime.fromisoformat("2026-03-01T09:00+02:00")
+    for values in [day, naive], [naive, zoned], [[day], [naive]], [{"a": day}, {"a": naive}]:
+        with pytest.raises(ValueError, match="`x`.*would lose"):
+            to_table({"x": values}, pa.schema([]))
+    for values in [day, None], [naive, None], [[zoned], None], [{"a": naive}]:
+        assert to_table({"x": values}, pa.schema([]))["x"].to_pylist() == values

@@ -1,10 +1,11 @@
-"""Turns what functions return into Arrow tables, without changing integers."""
+"""Turns what functions return into Arrow tables, without changing integers or times."""
 
 import functools
 import itertools
 import math
 import sys
 from collections.abc import Iterator, Mapping, Sized
+from datetime import datetime, time
 from typing import Any
 
 import pyarrow as pa
@@ -94,9 +95,29 @@ def _array(values: Any, kind: pa.DataType, from_pandas: bool) -> Any:
     # NaN in a column of other values is pandas' null, also after `to_dict`.
     from_pandas = from_pandas or not (pa.types.is_floating(kind) or pa.types.is_nested(kind) or pa.types.is_null(kind))
     try:
-        return pa.array(values, from_pandas=from_pandas or None)
+        array = pa.array(values, from_pandas=from_pandas or None)
     except OverflowError:
         return pa.array(values, kind if pa.types.is_decimal(kind) else pa.uint64(), from_pandas=from_pandas or None)
+    # pyarrow takes the type of the first time, and cuts the others to it.
+    if _has_times(array.type) and str(getattr(values, "dtype", "object")) == "object" and not all(map(_keeps_times, values, array.to_pylist())):
+        raise pa.ArrowInvalid(f"as {array.type}, some of its values would lose their time of day, zone or nanoseconds; return a pyarrow array of one type")
+    return array
+
+
+def _has_times(kind: pa.DataType) -> bool:
+    return pa.types.is_temporal(kind) or any(_has_times(kind.field(at).type) for at in range(kind.num_fields))
+
+
+def _keeps_times(given: Any, read: Any) -> bool:
+    if isinstance(read, dict) and isinstance(given, Mapping):
+        return all(_keeps_times(given.get(key), item) for key, item in read.items())
+    if isinstance(read, list):
+        return all(map(_keeps_times, given, read))
+    if read is None or not isinstance(given, datetime):
+        return True
+    if not isinstance(read, datetime):
+        return given.time() == time() and not given.utcoffset()
+    return getattr(given, "nanosecond", 0) == getattr(read, "nanosecond", 0) and (read.tzinfo is not None or not given.utcoffset())
 
 
 def with_columns(result: Any, schema: pa.Schema) -> pa.Table:

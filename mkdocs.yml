@@ -107,6 +107,7 @@ nav:
       - graphql.md
       - grpc.md
       - flight.md
+      - flight-sql.md
       - storage.md
       - compatibility.md
       - repository/CHANGELOG.md

@@ -4,6 +4,7 @@ use conveyor_model::manifest::ManifestRef;
 use conveyor_model::{Epoch, Incarnation, PipelineId};
 use serde::{Deserialize, Serialize};
 
+use crate::repair::Export;
 use crate::rows::{DeadLetterFilter, ReplayBody};
 
 /// Maximum number of rows in an answer.
@@ -72,11 +73,40 @@ pub enum RowOperation {
         /// Maximum number.
         limit: usize,
     },
+    /// Like `List`, with their corrections, and the fields of their rows.
+    ListFields {
+        /// Which.
+        filter: DeadLetterFilter,
+        /// Includes those that are not open.
+        all: bool,
+        /// Maximum number.
+        limit: usize,
+    },
+    /// Starts an export with this id. The answer is its part 0: any number of bytes, then a 1 if more parts follow, or else a 0.
+    Export(String, Export),
+    /// The next part of an export, by its number. Without one, it ends the export.
+    ExportPart(String, Option<u64>),
+    /// Starts a replay with a correction in SQL.
+    Correct {
+        /// What to replay.
+        body: ReplayBody,
+        /// The assignments.
+        sql: String,
+        /// The caller.
+        by: String,
+        /// Changes nothing.
+        dry_run: bool,
+    },
 }
 
 impl RowOperation {
     /// Whether it changes stored data, so that only the client may decide to repeat it.
     pub fn is_change(&self) -> bool {
-        matches!(self, Self::Replay { dry_run: false, .. } | Self::Purge { dry_run: false, .. })
+        matches!(
+            self,
+            Self::Replay { dry_run: false, .. }
+                | Self::Correct { dry_run: false, .. }
+                | Self::Purge { dry_run: false, .. }
+        )
     }
 }

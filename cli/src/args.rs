@@ -1,9 +1,9 @@
 //! The command line.
 
+pub(crate) mod added;
 mod backup;
 mod cluster;
-pub(crate) mod copies;
-mod dlq;
+pub(crate) mod dlq;
 pub(crate) mod embedding;
 mod files;
 mod flags;

@@ -122,3 +122,5 @@ pub(crate) const UNREADABLE_MANIFEST: &str = "unreadable-manifest";
 pub(crate) const UNWRITABLE_PAGE: &str = "unwritable-page";
 /// `--set` and `--values` apply only to manifests. Give one, or leave them out. (input)
 pub(crate) const VALUES_UNUSED: &str = "values-unused";
+/// The file of an export cannot be written, or its format is unknown. Name another, or give `--format`. (input)
+pub(crate) const EXPORT_FILE: &str = "export-file";

@@ -48,7 +48,7 @@ use conveyor_model::{Clock, Error, Result};
 use conveyor_planner::Diagnostic;
 use conveyor_telemetry::Telemetry;
 
-use crate::args::copies::{CopyCommand, CutoverArgs};
+use crate::args::added::{AddedCommand, CutoverArgs};
 use crate::args::embedding::Embedding;
 use crate::args::{Args, ClusterArgs, Command, Global};
 use crate::cluster::{Client, context as contexts};
@@ -77,7 +77,7 @@ pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registr
         Command::Lineage(args) => lineage::run(&args, registry).await,
         Command::Schema { pages } => schema(registry, pages.as_deref()),
         Command::Schemas(command) => schema::run(global, command, registry).await,
-        Command::Dlq(command) => dlq::run(global, command, registry).await,
+        Command::Dlq(command) => dlq::run(global, command, &more.correction.correct, registry).await,
         Command::Get(args) => get::run(&args).await,
         Command::Certs(args) => certs::run(global, args),
         Command::Apply(args) => apply::run(global, &args, registry).await,
@@ -112,10 +112,11 @@ pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registr
 }
 
 /// Like [`execute`].
-pub(crate) async fn execute_copy(global: Global, command: CopyCommand, registry: &Registry) -> u8 {
+pub(crate) async fn execute_added(global: Global, command: AddedCommand, registry: &Registry) -> u8 {
     let done = match command {
-        CopyCommand::Verify(args) => verify::run(&args, registry).await,
-        CopyCommand::Cutover(files, args) => cutover::run(&files, &args, registry).await,
+        AddedCommand::Verify(args) => verify::run(&args, registry).await,
+        AddedCommand::Export(args) => dlq::export::run(&args, registry).await.map_err(Failure::from),
+        AddedCommand::Cutover(files, args) => cutover::run(&files, &args, registry).await,
     };
     done.map_or_else(|failure| report(&global, failure), |()| exit::OK)
 }

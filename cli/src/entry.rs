@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use conveyor_model::connector::Registry;
 use futures::FutureExt as _;
 
-use crate::args::copies::CopyCommand;
+use crate::args::added::AddedCommand;
 use crate::args::objects::join_kind_and_name;
 use crate::machine::{self, Machine};
 use crate::output::talk;
@@ -27,9 +27,9 @@ pub fn main(registry: Registry) -> ExitCode {
         }
     }));
     let line = Vec::from_iter(join_kind_and_name(std::env::args_os()));
-    let (mut global, process, command) = match CopyCommand::parse(&line) {
+    let (mut global, process, command) = match AddedCommand::parse(&line) {
         Some((global, process, command)) => {
-            (global.clone(), process, commands::execute_copy(global, command, &registry).boxed_local())
+            (global.clone(), process, commands::execute_added(global, command, &registry).boxed_local())
         }
         None => match settings::parse_all(line) {
             Ok((args, mut more)) => {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use conveyor_control::letters::History;
+use conveyor_control::letters::{FieldDecoder, History};
 use conveyor_control::node::DataDirectory as _;
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::Plan;
@@ -75,15 +75,15 @@ pub fn cluster_of(cluster: &ClusterArgs, data: &DataDir) -> Result<Option<Target
 /// # Errors
 /// If the data directory or the pipeline is unknown.
 pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<Place>> {
-    places_with(args, passed, &conveyor_connectors::registry()).await
+    places_with(args, passed, &conveyor_connectors::registry()).await.map(|(places, _)| places)
 }
 
-/// Like [`places`], for pipelines with the sources of `registry`.
+/// Like [`places`], for pipelines with the sources of `registry`, and with the decoder of their rows.
 pub(crate) async fn places_with(
     args: &DlqArgs,
     passed: &PassedOver,
     registry: &Registry,
-) -> Result<Vec<Place>> {
+) -> Result<(Vec<Place>, FieldDecoder)> {
     let (namespace, lives) = (args.namespace.clone(), args.life.clone().unwrap_or(Lives::All));
     let of = namespace.as_deref().unwrap_or(NAMESPACE);
     let wanted = args.pipeline.as_ref().map(|name| pipeline_id(name, of));
@@ -95,7 +95,10 @@ pub(crate) async fn places_with(
                 .help("give the `dlq.path` of the pipeline; without --path the location is detected automatically"));
         }
         let reader = passed.watch(DeadLetterReader::open_existing(path)?);
-        return Ok(vec![Place { pipeline: wanted, namespace, lives, reader, own: None }]);
+        return Ok((
+            vec![Place { pipeline: wanted, namespace, lives, reader, own: None }],
+            FieldDecoder::default(),
+        ));
     }
     if let Some(target) = cluster_of(&args.cluster, &args.data)? {
         return of_cluster(&Client::new(&target)?, wanted, (args, &lives), passed, registry).await;
@@ -105,7 +108,7 @@ pub(crate) async fn places_with(
             .in_split(args.data.data_dir.display())
             .help("give the run's data directory with --data-dir, or the location of the dead letters with --path")
     };
-    let mut places = Vec::new();
+    let (mut places, mut plans) = (Vec::new(), Vec::<Plan>::new());
     for (id, state, plan) in Node::plans(&args.data).await?.ok_or_else(unknown)? {
         if wanted.as_ref().is_none_or(|w| *w == id) {
             let location = match &plan {
@@ -125,6 +128,7 @@ pub(crate) async fn places_with(
                 let store = Store::open_existing(&place)?;
                 reader = History::new(&store, &place, registry).extend(reader, plan, &own).await?;
             }
+            plans.extend(plan);
             let (namespace, lives, own) = (namespace.clone(), lives.clone(), Some(own));
             places.push(Place { pipeline: Some(id), namespace, lives, reader, own });
         }
@@ -134,7 +138,7 @@ pub(crate) async fn places_with(
             Err(Error::bad_input(codes::UNKNOWN_PIPELINE, format!("the log has no pipeline {id}"))
                 .help("`conveyorctl get` lists its pipelines"))
         }
-        _ => Ok(places),
+        _ => Ok((places, FieldDecoder::new(&plans, registry))),
     }
 }
 
@@ -145,13 +149,13 @@ async fn of_cluster(
     (args, lives): (&DlqArgs, &Lives),
     passed: &PassedOver,
     registry: &Registry,
-) -> Result<Vec<Place>> {
+) -> Result<(Vec<Place>, FieldDecoder)> {
     let only = wanted.is_some();
     let ids = match wanted {
         Some(id) => vec![id],
         None => client.pipelines().await?.iter().map(|pipeline| pipeline.id()).collect(),
     };
-    let mut places = Vec::new();
+    let (mut places, mut plans) = (Vec::new(), Vec::<Plan>::new());
     for id in ids {
         let storage = match ClusterStorage::of(client, &id).await {
             Err(e) if !only && e.kind() != Kind::Unavailable => {
@@ -169,10 +173,11 @@ async fn of_cluster(
             ));
             reader
         });
+        plans.extend(serde_json::from_value(storage.plan.clone()));
         let (namespace, lives, own) = (args.namespace.clone(), lives.clone(), Some(storage.own()));
         places.push(Place { pipeline: Some(id), namespace, lives, reader, own });
     }
-    Ok(places)
+    Ok((places, FieldDecoder::new(&plans, registry)))
 }
 
 async fn with_history(

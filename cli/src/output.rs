@@ -45,7 +45,7 @@ pub fn line(text: &str) -> Result<()> {
     raw(|out| writeln!(out, "{text}"))
 }
 
-fn raw(write: impl FnOnce(&mut std::io::StdoutLock<'_>) -> std::io::Result<()>) -> Result<()> {
+pub(crate) fn raw(write: impl FnOnce(&mut std::io::StdoutLock<'_>) -> std::io::Result<()>) -> Result<()> {
     let mut out = std::io::stdout().lock();
     match write(&mut out).and_then(|()| out.flush()) {
         Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => std::process::exit(0),

@@ -23,7 +23,7 @@ pub(crate) const REPLAY_CONFIG: &str = "replay-config";
 pub(crate) const REPLAY_FENCED: &str = "replay-fenced";
 /// A replay's working files cannot be written or read. (failed)
 pub(crate) const REPLAY_FILE: &str = "replay-file";
-/// The dead letters would pass a step whose state a replay cannot change. (input)
+/// The dead letters would pass a step that no longer holds their state. (input)
 pub(crate) const REPLAY_INTO_STATE: &str = "replay-into-state";
 /// The log refused to forget a replay. (failed)
 pub(crate) const REPLAY_LOG: &str = "replay-log";
@@ -41,6 +41,8 @@ pub(crate) const REPLAY_TYPE: &str = "replay-type";
 pub(crate) const REPLAY_STATE: &str = "replay-state";
 /// The replay stopped early. Run it again to resume. (failed)
 pub(crate) const REPLAY_UNFINISHED: &str = "replay-unfinished";
+/// An export has failed or was interrupted, so its output is incomplete. Start it again. (failed, unavailable)
+pub(crate) const EXPORT_FAILED: &str = "export-failed";
 /// Too many requests of this kind are in progress. Try again later. (exhausted)
 pub(crate) const ROWS_BUSY: &str = "rows-busy";
 /// A request for rows ended in a panic. See the process's log. (failed)

@@ -2,11 +2,14 @@
 
 mod condition;
 mod count;
+mod export;
+pub(crate) mod fields;
 mod history;
 pub mod lines;
 mod purge;
 pub mod readable;
 mod sql;
+mod table;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -25,10 +28,14 @@ use crate::codes;
 
 pub use self::condition::Condition;
 pub use self::count::{Count, count};
+pub use self::export::export;
+pub use self::fields::FieldDecoder;
 pub use self::history::History;
 pub use self::purge::Purge;
-pub use self::sql::query;
-pub(crate) use self::sql::run_query;
+pub use self::sql::{query, query_with_fields};
+pub(crate) use self::sql::{query_any, run_query};
+pub use self::table::LetterTable;
+pub(crate) use self::table::{Annotations, RowStream};
 
 /// Selects lives of a pipeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +72,7 @@ impl Lives {
 }
 
 /// One location of dead letters.
+#[derive(Clone)]
 pub struct Place {
     /// The requested pipeline; `None` means all that are stored there.
     pub pipeline: Option<PipelineId>,
@@ -83,6 +91,14 @@ pub fn of_pipeline(id: &PipelineId, pipeline: &PipelineId) -> bool {
     let replay =
         id.name.strip_prefix(&pipeline.name).is_some_and(|rest| rest.is_empty() || rest.starts_with(REPLAY));
     id.namespace == pipeline.namespace && replay
+}
+
+/// The pipelines that these files belong to, directly or through a replay.
+fn owners(files: &[DeadLetterFile]) -> BTreeSet<PipelineId> {
+    let own = |id: &PipelineId| {
+        PipelineId::new(&id.namespace, id.name.split_once(REPLAY).map_or(id.name.as_str(), |(name, _)| name))
+    };
+    files.iter().map(|file| own(&file.pipeline)).collect()
 }
 
 /// The replay status of several pipelines' dead letters.
@@ -121,13 +137,8 @@ impl Place {
     /// # Errors
     /// If a record of a replay or a file is damaged.
     pub async fn standing(&self, files: &[DeadLetterFile]) -> Result<Standings> {
-        let own = |id: &PipelineId| {
-            let name = id.name.split_once(REPLAY).map_or(id.name.as_str(), |(name, _)| name);
-            PipelineId::new(&id.namespace, name)
-        };
-        let ids: BTreeSet<PipelineId> = files.iter().map(|file| own(&file.pipeline)).collect();
         let mut all = Vec::new();
-        for id in ids {
+        for id in owners(files) {
             let eras = all_eras(&self.reader, &id, self.own.as_deref().unwrap_or_default()).await?;
             let of: Vec<_> = files.iter().filter(|f| of_pipeline(&f.pipeline, &id)).cloned().collect();
             all.push((id.clone(), self.reader.standing(&id, &of, &eras).await?));

@@ -4,6 +4,7 @@
 
 #![warn(clippy::print_stderr, clippy::print_stdout)]
 
+mod answer;
 mod codes;
 pub mod letters;
 pub mod node;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use conveyor_engine::{Config, EngineComponents, PreviousPlan, SystemClock};
 use conveyor_model::connector::Registry;
+use conveyor_model::dead_letter::DeadLetterQueue;
 use conveyor_model::log::{Command, Log, Outcome, Phase, PipelineState};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::{NodeOutput, Plan};
@@ -205,7 +206,11 @@ impl Node {
         Ok(self.components_with(dlq, registry))
     }
 
-    fn components_with(&self, dlq: DeadLetterStore, registry: Registry) -> EngineComponents {
+    pub(crate) fn components_with(
+        &self,
+        dlq: impl DeadLetterQueue + 'static,
+        registry: Registry,
+    ) -> EngineComponents {
         EngineComponents {
             registry,
             manifests: self.store.clone(),

@@ -1,11 +1,16 @@
 //! Replay of dead letters: which rows, under which plan, from which source.
 
+mod apart;
 pub mod corrections;
+mod inbox_sink;
 mod into_state;
 mod job;
 pub mod letters_file;
 pub mod plan;
+mod recorder;
 pub mod source;
+mod sql_correction;
 
 pub(crate) use job::is_served;
-pub use job::{Checkpoint, LetterChoice, Observer, Replay};
+pub use job::{Checkpoint, LetterChoice, Observer, Repair, Replay};
+pub use sql_correction::SqlCorrection;

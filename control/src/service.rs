@@ -1,10 +1,10 @@
 //! Answers the routers' requests for rows, on threads of its own and within limits: dead letters, replays and taps.
 
+mod export;
 mod lease;
 mod list;
 mod read;
 mod repair;
-mod table;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,12 +18,13 @@ use conveyor_model::secret::Secrets;
 use conveyor_model::{Error, PipelineId, Result};
 use conveyor_objects::EnvSecrets;
 use conveyor_store::{Place, Store};
-use serde::Serialize;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{OnceCell, Semaphore, oneshot};
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
+use self::export::Exports;
+use crate::answer::json;
 use crate::codes;
 use crate::node::Node;
 
@@ -73,6 +74,7 @@ struct Shared {
     changes: Arc<Semaphore>,
     /// Permits for taps and status requests, which mostly wait.
     watches: Arc<Semaphore>,
+    exports: Exports,
 }
 
 type Reply = oneshot::Sender<Result<Vec<u8>>>;
@@ -81,7 +83,14 @@ impl RowService {
     /// Creates the service. It has no threads until its first request.
     pub fn new(components: RowComponents) -> Self {
         let [reads, changes, watches] = [2, 4, 32].map(|permits| Arc::new(Semaphore::new(permits)));
-        Self(Arc::new(Shared { components, runtime: OnceCell::new(), reads, changes, watches }))
+        Self(Arc::new(Shared {
+            components,
+            runtime: OnceCell::new(),
+            reads,
+            changes,
+            watches,
+            exports: Exports::new(),
+        }))
     }
 
     /// The service for the pipelines of a data directory.
@@ -111,6 +120,8 @@ impl RowService {
             serde_json::from_slice(&request).map_err(|e| unknown_request().because(e))?;
         let is_change = request.operation.is_change();
         let permits = match request.operation {
+            RowOperation::ExportPart(id, part) => return self.0.exports.part(&id, part).await,
+            RowOperation::Export(..) => &self.0.exports.permits,
             RowOperation::Tap { .. } | RowOperation::ReplayStatus => &self.0.watches,
             _ if is_change => &self.0.changes,
             _ => &self.0.reads,
@@ -121,6 +132,14 @@ impl RowService {
         })?;
         let runtime = self.0.runtime.get_or_try_init(async || start_runtime()).await?;
         let (shared, handle) = (self.0.clone(), runtime.handle().clone());
+        if let RowOperation::Export(id, what) = request.operation.clone() {
+            let producer = self.0.exports.open(&id);
+            runtime.spawn_blocking(move || {
+                handle.block_on(producer.run(read::export(&shared.components, &request, &what)));
+                drop(permit);
+            });
+            return self.0.exports.part(&id, Some(0)).await;
+        }
         let (reply, replied) = oneshot::channel();
         runtime.spawn_blocking(move || {
             let span = tracing::error_span!("row_request", pipeline = %request.pipeline);
@@ -161,7 +180,8 @@ fn start_runtime() -> Result<Runtime> {
 
 async fn work(components: &RowComponents, request: &RowRequest, mut reply: Reply) {
     let answer = match &request.operation {
-        RowOperation::Replay { body, dry_run: false } => {
+        RowOperation::Replay { body, dry_run: false }
+        | RowOperation::Correct { body, dry_run: false, .. } => {
             return repair::replay(components, request, body, reply).await;
         }
         RowOperation::Purge { filter, dry_run: false } => {
@@ -180,25 +200,24 @@ async fn work(components: &RowComponents, request: &RowRequest, mut reply: Reply
 
 /// Answers a request that changes nothing.
 async fn look(components: &RowComponents, request: &RowRequest) -> Result<Vec<u8>> {
-    let places = || read::places(components, request);
     Ok(match &request.operation {
-        RowOperation::Groups => json(read::groups(&places().await?).await?),
-        RowOperation::List { filter, all, limit } => {
-            json(list::newest(&places().await?, filter, *all, *limit).await?)
+        RowOperation::Groups => json(read::groups(&read::places(components, request).await?).await?),
+        RowOperation::List { filter, all, limit } | RowOperation::ListFields { filter, all, limit } => {
+            let (places, condition, decoder) = read::selection(components, request, filter).await?;
+            let decoder = matches!(request.operation, RowOperation::ListFields { .. }).then_some(&decoder);
+            json(list::newest(&places, (&condition, *all), *limit, decoder).await?)
         }
-        RowOperation::Query(sql) => json(read::query(places().await?, sql).await?),
-        RowOperation::Replay { body, .. } => json(repair::check_replay(components, request, body).await?),
+        RowOperation::Query(sql) => json(read::query(components, request, sql).await?),
+        RowOperation::Replay { body, .. } | RowOperation::Correct { body, .. } => {
+            json(repair::check_replay(components, request, body).await?)
+        }
         RowOperation::ReplayStatus => json(lease::status(&components.store, &request.pipeline).await?),
-        RowOperation::Purge { filter, .. } => json(repair::check_purge(&places().await?, filter).await?),
+        RowOperation::Purge { filter, .. } => json(repair::check_purge(components, request, filter).await?),
         RowOperation::Tap { link, condition, limit } => {
             json(read::tap(components, &request.pipeline, link, condition.as_deref(), *limit).await?)
         }
         _ => return Err(unknown_request()),
     })
-}
-
-fn json(answer: impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(&answer).expect("answers are JSON with text keys")
 }
 
 fn unknown_request() -> Error {

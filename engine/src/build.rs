@@ -306,6 +306,7 @@ impl Builder<'_> {
             chain,
             runs,
             output,
+            inboxes: self.restored.inboxes.iter().filter(|inbox| inbox.task == id).cloned().collect(),
             floor: self.restored.marks.task(id),
         })
     }

@@ -33,6 +33,8 @@ pub(crate) const PLAN_BROKEN: &str = "plan-broken";
 pub(crate) const PLAN_FORMAT: &str = "plan-format";
 /// Publishing an epoch ended in a panic. (failed)
 pub(crate) const PUBLISH_PANICKED: &str = "publish-panicked";
+/// The state that a replayed row waited for was edited or closed meanwhile. Replay it again. (row)
+pub const REPLAY_MISSED: &str = "replay-missed";
 /// A row failed while dead letters are off. Fix the data, or set `dlq.enabled`. (input)
 pub(crate) const ROW_FAILED: &str = "row-failed";
 /// The rows that a sink rejected cannot be selected. (failed)

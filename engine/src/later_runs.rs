@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
-use conveyor_model::plan::{Node, NodeOutput};
+use conveyor_model::plan::{Node, NodeOutput, Port};
 use conveyor_model::runs::{FULL_RESULT, LaterRuns, Role, Roles, WriteMode};
 use conveyor_model::step::Step;
 use conveyor_model::{Error, NodeId, Result, level};
@@ -37,6 +37,11 @@ pub(crate) fn is_marker(key: &str) -> bool {
 /// Whether a node had this marker at a commit.
 pub(crate) fn has_marker(manifest: &Manifest, node: &str, marker: &str) -> bool {
     manifest.tasks.iter().any(|task| task.node == node && task.ack.state.contains_key(marker))
+}
+
+/// Whether a step had kept all of this input at a commit.
+pub fn has_kept(manifest: &Manifest, node: &str, port: Port) -> bool {
+    has_marker(manifest, node, KEPT[usize::from(port == Port::Right)])
 }
 
 /// What the last commit says of an `aggregate`, `top` or `join`.

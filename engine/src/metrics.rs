@@ -144,7 +144,8 @@ impl Metrics {
         self.edges[edge].channels[channel].clone()
     }
 
-    pub(crate) fn epoch(&self) -> &Arc<EpochMetrics> {
+    /// The metrics of its epochs.
+    pub fn epoch(&self) -> &Arc<EpochMetrics> {
         &self.epoch
     }
 }

@@ -12,6 +12,7 @@ use conveyor_model::{Positions, Result, Watermark, planted};
 
 use crate::chain::Chain;
 use crate::config::EngineComponents;
+use crate::inbox::{self, Inbox};
 use crate::later_runs::{Continuation, WRITTEN, is_marker};
 use crate::member::Portion;
 use crate::rewind::Rewind;
@@ -97,6 +98,7 @@ pub(crate) struct StartState {
     /// Watermarks, and what was idle.
     pub(crate) marks: StartWatermarks,
     pub(crate) continuation: Continuation,
+    pub(crate) inboxes: Vec<Inbox>,
 }
 
 /// Steps that some task of this member runs.
@@ -115,7 +117,8 @@ impl StartState {
     ) -> Result<Self> {
         let plan = part.plan.as_ref();
         let continuation = Continuation::new(manifest, part, &components.registry)?;
-        let mut all = Self { continuation, ..Self::default() };
+        let inboxes = inbox::restore(manifest, part, components.state.as_ref()).await?;
+        let mut all = Self { continuation, inboxes, ..Self::default() };
         let Some(manifest) = manifest else {
             all.seed(part, components).await?;
             return Ok(all);
@@ -134,7 +137,10 @@ impl StartState {
             positions.extend(task.ack.positions.iter().map(|(id, state)| (id.clone(), state.clone())));
             let heads = task.ack.state.keys().filter(|key| parse_part(key).is_none() && !is_rows(key));
             for step in heads.filter(|step| *step != source_records::STEP && !forget.steps.contains(*step)) {
-                if is_marker(step) || all.continuation.discarded.contains(step) {
+                if is_marker(step)
+                    || step.starts_with(conveyor_epoch::inbox::PREFIX)
+                    || all.continuation.discarded.contains(step)
+                {
                     continue;
                 }
                 let is_of_sink = step.starts_with(WRITTEN);

@@ -73,7 +73,7 @@ impl Staging for Rows {
 }
 
 /// Zero-copy: the columns point into `bytes`.
-fn read(mut bytes: Buffer) -> Result<Vec<RecordBatch>, ArrowError> {
+pub(crate) fn read(mut bytes: Buffer) -> Result<Vec<RecordBatch>, ArrowError> {
     let (mut decoder, mut rows) = (StreamDecoder::new(), Vec::new());
     while let Some(batch) = decoder.decode(&mut bytes)? {
         rows.push(batch);
@@ -81,7 +81,7 @@ fn read(mut bytes: Buffer) -> Result<Vec<RecordBatch>, ArrowError> {
     decoder.finish().map(|()| rows)
 }
 
-fn written(rows: &[RecordBatch]) -> Result<Vec<u8>, ArrowError> {
+pub(crate) fn written(rows: &[RecordBatch]) -> Result<Vec<u8>, ArrowError> {
     let Some(first) = rows.first() else {
         return Err(ArrowError::InvalidArgumentError("there are no rows".to_owned()));
     };

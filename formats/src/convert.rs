@@ -41,11 +41,7 @@ pub(crate) use self::unions::marked;
 use crate::{codes, ndjson};
 
 /// [`convert`], and the rows in which a value was lost at any depth. A row may be listed twice.
-pub(crate) fn convert_checked(
-    before: &ArrayRef,
-    found: &Field,
-    field: &Field,
-) -> Result<(ArrayRef, Vec<usize>)> {
+pub fn convert_checked(before: &ArrayRef, found: &Field, field: &Field) -> Result<(ArrayRef, Vec<usize>)> {
     let column = match changes_meaning(before.data_type(), field.data_type()) {
         true => new_null_array(field.data_type(), before.len()),
         false => convert(before, found, field)?,

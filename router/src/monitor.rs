@@ -4,6 +4,7 @@
 //! Restarts, late heartbeats and clock differences therefore cannot distort it. It is unknown until every member has one.
 
 mod bottleneck;
+mod history;
 mod rates;
 #[cfg(test)]
 mod tests;
@@ -55,7 +56,7 @@ pub(crate) struct Measured {
 pub(crate) struct Monitor {
     /// The reports of the last [`WINDOW`] samples, oldest first.
     window: VecDeque<Reports>,
-    history: VecDeque<Sample>,
+    pub(crate) history: history::History,
     /// The backlog of the last [`GROWING`] samples, oldest first.
     backlogs: VecDeque<Backlog>,
     newest: Measured,
@@ -89,16 +90,16 @@ impl Monitor {
             self.newest.figures;
         let sample =
             Sample { at_us, rows_in_per_second, rows_out_per_second, errors_per_second, latency_seconds };
-        push(&mut self.history, sample, HISTORY);
+        self.history.add(sample, self.newest.figures.backlog.unwrap_or_default());
     }
 
     /// The newest figures; with `detail` also the stages, the links and the history.
     pub(crate) fn measured(&self, detail: bool) -> Measured {
-        let recent = self.history.iter().skip(self.history.len().saturating_sub(RECENT));
+        let recent = self.history.samples().skip(self.history.samples().len().saturating_sub(RECENT));
         let recent_rates = recent.map(|sample| sample.rows_in_per_second).collect();
         let figures = Figures { recent_rates, ..self.newest.figures.clone() };
         if detail {
-            Measured { figures, samples: self.history.iter().copied().collect(), ..self.newest.clone() }
+            Measured { figures, samples: self.history.samples().collect(), ..self.newest.clone() }
         } else {
             Measured { figures, ..Measured::default() }
         }

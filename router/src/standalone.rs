@@ -38,6 +38,11 @@ pub trait Host: Send + Sync {
     /// The counters of a pipeline's newest attempt.
     fn counters(&self, id: &PipelineId) -> Option<(MemberMetrics, EpochSnapshot)>;
 
+    /// The last epochs of that attempt.
+    fn recent_epochs(&self, _id: &PipelineId) -> Vec<conveyor_epoch::CommittedEpoch> {
+        Vec::new()
+    }
+
     /// The resources of the process. Its name and tasks are filled in by the caller.
     fn resources(&self) -> SidecarStatus;
 

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::manifest::{Manifest, ManifestRef};
-use conveyor_model::state::ReplayState;
+use conveyor_model::state::{ReplayState, StateRef};
 use conveyor_model::{Epoch, Kind, PipelineId, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::objects::Created;
+use crate::objects::{self, Created};
 use crate::{Store, paths, store};
 
 /// Format version of a [`Replayed`].
@@ -50,19 +50,28 @@ impl Store {
     /// Records the state that a replay has added, for the pipeline and later replays to merge.
     ///
     /// # Errors
-    /// If the store is unavailable. Recording it twice does no harm.
+    /// If the store is unavailable. An equal record is added only once.
     pub async fn add_replay_state(&self, id: &PipelineId, state: ReplayState) -> Result<()> {
         let bytes = store::to_json("state of a replay", &Replayed { format: FORMAT, state })?;
         let mut number = 0;
         loop {
             let key = paths::replay_state(id, number);
-            if self.objects.size(&key).await?.is_none()
-                && self.objects.create(&key, bytes.clone()).await? == Created::New
-            {
-                return Ok(());
+            match self.objects.get(&key).await? {
+                Some(found) if found == bytes => return Ok(()),
+                Some(_) => number += 1,
+                None if self.objects.create(&key, bytes.clone()).await? == Created::New => return Ok(()),
+                // Another writer was first, possibly with the same record.
+                None => {}
             }
-            number += 1;
         }
+    }
+
+    /// Stores rows for the record of a replay to refer to.
+    pub async fn put_replayed_rows(&self, id: &PipelineId, rows: Bytes) -> Result<StateRef> {
+        let key = paths::replayed_rows(id, &uuid::Uuid::new_v4().simple().to_string());
+        let object = StateRef { key, sha256: store::sha256(&rows), bytes: rows.len() as u64 };
+        objects::create_same(self.objects.as_ref(), &object.key, rows).await?;
+        Ok(object)
     }
 
     pub(crate) async fn read_replay_state(

@@ -6,6 +6,7 @@
 //! pipelines/<namespace>/<name>/sites/<incarnation>/<member>.json
 //! pipelines/<namespace>/<name>/repairs/<number>.json
 //! pipelines/<namespace>/<name>/replayed/<number>.json
+//! pipelines/<namespace>/<name>/replayed/<random>.arrow
 //! pipelines/<namespace>/<name>/failures/<epoch>-<sha256>-<writer>
 //! pipelines/<namespace>/<name>/plans/<sha256>.json
 //! pipelines/<namespace>/<name>/versions/<version>-<time>.json
@@ -179,6 +180,11 @@ pub(crate) fn repair_number(key: &str) -> Option<u64> {
 /// The record of the state that a replay has added.
 pub(crate) fn replay_state(id: &PipelineId, number: u64) -> String {
     format!("{}/replayed/{number:020}.json", pipeline(id))
+}
+
+/// Rows that a replay has left for a step's state.
+pub(crate) fn replayed_rows(id: &PipelineId, random: &str) -> String {
+    format!("{}/replayed/{random}.arrow", pipeline(id))
 }
 
 /// Folder of the markers of plans under which rows have failed.
@@ -364,6 +370,11 @@ pub(crate) fn replayed(id: &PipelineId, life: &str) -> String {
 /// Claims of unfinished replays on those dead letters.
 pub(crate) fn replaying(id: &PipelineId, life: &str) -> String {
     records("replaying", id, life)
+}
+
+/// Who has corrected those dead letters, and how.
+pub(crate) fn corrected(id: &PipelineId, life: &str) -> String {
+    records("corrected", id, life)
 }
 
 fn records(kind: &str, id: &PipelineId, life: &str) -> String {

@@ -38,7 +38,7 @@ def needs(operation: Operation) -> tuple[int, bool]:
         return ADMIN, False
     role = VIEWER if reads or path.startswith("/v1/session") or path.endswith("/query") else OPERATOR
     # The tap is of a fused link.
-    return role, path.endswith(("/rows", "/query", "/replay", "/purge", "/tap"))
+    return role, path.endswith(("/rows", "/query", "/replay", "/purge", "/tap", "/export"))
 
 
 def within_limit(operation: Operation, name: str) -> bool:
@@ -185,7 +185,7 @@ untested = {(root, name) for root in ("Query", "Mutation", "Subscription") for n
 guarded = [operation for operation in operations() if operation.path not in ("/healthz", "/readyz")]
 for operation in guarded:
     check_access(operation, over_rest, changes=operation.method != "GET")
-    if operation.described["operationId"] not in ("metrics", "signIn", "signOut", "createSignInCode"):
+    if operation.described["operationId"] not in ("metrics", "exportDeadLetters", "signIn", "signOut", "createSignInCode"):
         check_access(operation, over_graphql, changes=True)
         check_answers(operation)
         untested.remove(field_of(operation))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import http.client
 import json
 import os
@@ -160,6 +161,20 @@ class Pipeline:
             self.started.append(subprocess.Popen([PROGRAM, *(words or ["run"]), "-f", "p.yaml"], cwd=self.folder, stdout=log, stderr=log))
         return self.started[-1]
 
+    def cluster(self, lines: dict[str, str], certs: Path | None = None) -> int:
+        """Starts a router and a sidecar, and returns the port of the API. Each token is a key of `lines`, eight times."""
+        port, tokens = reserved_port(), self.folder / "tokens"
+        tokens.write_text("".join(line.format(hashlib.sha256(token.encode() * 8).hexdigest()) + "\n" for token, line in lines.items()))
+        roles: dict[str, Json] = {
+            "router": {"RAFT_NODE_ID": 1, "RAFT_PEERS": f"1=127.0.0.1:{port + 1}", "DATA_DIR": "router", "GRPC_PORT": port + 1, "HTTP_PORT": port},
+            "sidecar": {"SIDECAR_ID": "sidecar-1", "CLUSTER_ENDPOINT": f"127.0.0.1:{port + 1}", "GRPC_PORT": port + 2, "HTTP_PORT": port + 3},
+        }
+        for role, options in roles.items():
+            options |= {"TLS_CA": certs / "ca.crt", "TLS_CERT": certs / f"{role}-1.crt", "TLS_KEY": certs / f"{role}-1.key"} if certs else {}
+            options |= {"TOKENS_FILE": tokens, "CONVEYOR_STORE": self.folder / "store"}
+            self.started.append(subprocess.Popen([PROGRAM, role], cwd=self.folder, env=os.environ | {name: str(value) for name, value in options.items()}))
+        return port
+
     def log(self) -> str:
         return (self.folder / "log").read_text()
 
@@ -201,10 +216,20 @@ class Pipeline:
         dice.shuffle(faults)
         limit = {"rowsPerSecond": max(1, rows // (2 * len(faults) + 28)), "burst": max(1, rows // 400)}
         self.spec |= {"checkpoint": {"interval": "100ms"}, "steps": [{"rate_limit": limit, "parallelism": 1, "capacity": 4 * limit["burst"]}]}
+
+        def advance() -> None:
+            before = progress()
+            until(lambda: self.started[-1].poll() is not None or progress() != before)
+            # ClickHouse died between storing an insert and answering. The caller checks that skipping it was right.
+            if "a token without its rows" in self.log():
+                self.kill()
+                self.spec["sink"]["clickhouse"]["inDoubt"] = "skip"
+                self.start()
+            self.until(lambda: progress() != before)
+
         self.start()
         for fault in faults:
-            before = progress()
-            self.until(lambda: progress() != before)
+            advance()
             time.sleep(dice.random() / 2)
             if fault == "restart":
                 restart()
@@ -212,6 +237,7 @@ class Pipeline:
             if fault == "kill" or "try_number" in self.log() or "-unavailable]" in self.log() and "will try again" not in self.log():
                 self.kill()
                 self.start()
+        advance()
         self.kill()
         limit["rowsPerSecond"] = 10_000_000
         self.run()

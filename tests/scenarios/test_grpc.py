@@ -1,12 +1,10 @@
 """The gRPC control API, through grpcurl."""
 
-import hashlib
 import json
-import os
 import subprocess
 
 import pytest
-from rigs import PROGRAM, ROOT, SERVICES, reserved_port, until
+from rigs import ROOT, SERVICES, until
 
 HEAD = "apiVersion: etl.router/v1\nmetadata: {name: numbers}\n"
 SINK = HEAD + "kind: Sink\nspec: {blackhole: {}}\n"
@@ -31,16 +29,7 @@ class Client:
 
 @pytest.fixture(params=["tls", "plain"])
 def api(request, certs, job):
-    port, tokens = reserved_port(), job.folder / "tokens"
-    tokens.write_text("".join(line.format(hashlib.sha256(token.encode() * 8).hexdigest()) + "\n" for token, line in TOKENS.items()))
-    roles = {
-        "router": {"RAFT_NODE_ID": 1, "RAFT_PEERS": f"1=127.0.0.1:{port + 1}", "DATA_DIR": "router", "GRPC_PORT": port + 1, "HTTP_PORT": port},
-        "sidecar": {"SIDECAR_ID": "sidecar-1", "CLUSTER_ENDPOINT": f"127.0.0.1:{port + 1}", "GRPC_PORT": port + 2, "HTTP_PORT": port + 3},
-    }
-    for role, options in roles.items():
-        tls = {"TLS_CA": certs / "ca.crt", "TLS_CERT": certs / f"{role}-1.crt", "TLS_KEY": certs / f"{role}-1.key"}
-        variables = os.environ | {"TOKENS_FILE": tokens, "CONVEYOR_STORE": job.folder / "store"} | (tls if request.param == "tls" else {})
-        job.started.append(subprocess.Popen([PROGRAM, role], cwd=job.folder, env=variables | {name: str(value) for name, value in options.items()}))
+    port = job.cluster(TOKENS, certs if request.param == "tls" else None)
     # One client uses reflection, the other the published file.
     published = ["-plaintext", "-import-path", ROOT / "proto/proto", "-proto", "conveyor/api/v1/control.proto"]
     client = Client(port, *["-cacert", certs / "ca.crt"] if request.param == "tls" else published)

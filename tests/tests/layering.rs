@@ -34,7 +34,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("flight", &["model", "proto"]),
     ("raft", &["model", "proto"]),
     ("api", &["model", "net"]),
-    ("control", &["model", "expr", "engine", "formats", "objects", "store", "raft", "api"]),
+    ("control", &["model", "expr", "engine", "formats", "data-files", "objects", "store", "raft", "api"]),
     (
         "sidecar",
         &["api", "control", "model", "proto", "expr", "engine", "connectors", "store", "flight", "net"],
@@ -80,7 +80,7 @@ const ANYTHING: &[&str] = &[
 /// Restricted third-party crates: only these crates of ours may depend on them, even for tests.
 const DOORS: &[(&str, &[&str])] = &[
     ("openraft", &["raft"]),
-    ("arrow-flight", &["flight", "connector-service"]),
+    ("arrow-flight", &["flight", "connector-service", "router"]),
     ("axum", &["router"]),
     ("datafusion", &["sql", "expr", "unify"]),
     ("clap", &["cli", "router", "sidecar", "operator"]),

@@ -144,7 +144,7 @@ fn a_later_run_of_a_job_says_that_it_counts_its_own_rows() -> Result<()> {
 }
 
 #[test]
-fn letters_pass_an_aggregate_only_apart_and_a_join_never() -> Result<()> {
+fn letters_of_a_closed_window_pass_only_apart_and_never_a_join() -> Result<()> {
     let steps = |most: u32| format!("{HOURLY}, {{name: small, validate: {{rules: {{few: n <= {most}}}}}}}");
     let folder = pipeline("streaming", &steps(1))?;
     let (at, replay) = (folder.path(), "dlq replay -f p.yaml");

@@ -41,8 +41,8 @@ fn rows(folder: &Path) -> Vec<String> {
 fn the_page_about_repair_works_as_it_stands() {
     let folder = tempfile::tempdir().expect("a folder");
     let here = folder.path();
-    let [run, look, letters, manifest, source] = &commands("docs/repair.md")[..] else {
-        panic!("the page has five blocks of commands")
+    let [run, look, fields, correct, letters, manifest, source] = &commands("docs/repair.md")[..] else {
+        panic!("the page has seven blocks of commands")
     };
     shell(here, run);
     assert_eq!(rows(here), ["1,9.5,DE", "4,3.25,DE"]);
@@ -61,9 +61,12 @@ fn the_page_about_repair_works_as_it_stands() {
         );
         listed.iter().map(|one| one["open"].as_u64().expect("a number")).sum::<u64>()
     };
+    assert!(shell(here, fields).contains("7.50 EUR") && here.join("failed.parquet").exists());
+    assert_eq!(open(), 3);
+    assert!(shell(here, correct).contains("1 rows would pass"));
     assert_eq!(open(), 2);
     shell(here, letters);
-    assert_eq!(rows(here), ["1,9.5,DE", "2,10.5,FR", "4,3.25,DE"]);
+    assert_eq!(rows(here), ["1,9.5,DE", "2,10.5,FR", "4,3.25,DE", "6,7.5,DE"]);
     assert_eq!(open(), 1);
     // The same dead letters no longer await replay.
     let again = shell(here, "conveyorctl dlq replay -f orders.yaml --from letters.ndjson");
@@ -72,9 +75,9 @@ fn the_page_about_repair_works_as_it_stands() {
         "{again}"
     );
     shell(here, manifest);
-    assert_eq!((rows(here).len(), open()), (4, 0));
+    assert_eq!((rows(here).len(), open()), (5, 0));
     shell(here, source);
-    assert_eq!(rows(here), ["1,9.5,DE", "2,10.5,FR", "3,12.0,at", "4,3.25,DE", "5,0.0,DE"]);
+    assert_eq!(rows(here), ["1,9.5,DE", "2,10.5,FR", "3,12.0,at", "4,3.25,DE", "5,0.0,DE", "6,7.5,DE"]);
     assert_eq!(open(), 0);
 }
 
@@ -107,5 +110,5 @@ fn a_correction_that_does_not_fit_is_named_and_a_letter_that_fails_again_stays_o
     let count = |of: &str| {
         listed.as_array().expect("a list").iter().map(|one| one[of].as_u64().expect("a number")).sum::<u64>()
     };
-    assert_eq!((count("rows"), count("open"), count("replayed")), (2, 2, 0), "{listed}");
+    assert_eq!((count("rows"), count("open"), count("replayed")), (3, 3, 0), "{listed}");
 }

@@ -62,7 +62,7 @@ pub enum DlqCommand {
         /// their own.
         #[arg(long)]
         apart: bool,
-        /// Shows what would be replayed, without changing anything.
+        /// Runs the steps and shows what would pass or fail, without writing anything.
         #[arg(long)]
         dry_run: bool,
     },
@@ -105,4 +105,32 @@ pub struct DlqArgs {
     /// Output format.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub output: Format,
+}
+
+#[derive(Default, ClapArgs)]
+pub(crate) struct CorrectArgs {
+    /// Corrects each row with SQL, as in "amount = replace(amount, ',', '.')". `raw` is the text of a record that did not parse. May be repeated.
+    #[arg(long, value_name = "FIELD = SQL")]
+    pub(crate) correct: Vec<String>,
+}
+
+#[derive(ClapArgs)]
+#[command(mut_arg("output", |arg| arg.hide(true)))]
+pub(crate) struct ExportArgs {
+    /// The file to write. Defaults to standard output.
+    pub(crate) file: Option<PathBuf>,
+    /// Defaults to the ending of the file, and to `csv` without one.
+    #[arg(long, value_parser = ["csv", "ndjson", "parquet", "arrow"])]
+    pub(crate) format: Option<String>,
+    /// Only dead letters that match this SQL condition.
+    #[arg(long = "where", value_name = "SQL")]
+    pub(crate) filter: Option<String>,
+    /// Includes those that were replayed, and those from before the last reset.
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// In CSV, puts an apostrophe before text that a spreadsheet would take for a formula.
+    #[arg(long)]
+    pub(crate) spreadsheet: bool,
+    #[command(flatten)]
+    pub(crate) dlq: DlqArgs,
 }

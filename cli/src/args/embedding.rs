@@ -4,12 +4,15 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Args as ClapArgs, Command, FromArgMatches as _};
 
+use super::dlq::CorrectArgs;
+
 /// They are apart from [`Args`](super::Args), since a new field there would break programs that build it.
 #[derive(Default)]
 pub(crate) struct Embedding {
     pub(crate) process: ProcessArgs,
     pub(crate) frames: FrameArgs,
     pub(crate) wait: Option<Duration>,
+    pub(crate) correction: CorrectArgs,
 }
 
 #[derive(Default, ClapArgs)]
@@ -48,6 +51,7 @@ impl Embedding {
         ProcessArgs::augment_args(command)
             .mut_subcommand("run", FrameArgs::augment_args)
             .mut_subcommand("describe", WaitArgs::augment_args)
+            .mut_subcommand("dlq", |dlq| dlq.mut_subcommand("replay", CorrectArgs::augment_args))
     }
 
     pub(crate) fn of(matches: &ArgMatches) -> Result<Self, clap::Error> {
@@ -55,6 +59,9 @@ impl Embedding {
         match matches.subcommand() {
             Some(("run", of)) => all.frames = FrameArgs::from_arg_matches(of)?,
             Some(("describe", of)) => all.wait = WaitArgs::from_arg_matches(of)?.wait,
+            Some(("dlq", of)) if let Some(("replay", of)) = of.subcommand() => {
+                all.correction = CorrectArgs::from_arg_matches(of)?
+            }
             _ => {}
         }
         Ok(all)

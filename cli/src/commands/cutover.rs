@@ -7,7 +7,7 @@ use conveyor_model::hash::fnv1a;
 use super::verify::compare::Strictness;
 use super::verify::{self, Replica};
 use crate::args::Files;
-use crate::args::copies::CutoverArgs;
+use crate::args::added::CutoverArgs;
 use crate::manifests::{self, Failure};
 use crate::{codes, output, probes};
 

@@ -1,13 +1,17 @@
-//! `dlq ls|show|query|purge`; `dlq replay` is in `replay`.
+//! `dlq ls|show|query|export|purge`; `dlq replay` is in `replay`.
 
+pub(super) mod export;
 mod ls;
 
 use std::io::{BufRead, IsTerminal, Write};
 
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
-use conveyor_control::letters::{self, Condition, Purge};
+use arrow::util::display::array_value_to_string;
+use conveyor_control::letters::{self, Condition, FieldDecoder, Purge};
+use conveyor_control::replay::{Repair, SqlCorrection};
 use conveyor_model::connector::Registry;
+use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result, Watermark};
 use conveyor_store::dlq::schema;
 use futures::StreamExt;
@@ -28,7 +32,12 @@ const DEFAULT_LIMIT: usize = 20;
 const QUERY_MEMORY: usize = 256 << 20;
 
 /// Runs a `dlq` subcommand.
-pub(super) async fn run(global: &Global, command: DlqCommand, registry: &Registry) -> Result<(), Failure> {
+pub(super) async fn run(
+    global: &Global,
+    command: DlqCommand,
+    correct: &[String],
+    registry: &Registry,
+) -> Result<(), Failure> {
     match command {
         DlqCommand::Ls(args) => Ok(ls::run(&args, registry).await?),
         DlqCommand::Show { dlq, filter, all, limit } => {
@@ -40,7 +49,13 @@ pub(super) async fn run(global: &Global, command: DlqCommand, registry: &Registr
             let corrections = from.as_deref().map(Corrections::read).transpose()?;
             let wanted =
                 LetterChoice { filter: filter.as_deref(), life: life.as_ref(), corrections, apart, dry_run };
-            super::replay::run(global, &files, (&data, &cluster), &wanted, registry).await
+            let mut repair = Repair::default();
+            repair.correction = (!correct.is_empty()).then(|| SqlCorrection::parse(correct)).transpose()?;
+            repair.by = ["SUDO_USER", "USER", "LOGNAME"]
+                .into_iter()
+                .find_map(|name| std::env::var(name).ok())
+                .unwrap_or_else(|| "conveyorctl".to_owned());
+            super::replay::run(global, &files, (&data, &cluster), (&wanted, &repair), registry).await
         }
     }
 }
@@ -52,17 +67,19 @@ async fn show(
     all: bool,
     limit: Option<usize>,
 ) -> Result<()> {
-    let condition = Condition::new(filter)?;
     let most = limit.unwrap_or(if args.output == Format::Text { DEFAULT_LIMIT } else { usize::MAX });
     let (mut shown, mut lines, passed) = (Rows::new(args.output), Lines::default(), PassedOver::default());
+    let (places, decoder) = places_with(args, &passed, registry).await?;
+    let condition = Condition::with_fields(filter, &decoder, &places).await?;
     let print = |picked: RecordBatch| match args.output {
-        Format::Text => {
-            (0..picked.num_rows()).try_for_each(|row| output::line(&format_letter(&picked, row, &mut lines)))
-        }
+        Format::Text => (0..picked.num_rows()).try_for_each(|row| {
+            output::line(
+                &(format_letter(&picked, row, &mut lines) + &format_fields(&picked.slice(row, 1), &decoder)),
+            )
+        }),
         _ => shown.write(&picked),
     };
-    let more =
-        letters::select(&places_with(args, &passed, registry).await?, &condition, all, most, print).await?;
+    let more = letters::select(&places, &condition, all, most, print).await?;
     if args.output != Format::Text {
         shown.finish(RecordBatch::new_empty(schema::schema()))?;
     }
@@ -117,6 +134,30 @@ fn format_letter(letters: &RecordBatch, row: usize, lines: &mut Lines) -> String
     )
 }
 
+/// A line for each field of one dead letter. `>` marks the one that has failed.
+fn format_fields(letter: &RecordBatch, decoder: &FieldDecoder) -> String {
+    // Its content is shown in any case.
+    let Ok(row) = decoder.rows(letter) else { return String::new() };
+    let (fields, blamed) =
+        (row.schema_ref().fields(), letter[schema::COLUMN_NAME].as_string_view().iter().next().flatten());
+    let width = fields.iter().map(|field| field.name().chars().count()).max().unwrap_or(0);
+    let lines = fields.iter().zip(row.columns()).map(|(field, column)| {
+        let value = match array_value_to_string(column, 0).unwrap_or_else(|error| error.to_string()) {
+            _ if column.logical_null_count() > 0 => "null".to_owned(),
+            text if field.data_type().is_string() => format!("{text:?}"),
+            text => text,
+        };
+        let mark = if blamed == Some(field.name()) { '>' } else { ' ' };
+        format!(
+            "  {mark} {:width$}  {:9}  {}\n",
+            field.name(),
+            type_name(field.data_type()),
+            conveyor_model::text::truncated(&value, 200)
+        )
+    });
+    lines.collect()
+}
+
 /// Strips a record's dialect prefix lines, each of which starts with a byte order mark.
 fn strip_header_lines(mut raw: &[u8]) -> &[u8] {
     while raw.starts_with("\u{feff}".as_bytes())
@@ -129,8 +170,8 @@ fn strip_header_lines(mut raw: &[u8]) -> &[u8] {
 
 async fn query(args: &DlqArgs, registry: &Registry, sql: &str) -> Result<()> {
     let passed = PassedOver::default();
-    let (found, mut batches) =
-        letters::query(places_with(args, &passed, registry).await?, sql, QUERY_MEMORY).await?;
+    let (places, decoder) = places_with(args, &passed, registry).await?;
+    let (found, mut batches) = letters::query_with_fields(places, decoder, sql, QUERY_MEMORY).await?;
     let mut shown = Rows::new(args.output);
     while let Some(batch) = batches.next().await.transpose()? {
         shown.write(&batch)?;
@@ -140,9 +181,9 @@ async fn query(args: &DlqArgs, registry: &Registry, sql: &str) -> Result<()> {
 }
 
 async fn purge(args: &DlqArgs, registry: &Registry, filter: Option<&str>, yes: bool) -> Result<()> {
-    let condition = Condition::new(filter)?;
     let passed = PassedOver::default();
-    let places = places_with(args, &passed, registry).await?;
+    let (places, decoder) = places_with(args, &passed, registry).await?;
+    let condition = Condition::with_fields(filter, &decoder, &places).await?;
     let purge = Purge::find(&places, &condition).await?;
     let found = purge.rows;
     if found == 0 {

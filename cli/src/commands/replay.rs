@@ -1,10 +1,14 @@
 //! `dlq replay`: sends dead letters through the failed step again, into the same sinks, each at most once.
 
+mod preview;
+
 use std::fmt;
 use std::sync::Arc;
 
+use conveyor_api::repair::Preview;
 use conveyor_compile::folders::relative_outputs;
 use conveyor_compile::targets::Targets;
+use conveyor_control::replay::Repair;
 use conveyor_engine::{Metrics, Summary, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::Plan;
@@ -15,7 +19,7 @@ use futures::future::BoxFuture;
 
 use crate::args::{ClusterArgs, DataDir, Files, Global};
 use crate::cluster::Client;
-use crate::letters::{ClusterStorage, Condition, cluster_of};
+use crate::letters::{ClusterStorage, cluster_of};
 use crate::manifests::{self, Failure};
 use crate::node::Node;
 use crate::output::talk;
@@ -27,7 +31,7 @@ pub(super) async fn run(
     global: &Global,
     files: &Files,
     (data, cluster): (&DataDir, &ClusterArgs),
-    wanted: &LetterChoice<'_>,
+    (wanted, repair): (&LetterChoice<'_>, &Repair),
     registry: &Registry,
 ) -> Result<(), Failure> {
     let known = Node::continued(data, registry).await;
@@ -43,12 +47,11 @@ pub(super) async fn run(
         _ => failure,
     })?;
     manifests::show_warnings(&loaded.skipped());
-    let condition = Condition::new(wanted.filter)?;
     if let Some(target) = cluster_of(cluster, data)? {
         let client = Client::new(&target)?;
         for compiled in &loaded.compiled {
             let plan = &compiled.plan;
-            in_cluster(global, &client, data, (plan, registry), (&condition, wanted))
+            in_cluster(global, &client, data, (plan, registry), (wanted, repair))
                 .await
                 .map_err(|e| e.in_pipeline(&plan.pipeline))?;
         }
@@ -69,7 +72,11 @@ pub(super) async fn run(
         let own = Era::own(&Life::from(&state), state.forgotten.unwrap_or(Epoch(0)));
         let checkpoint = Checkpoint::Fixed(state.committed.map(|c| c.manifest));
         let replay = Replay { observer: global, node: &node, plan, registry, checkpoint, own };
-        replay.run(&condition, wanted).await.map_err(|e| e.in_pipeline(&compiled.plan.pipeline))?;
+        let condition = replay.condition(wanted.filter).await?;
+        replay
+            .repair(&condition, wanted, repair)
+            .await
+            .map_err(|e| e.in_pipeline(&compiled.plan.pipeline))?;
     }
     Ok(())
 }
@@ -81,7 +88,7 @@ async fn in_cluster(
     client: &Client,
     data: &DataDir,
     (plan, registry): (&Plan, &Registry),
-    (condition, wanted): (&Condition, &LetterChoice<'_>),
+    (wanted, repair): (&LetterChoice<'_>, &Repair),
 ) -> Result<()> {
     let storage = ClusterStorage::of(client, &plan.pipeline).await?;
     storage.check_store()?;
@@ -98,7 +105,7 @@ async fn in_cluster(
     let node = Node::open(&data).await.map_err(explain_lock)?;
     let checkpoint = Checkpoint::Latest(client);
     let replay = Replay { observer: global, node: &node, plan, registry, checkpoint, own };
-    replay.run(condition, wanted).await
+    replay.repair(&replay.condition(wanted.filter).await?, wanted, repair).await
 }
 
 /// Advice for an object that the manifests lack.
@@ -159,6 +166,10 @@ fn explain_lock(error: Error) -> Error {
 impl Observer for Global {
     fn notice(&self, text: fmt::Arguments<'_>) {
         talk(text);
+    }
+
+    fn previewed(&self, found: Preview) {
+        talk(preview::text(&found));
     }
 
     fn recovery_failed(&self, error: &Error) {

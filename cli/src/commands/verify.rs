@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use self::compare::{Report, Strictness, qualified};
 use crate::args::Format;
-use crate::args::copies::VerifyArgs;
+use crate::args::added::VerifyArgs;
 use crate::manifests::{self, Failure, Loaded};
 use crate::output::talk;
 use crate::{codes, output, probes};

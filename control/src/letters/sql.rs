@@ -1,14 +1,17 @@
 //! SQL queries over dead letters.
 
+use std::sync::Arc;
+
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use conveyor_model::{Error, Result};
 use conveyor_store::dlq::schema;
 use futures::stream::{BoxStream, StreamExt};
 
-use super::Place;
-#[cfg(not(feature = "query"))]
+use super::{Condition, FieldDecoder, LetterTable, Place, RowStream};
 use crate::codes;
+
+const TABLE: &str = "dead_letters";
 
 /// Runs a query over the table `dead_letters`, which holds the dead letters of all `places`, in at most `memory` bytes.
 ///
@@ -20,23 +23,67 @@ pub async fn query(
     sql: &str,
     memory: usize,
 ) -> Result<(SchemaRef, BoxStream<'static, Result<RecordBatch>>)> {
-    run_query(places, sql, memory, None).await
+    query_with_fields(places, FieldDecoder::default(), sql, memory).await
 }
 
-/// Like [`query`]. With `max_rows`, it is a server's query in restricted SQL.
+/// The same, with the fields of records that did not parse.
+pub async fn query_with_fields(
+    places: Vec<Place>,
+    decoder: FieldDecoder,
+    sql: &str,
+    memory: usize,
+) -> Result<RowStream> {
+    run_query(places, decoder, sql, memory, None).await
+}
+
+/// A query that needs only the stored columns gets only those. With `max_rows`, it is a server's query in restricted SQL.
 pub(crate) async fn run_query(
     places: Vec<Place>,
+    decoder: FieldDecoder,
     sql: &str,
     memory: usize,
     max_rows: Option<usize>,
-) -> Result<(SchemaRef, BoxStream<'static, Result<RecordBatch>>)> {
+) -> Result<RowStream> {
     let mut streams = Vec::new();
-    for place in places {
-        let files = place.files().await?;
-        streams.push(place.reader.stream(files));
+    for place in &places {
+        streams.push(place.reader.stream(place.files().await?));
     }
-    let rows = futures::stream::iter(streams).flatten().boxed();
-    let table = ("dead_letters".to_string(), schema::schema(), rows);
+    let stored = (schema::schema(), futures::stream::iter(streams).flatten().boxed());
+    match start(sql, TABLE, stored, memory, max_rows).await {
+        Err(error) if error.code() == codes::UNKNOWN_COLUMN => {}
+        other => return other,
+    }
+    let table = LetterTable::open(places, Condition::new(None)?, true).await?;
+    query_any((TABLE, table), decoder, sql, memory, max_rows).await
+}
+
+/// A query that may use any column of the table with this name.
+pub(crate) async fn query_any(
+    (name, table): (&str, Arc<LetterTable>),
+    decoder: FieldDecoder,
+    sql: &str,
+    memory: usize,
+    max_rows: Option<usize>,
+) -> Result<RowStream> {
+    // Fields are costly, and without a wildcard a query gets only those that it names.
+    if !sql.replace("(*)", "").contains('*') {
+        match start(sql, name, table.clone().rows(None).await?, memory, max_rows).await {
+            Err(error) if error.code() == codes::UNKNOWN_COLUMN => {}
+            other => return other,
+        }
+    }
+    start(sql, name, table.rows(Some(decoder)).await?, memory, max_rows).await
+}
+
+#[cfg_attr(not(feature = "query"), allow(clippy::unused_async))]
+async fn start(
+    sql: &str,
+    name: &str,
+    (schema, rows): RowStream,
+    memory: usize,
+    max_rows: Option<usize>,
+) -> Result<RowStream> {
+    let table = (name.to_owned(), schema, rows);
     #[cfg(not(feature = "query"))]
     return {
         drop((sql, table, memory, max_rows));
@@ -52,7 +99,7 @@ pub(crate) async fn run_query(
     started.map_err(|e| {
         let error = Error::bad_input(e.code, format!("the query: {}", e.message));
         error.help(e.help.unwrap_or_else(|| {
-            "the table is called dead_letters; its columns are described in docs/storage.md".to_string()
+            format!("the table is called {name}; its columns are described in docs/repair.md. A field that failed to parse is text: use TRY_CAST")
         }))
     })
 }

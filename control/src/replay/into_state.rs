@@ -1,84 +1,205 @@
-//! Refuses replays whose rows would need the pipeline's state of an `aggregate`, `top` or `join`.
+//! Ends the plan of a replay at each `aggregate`, `top` or `join`, with a sink into its inbox. Refuses it if the step no longer holds its state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use conveyor_engine::carries_dead_letters;
-use conveyor_model::Error;
+use conveyor_engine::{PORTS, carries_dead_letters, has_kept, inbox_key, input_name};
 use conveyor_model::connector::Registry;
-use conveyor_model::plan::{NodeOutput, Plan};
-use conveyor_model::runs::Roles;
+use conveyor_model::manifest::{Manifest, TaskAck};
+use conveyor_model::plan::{
+    Delivery, Edge, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Port, Retry, SinkPlan,
+};
+use conveyor_model::runs::{LaterRuns, Roles};
 use conveyor_model::step::{Op, Step};
-use conveyor_model::windows::{Aggregate, Emit, Top};
+use conveyor_model::windows::{Emit, Join, JoinType, TimeCondition};
+use conveyor_model::{Error, NodeId, Result};
 
+use super::inbox_sink::{Input, SPEC, damaged};
 use crate::codes;
 
-/// Why the plan of a replay from `operator` must not run. With `apart`, its rows may be grouped among themselves.
-pub(super) fn refusal(
-    (pipeline, replay): (&Plan, &Plan),
-    operator: &str,
-    apart: bool,
-    registry: &Registry,
-) -> Option<Error> {
-    let steps = || replay.nodes.iter().flat_map(|node| &node.steps);
-    let step = steps().find(|step| step.is_join()).or_else(|| steps().find(|step| step.folds_rows()))?;
-    let roles = Roles::of(pipeline, registry);
-    let mut reports =
-        pipeline.nodes.iter().filter(|node| roles.get(node.id).full_output).flat_map(|node| &node.steps);
-    let otherwise = "correct the input and read it again with `--reset`, or purge these dead letters";
-    let is_report = reports.any(|of| steps().any(|step| step.id == of.id));
-    let (step, help) = match (keyed_sink(replay, registry), steps().find(|step| emits_updates(step))) {
-        _ if step.is_join() => {
-            (step, format!("`--apart` cannot pass a join, which needs its other input: {otherwise}"))
-        }
-        (Some((step, sink)), _) => (
-            step,
-            format!(
-                "with `--apart` their results would replace complete ones in the sink `{sink}`, which has keys: {otherwise}"
-            ),
-        ),
-        (_, Some(step)) => (
-            step,
-            format!(
-                "with `--apart` their results would replace complete ones, because of `emit: updates`: {otherwise}"
-            ),
-        ),
-        _ if is_report => {
-            (step, format!("with `--apart` the job's next run would replace their results: {otherwise}"))
-        }
-        _ if apart => return None,
-        _ => (
-            step,
-            format!(
-                "`--apart` groups them among themselves, and writes further rows for the same keys and windows; or {otherwise}"
-            ),
-        ),
-    };
-    let why = format!(
-        "the dead letters of `{operator}` lead through the {} step `{}`, whose state a replay cannot change",
-        step.op.keyword(),
-        step.name
-    );
-    Some(Error::bad_input(codes::REPLAY_INTO_STATE, why).help(help))
+const READ_AGAIN: &str = "correct the input and read it again with `--reset`, or purge these dead letters";
+
+pub(super) fn has_state(node: &Node) -> bool {
+    node.steps.first().is_some_and(Step::folds_rows)
 }
 
-/// Whether each result of a step replaces the earlier one of its key.
-fn emits_updates(step: &Step) -> bool {
+pub(super) fn is_inbox(node: &Node) -> bool {
+    matches!(&node.output, NodeOutput::Sink(sink) if sink.connector == SPEC.name)
+}
+
+/// The error for rows whose results are final.
+pub(super) fn closed(why: String) -> Error {
+    Error::bad_input(codes::REPLAY_INTO_STATE, why).help(format!(
+        "without a join, `--apart` groups them among themselves, and writes further rows for the same keys and windows; or {READ_AGAIN}"
+    ))
+}
+
+/// For each input of a join, what its rows can name as their source.
+pub(super) fn sources(plan: &Plan, join: &Node) -> [BTreeSet<String>; 2] {
+    PORTS.map(|port| {
+        let mut open: BTreeSet<NodeId> =
+            plan.inputs(join.id).filter(|edge| edge.port() == port).map(|edge| edge.from).collect();
+        let mut names = BTreeSet::new();
+        while let Some(node) = open.pop_last().map(|id| plan.node(id)) {
+            if let NodeInput::Source(source) = &node.input {
+                names.insert(source.name.clone());
+            }
+            names.extend(node.steps.iter().map(|step| step.name.clone()));
+            open.extend(plan.inputs(node.id).map(|edge| edge.from));
+        }
+        names
+    })
+}
+
+/// A pipeline with its newest checkpoint.
+pub(super) struct Held<'a> {
+    pub(super) plan: &'a Plan,
+    pub(super) checkpoint: Option<Manifest>,
+    pub(super) registry: &'a Registry,
+}
+
+impl Held<'_> {
+    /// The part of `replay` that comes before these steps, with their inboxes as sinks.
+    pub(super) fn cut(&self, replay: &Plan) -> Result<Plan> {
+        let mut cut = Plan { nodes: Vec::new(), edges: Vec::new(), ..replay.clone() };
+        let mut numbers = BTreeMap::<NodeId, Vec<NodeId>>::new();
+        for (node, port) in replay.nodes.iter().flat_map(|node| PORTS.map(|port| (node, port))) {
+            let (to, first) = (NodeId(cut.nodes.len() as u32), cut.edges.len());
+            for edge in replay.inputs(node.id).filter(|edge| edge.port() == port) {
+                let is_from_inbox = has_state(replay.node(edge.from));
+                let partition = if is_from_inbox || has_state(node) {
+                    Partition::RoundRobin
+                } else {
+                    edge.partition.clone()
+                };
+                let senders =
+                    numbers.get(&edge.from).filter(|_| !is_from_inbox || carries_dead_letters(edge));
+                cut.edges.extend(senders.into_iter().flatten().map(|&from| Edge {
+                    from,
+                    to,
+                    partition: partition.clone(),
+                    ..edge.clone()
+                }));
+            }
+            let kept = match cut.edges.get(first) {
+                Some(edge) if has_state(node) => self.inbox(node, edge, replay)?,
+                None if !cut.nodes.is_empty() => continue,
+                _ => node.clone(),
+            };
+            numbers.entry(node.id).or_default().push(to);
+            cut.nodes.push(Node { id: to, ..kept });
+        }
+        Ok(cut)
+    }
+
+    fn acks(&self, node: &Node) -> impl Iterator<Item = &TaskAck> {
+        let tasks = self.checkpoint.iter().flat_map(|checkpoint| &checkpoint.tasks);
+        tasks.filter(|task| task.node == node.name && task.ack.status.is_some()).map(|task| &task.ack)
+    }
+
+    /// The pipeline's own node for one of a replay.
+    fn original(&self, node: &Node) -> &Node {
+        self.plan.nodes.iter().find(|own| own.name == node.name).expect("a replay keeps the names of nodes")
+    }
+
+    fn inbox(&self, node: &Node, edge: &Edge, replay: &Plan) -> Result<Node> {
+        let (step, port) = (&self.original(node).steps[0], edge.port());
+        let Some(checkpoint) = self.checkpoint.as_ref().filter(|_| self.acks(node).next().is_some()) else {
+            let why = format!(
+                "the dead letters lead into the step `{}`, which the last checkpoint does not have",
+                step.name
+            );
+            return Err(
+                Error::bad_input(codes::REPLAY_INTO_STATE, why).help("run or apply this manifest first")
+            );
+        };
+        let (mut reached, mut outlasts_run) = (BTreeSet::from([(node.id, port == Port::Right)]), true);
+        while let Some((id, is_right)) = reached.pop_first() {
+            if has_state(replay.node(id)) {
+                outlasts_run &=
+                    self.outlasts_run(checkpoint, self.original(replay.node(id)), is_right, id == node.id)?;
+            }
+            reached.extend(replay.outputs(id).map(|edge| (edge.to, edge.port() == Port::Right)));
+        }
+        let name = input_name(&node.name, port);
+        let input = Input {
+            pipeline: self.plan.pipeline.clone(),
+            key: inbox_key(&name, checkpoint.forgotten),
+            step: step.clone(),
+            is_right: port == Port::Right,
+            watermark: self.acks(node).filter_map(|ack| ack.status?.watermark).max(),
+            open_at: (!outlasts_run).then_some(checkpoint.epoch),
+        };
+        let sink = SinkPlan {
+            name: input_name(&step.name, port),
+            connector: SPEC.name.to_owned(),
+            config: serde_json::to_value(input).map_err(damaged)?,
+            delivery: Delivery::ExactlyOnce,
+            retry: Retry::default(),
+        };
+        Ok(Node {
+            name,
+            parallelism: 1,
+            steps: Vec::new(),
+            output: NodeOutput::Sink(sink.into()),
+            schema: edge.schema.clone(),
+            ..node.clone()
+        })
+    }
+
+    /// Whether a step can also take rows on this input in a later run. Fails if it cannot take them even now.
+    fn outlasts_run(
+        &self,
+        checkpoint: &Manifest,
+        node: &Node,
+        is_right: bool,
+        is_first: bool,
+    ) -> Result<bool> {
+        let (step, side, role) =
+            (&node.steps[0], usize::from(is_right), Roles::of(self.plan, self.registry).get(node.id));
+        let because = |why: &str| {
+            format!("the dead letters lead through the {} step `{}`, {why}", step.op.keyword(), step.name)
+        };
+        let refused =
+            |why, help: &str| Err(Error::bad_input(codes::REPLAY_INTO_STATE, because(why)).help(help));
+        let has_written = checkpoint.totals.get(&node.name).is_some_and(|rows| rows.produced > 0);
+        if role.full_input[side] {
+            return if is_first {
+                refused("whose input each run computes again", "correct the manifest, and run the job again")
+            } else {
+                Ok(true)
+            };
+        }
+        if role.keeps[side] && has_kept(checkpoint, &node.name, PORTS[side]) {
+            let is_strict =
+                has_written && !role.full_output && LaterRuns::of(self.plan) != Some(LaterRuns::Lenient);
+            if is_strict && changes_results(step, is_right) {
+                return refused(
+                    "and could change results that were appended",
+                    &format!("set `existing: replace` on the file sink, or upsert by key; or {READ_AGAIN}"),
+                );
+            }
+            return Ok(true);
+        }
+        if step.grouping().is_some_and(|grouping| grouping.emit == Emit::Updates) {
+            return Ok(true);
+        }
+        let is_job = self.plan.mode == Mode::Job;
+        // A drain clears `finished` in all acks, also of tasks whose input has ended.
+        let is_open = |ack: &TaskAck| {
+            ack.status.is_some_and(|status| status.watermark.is_some() || status.open_windows > 0)
+        };
+        if self.acks(node).any(|ack| ack.finished) || (has_written && !self.acks(node).any(is_open)) {
+            return Err(closed(because("which has written its results and no longer holds their state")));
+        }
+        Ok(!is_job)
+    }
+}
+
+/// Whether a new row on this input of a join can replace a result.
+fn changes_results(step: &Step, is_right: bool) -> bool {
     let Op::Extension(extension) = &step.op else { return false };
-    let aggregate = extension.settings::<Aggregate>().map(|step| step.grouping);
-    let grouping = aggregate.or_else(|_| extension.settings::<Top>().map(|step| step.grouping));
-    grouping.is_ok_and(|grouping| grouping.emit == Emit::Updates)
-}
-
-/// A step that groups rows, and a sink with keys that gets its results.
-fn keyed_sink<'a>(plan: &'a Plan, registry: &Registry) -> Option<(&'a Step, &'a str)> {
-    let mut grouped_by = BTreeMap::new();
-    plan.nodes.iter().find_map(|node| {
-        let mut inputs = plan.inputs(node.id).filter(|edge| !carries_dead_letters(edge));
-        let earlier = inputs.find_map(|edge| grouped_by.get(&edge.from).copied());
-        let step = node.steps.iter().find(|step| step.folds_rows()).or(earlier)?;
-        grouped_by.insert(node.id, step);
-        let NodeOutput::Sink(sink) = &node.output else { return None };
-        let keys = registry.sinks.get(sink.connector.as_str())?.keeps_together(&sink.config);
-        (!keys.is_empty()).then_some((step, sink.name.as_str()))
+    extension.settings::<Join>().is_ok_and(|join| {
+        let is_as_of = join.times.is_some_and(|times| matches!(times.condition, TimeCondition::AsOf { .. }));
+        join.join_type == JoinType::Full || (is_right && (is_as_of || join.join_type == JoinType::Left))
     })
 }

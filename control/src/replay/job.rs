@@ -1,5 +1,7 @@
 //! Selects the dead letters of a replay and finds where they re-enter; `work` runs the job that replays them.
 
+mod dry_run;
+mod group;
 mod seed;
 mod select;
 mod work;
@@ -9,24 +11,27 @@ use std::fmt;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use arrow::datatypes::SchemaRef;
 use conveyor_api::Client;
-use conveyor_engine::{Metrics, Summary};
+use conveyor_api::repair::Preview;
+use conveyor_engine::{Metrics, Summary, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::{NodeOutput, Plan};
-use conveyor_model::{Error, PipelineId, Result};
+use conveyor_model::{Clock as _, Error, PipelineId, Result};
 use conveyor_store::DeadLetterReader;
-use conveyor_store::dlq::{DeadLetterFile, Era, LetterKey, retype};
+use conveyor_store::dlq::{CorrectionNote, DeadLetterFile, Era, LetterKey};
 use futures::future::BoxFuture;
 
+use self::dry_run::Scratch;
+use self::group::Group;
+use super::apart;
 use super::corrections::Corrections;
-use super::into_state;
-use super::letters_file::Writer;
+use super::into_state::{self, Held};
 use super::plan::{Entry, derive};
+use super::sql_correction::SqlCorrection;
 use crate::codes;
-use crate::letters::{ClusterStorage, Condition, History, Lives, all_eras};
+use crate::letters::{ClusterStorage, Condition, FieldDecoder, History, Lives, Place, all_eras};
 use crate::node::Node;
 
 /// A replay of one pipeline's dead letters: each goes through the failed step again and into the same sinks, at most once.
@@ -61,6 +66,9 @@ pub trait Observer: Sync {
     /// So many dead letters re-enter at one step, or would.
     fn selected(&self, _letters: usize) {}
 
+    /// A dry run has tried the dead letters of one step.
+    fn previewed(&self, _preview: Preview) {}
+
     /// An interrupted replay could not be completed. The others continue, and the first such error is returned at the end.
     fn recovery_failed(&self, error: &Error);
 
@@ -93,33 +101,14 @@ fn how_to_finish(replay: &str) -> &'static str {
 /// Dead letters that re-enter together: same step, and all typed or all raw.
 type Groups = BTreeMap<(String, bool), Group>;
 
-/// Selected dead letters, held in a file rather than in memory.
+/// How dead letters are changed on their way.
 #[derive(Default)]
-struct Group {
-    rows: usize,
-    /// Row counts by schema; empty for raw dead letters.
-    columns: Vec<(SchemaRef, usize)>,
-    /// Their replay and its file; `None` in a dry run, or if they are refused.
-    replay: Option<(PipelineId, Writer)>,
-    /// Why they cannot be replayed. This does not keep other groups from it.
-    refusal: Option<Error>,
-}
-
-impl Group {
-    /// Adds selected dead letters, which all have one schema.
-    fn add(&mut self, letters: &RecordBatch) -> Result<()> {
-        self.rows += letters.num_rows();
-        if let Some(row) = retype(&letters.slice(0, 1))? {
-            match self.columns.iter_mut().find(|(schema, _)| *schema == row.schema()) {
-                Some((_, rows)) => *rows += letters.num_rows(),
-                None => self.columns.push((row.schema(), letters.num_rows())),
-            }
-        }
-        match &mut self.replay {
-            Some((_, file)) => file.write_in_parts(letters),
-            None => Ok(()),
-        }
-    }
+#[non_exhaustive]
+pub struct Repair {
+    /// Applied to each selected dead letter.
+    pub correction: Option<SqlCorrection>,
+    /// Who is recorded as the author of corrections.
+    pub by: String,
 }
 
 /// Which dead letters are to be replayed.
@@ -154,6 +143,26 @@ impl Replay<'_> {
     /// # Errors
     /// If dead letters do not fit the plan or another replay has them, or the job fails. A rerun recovers.
     pub async fn run(&self, condition: &Condition, wanted: &LetterChoice<'_>) -> Result<()> {
+        self.repair(condition, wanted, &Repair::default()).await
+    }
+
+    /// Compiles a condition that may read the fields of the pipeline's dead letters.
+    pub async fn condition(&self, sql: Option<&str>) -> Result<Condition> {
+        let (pipeline, reader) = (Some(self.plan.pipeline.clone()), self.reader(self.plan).await?);
+        let place = Place { pipeline, namespace: None, lives: Lives::All, reader, own: None };
+        Condition::with_fields(sql, &FieldDecoder::new([self.plan], self.registry), &[place]).await
+    }
+
+    /// Like [`Replay::run`], with a correction.
+    ///
+    /// # Errors
+    /// Also `correction-unfit`, after the rows that the correction fits have been replayed.
+    pub async fn repair(
+        &self,
+        condition: &Condition,
+        wanted: &LetterChoice<'_>,
+        repair: &Repair,
+    ) -> Result<()> {
         let reader = self.reader(self.plan).await?;
         // A replay that cannot be ended is reported last, and does not block the others.
         let mut stuck = if wanted.dry_run { None } else { self.recover_interrupted(&reader).await? };
@@ -163,26 +172,25 @@ impl Replay<'_> {
         eras.sort_by_key(|era| era.since);
         eras.extend(self.eras(&reader, wanted.life).await?);
         for era in eras {
-            for ((operator, raw), group) in self.select(&reader, &era, condition, wanted).await? {
-                let rows = group.rows;
+            for ((operator, raw), group) in self.select(&reader, &era, condition, (wanted, repair)).await? {
+                let rows = group.rows + group.refused.rows;
                 found += rows;
                 if let Some(refusal) = group.refusal {
-                    let of = &self.plan.pipeline;
-                    self.observer
-                        .notice(format_args!("{of}: {rows} dead letters cannot re-enter at {operator}"));
+                    self.cannot_enter(&operator, rows);
                     stuck.get_or_insert(refusal);
                     continue;
                 }
-                let entry = Entry::find(self.plan, &operator, raw)?;
-                self.check_columns(&entry, &operator, &group)?;
-                self.check_sinks(&entry)?;
-                self.observer.selected(rows);
-                let verb = if wanted.dry_run { "would re-enter" } else { "re-enter" };
-                self.observer
-                    .notice(format_args!("{}: {rows} dead letters {verb} at {operator}", self.plan.pipeline));
-                if let Some((id, file)) = group.replay {
-                    self.register(&entry, &id, file).await?;
-                    self.finish(&reader, &id, &era).await?;
+                // A server's dry run lists them in its answer.
+                stuck = stuck
+                    .or(group.unfit(&operator).filter(|_| !wanted.dry_run || self.node.served.is_none()));
+                let sql = repair.correction.as_ref().map(SqlCorrection::text);
+                let note = (sql.is_some() || wanted.corrections.is_some())
+                    .then(|| CorrectionNote::new(repair.by.clone(), SystemClock::new().wall_us(), sql));
+                match self.replay((&reader, &era), (&operator, raw), group, (note, wanted)).await {
+                    Err(refusal) if refusal.code() == codes::REPLAY_INTO_STATE => {
+                        stuck = stuck.or(Some(refusal))
+                    }
+                    other => other?,
                 }
             }
         }
@@ -199,6 +207,63 @@ impl Replay<'_> {
             ));
         }
         stuck.map_or(Ok(()), Err)
+    }
+
+    fn cannot_enter(&self, operator: &str, rows: usize) {
+        self.observer.notice(format_args!(
+            "{}: {rows} dead letters cannot re-enter at {operator}",
+            self.plan.pipeline
+        ));
+    }
+
+    /// Replays the dead letters of one step, or tries them in a dry run.
+    async fn replay(
+        &self,
+        (reader, era): (&DeadLetterReader, &Era),
+        (operator, raw): (&str, bool),
+        group: Group,
+        (note, wanted): (Option<CorrectionNote>, &LetterChoice<'_>),
+    ) -> Result<()> {
+        let (of, entry, rows) = (&self.plan.pipeline, Entry::find(self.plan, operator, raw)?, group.rows);
+        self.check_columns(&entry, operator, &group)?;
+        let preview = group.preview(operator);
+        let Some((id, file)) = group.replay else { return Ok(()) };
+        let path = group.scratch.as_ref().map_or_else(|| self.file(&id), Scratch::letters);
+        let mut plan = derive(self.plan, &entry, id.clone(), path.display().to_string(), self.registry)?;
+        if !wanted.apart && plan.nodes.iter().any(into_state::has_state) {
+            let held =
+                Held { plan: self.plan, checkpoint: self.newest_manifest().await?, registry: self.registry };
+            plan = held.cut(&plan).inspect_err(|_| self.cannot_enter(operator, rows))?;
+        }
+        self.check_sinks(&plan)?;
+        self.observer.selected(rows);
+        let verb = if group.scratch.is_some() { "would re-enter" } else { "re-enter" };
+        self.observer.notice(format_args!("{of}: {rows} dead letters {verb} at {operator}"));
+        match group.scratch {
+            Some(scratch) => {
+                file.finish()?;
+                match self.try_steps(plan, &scratch, preview).await {
+                    Ok(Some(preview)) => self.observer.previewed(preview),
+                    Ok(None) => self.observer.notice(format_args!("{of}: the steps from {operator} on took too long to be tried; `conveyorctl dlq replay --dry-run` has no time limit")),
+                    Err(error) => self.observer.notice(format_args!("{of}: the steps from {operator} on could not be tried: {error}")),
+                }
+            }
+            None if rows > 0 => {
+                file.finish()?;
+                self.node.put_plan(&plan, 0).await?;
+                if let Some(note) = note {
+                    reader.record_correction((of, &id.name), era, &note, self.letters(&id)?).await?;
+                }
+                let late = self.finish(reader, &id, era).await?;
+                if late > 0 {
+                    return Err(into_state::closed(format!(
+                        "{late} rows from `{operator}` are behind the watermark; they are now open dead letters with the code `late`, and keep any correction"
+                    )));
+                }
+            }
+            None => {}
+        }
+        Ok(())
     }
 
     /// The eras to replay: the pipeline's own, unless others were requested.
@@ -253,10 +318,23 @@ impl Replay<'_> {
         // A step that is gone is reported when it is the group's turn.
         let plan =
             Entry::find(self.plan, operator, raw).ok().map(|entry| self.plan_from(&entry)).transpose()?;
-        let refusal = plan
-            .and_then(|plan| into_state::refusal((self.plan, &plan), operator, wanted.apart, self.registry));
-        let replay = if wanted.dry_run || refusal.is_some() { None } else { Some(self.begin(era)?) };
-        Ok(Group { replay, refusal, ..Group::default() })
+        let refusal = match operator.strip_suffix(select::EITHER_INPUT) {
+            Some(join) => Some(into_state::closed(format!(
+                "dead letters of the join `{join}` do not tell which of its inputs they came from, and their source leads to both"
+            ))),
+            None => plan
+                .filter(|_| wanted.apart)
+                .and_then(|plan| apart::refusal((self.plan, &plan), operator, self.registry)),
+        };
+        let scratch = wanted.dry_run.then(|| Scratch::new(self.node)).transpose()?;
+        let replay = if refusal.is_some() { None } else { Some(self.begin(era, scratch.as_ref())?) };
+        Ok(Group {
+            replay,
+            refusal,
+            scratch,
+            is_sampled: wanted.dry_run && self.node.served.is_some(),
+            ..Group::default()
+        })
     }
 
     /// The plan of a replay, for checks.
@@ -265,11 +343,11 @@ impl Replay<'_> {
     }
 
     /// Rejects a server's replay into output that the pipeline has yet to assemble, which could replace the replayed rows.
-    fn check_sinks(&self, entry: &Entry) -> Result<()> {
+    fn check_sinks(&self, replay: &Plan) -> Result<()> {
         if self.node.served.as_ref().is_none_or(|served| served.finished) {
             return Ok(());
         }
-        for node in self.plan_from(entry)?.nodes {
+        for node in &replay.nodes {
             if let NodeOutput::Sink(sink) = &node.output
                 && let Some(connector) = self.registry.sinks.get(sink.connector.as_str())
                 && connector.unfinished_place(&sink.config, self.plan.mode).is_some()

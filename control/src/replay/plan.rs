@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use arrow::datatypes::{Schema, SchemaRef};
-use conveyor_engine::carries_dead_letters;
+use conveyor_engine::{carries_dead_letters, input_name};
 use conveyor_model::connector::Registry;
 use conveyor_model::credit::MAX_WINDOW;
 use conveyor_model::dropped::{Omitted, Required};
 use conveyor_model::plan::{
-    BRANCH, Edge, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Port, Retry, SourcePlan,
+    BRANCH, Edge, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Port, RIGHT, Retry, SourcePlan,
 };
 use conveyor_model::transform::RemoteStep;
 use conveyor_model::{Error, NodeId, PipelineId, Result};
@@ -28,6 +28,8 @@ pub struct Entry {
     source: Option<SourcePlan>,
     /// The only edge that rows take from the node, and the name they failed under; `None` for all that match.
     branch: Option<(usize, String)>,
+    /// The input of the step.
+    port: Port,
 }
 
 impl Entry {
@@ -40,15 +42,39 @@ impl Entry {
             return Ok(entry);
         }
         for node in &plan.nodes {
+            if operator.strip_suffix(RIGHT) == Some(&node.name)
+                && let Some(edge) = plan.inputs(node.id).find(|edge| edge.port() == Port::Right)
+            {
+                return Ok(Self {
+                    skip: 0,
+                    schema: edge.schema.clone(),
+                    port: Port::Right,
+                    ..Self::after(node)
+                });
+            }
             if let Some(skip) = node.steps.iter().position(|s| s.id == operator) {
                 let schema = node.steps[skip].input.clone();
-                return Ok(Self { node: node.id, skip, schema, source: None, branch: None });
+                return Ok(Self {
+                    node: node.id,
+                    skip,
+                    schema,
+                    source: None,
+                    branch: None,
+                    port: Port::Main,
+                });
             }
             match &node.input {
                 NodeInput::Source(source) if source.name == operator => {
                     let schema = node.steps.first().map_or(&node.schema, |s| &s.input).clone();
                     let source = raw.then(|| source.as_ref().clone());
-                    return Ok(Self { node: node.id, skip: 0, schema, source, branch: None });
+                    return Ok(Self {
+                        node: node.id,
+                        skip: 0,
+                        schema,
+                        source,
+                        branch: None,
+                        port: Port::Main,
+                    });
                 }
                 _ if node.name == operator => return Ok(Self::after(node)),
                 _ => {}
@@ -68,7 +94,7 @@ impl Entry {
     /// The entry point after all steps of a node.
     fn after(node: &Node) -> Self {
         let (node, skip, schema) = (node.id, node.steps.len(), node.schema.clone());
-        Self { node, skip, schema, source: None, branch: None }
+        Self { node, skip, schema, source: None, branch: None, port: Port::Main }
     }
 
     /// The entry point for a row that failed in an edge's condition. It already took the other edges, unless
@@ -152,7 +178,7 @@ pub fn derive(plan: &Plan, entry: &Entry, id: PipelineId, file: String, registry
     if let Some(step) = at.steps.get(entry.skip)
         && (step.folds_rows() || RemoteStep::of(&step.op)?.is_some())
     {
-        detach_source(&mut derived, &entry.schema);
+        detach_source(&mut derived, &entry.schema, entry.port);
     }
     // A result's identity begins with its step's name. Under the same name, these results would pass for duplicates of
     // the pipeline's own.
@@ -174,7 +200,7 @@ pub fn derive(plan: &Plan, entry: &Entry, id: PipelineId, file: String, registry
 }
 
 /// Moves the source of the first node into a node of its own, for a first step that takes its rows from edges.
-fn detach_source(plan: &mut Plan, schema: &SchemaRef) {
+fn detach_source(plan: &mut Plan, schema: &SchemaRef, port: Port) {
     plan.nodes.iter_mut().for_each(|node| node.id.0 += 1);
     for edge in &mut plan.edges {
         (edge.from.0, edge.to.0) = (edge.from.0 + 1, edge.to.0 + 1);
@@ -190,7 +216,7 @@ fn detach_source(plan: &mut Plan, schema: &SchemaRef) {
         schema: schema.clone(),
     };
     let edge = Edge {
-        name: format!("{}->{}", source.name, first.name),
+        name: format!("{}->{}", source.name, input_name(&first.name, port)),
         from: source.id,
         to: first.id,
         partition: Partition::Forward,

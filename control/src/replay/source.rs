@@ -194,6 +194,11 @@ impl Source for Letters {
         self.letter += letters.num_rows();
         let rows = origins(&letters)?;
         let (batch, rejected, pruned) = match &self.decoding {
+            Some(decoding) if let Some(corrected) = retype(&letters)? => {
+                let passes = conveyor_formats::predicate::evaluate(&decoding.predicate, &corrected)?;
+                let batch = self.conformed(&corrected, &rows)?.filter(&passes).map_err(damaged)?;
+                (batch, Vec::new(), (passes.len() - passes.true_count()) as u64)
+            }
             Some(decoding) => self.decode(decoding, &letters, &rows)?,
             None => (self.typed(&letters, &rows)?, Vec::new(), 0),
         };
@@ -228,6 +233,10 @@ impl Letters {
             return Err(Error::runtime(codes::REPLAY_MIXED, "a replay mixes records and typed rows")
                 .in_split(&self.file));
         };
+        self.conformed(&was, rows)
+    }
+
+    fn conformed(&self, was: &RecordBatch, rows: &[RowRef]) -> Result<Batch> {
         let mut columns: Vec<ArrayRef> = Vec::with_capacity(self.schema.fields().len());
         for field in self.schema.fields() {
             let column = match was.column_by_name(field.name()) {

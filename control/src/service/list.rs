@@ -4,17 +4,18 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use arrow::array::{Array, AsArray, RecordBatch};
-use arrow::datatypes::TimestampMicrosecondType;
+use arrow::datatypes::{Schema, TimestampMicrosecondType};
 use conveyor_api::graph::Column;
-use conveyor_api::rows::{DeadLetterFilter, Rows};
-use conveyor_model::Result;
+use conveyor_api::rows::Rows;
+use conveyor_model::{Result, credit};
 use conveyor_store::dlq::schema::{self, FAILED_AT, POSITION, RAW, ROW_JSON, ROW_SCHEMA, SPLIT};
 use serde_json::Value;
 
-use super::table::{self, MAX_BYTES};
+use crate::answer::{self as table, MAX_BYTES};
+use crate::letters::fields::{self, Part, unbuilt};
 use crate::letters::lines::Lines;
 use crate::letters::readable::shown;
-use crate::letters::{Condition, Place, filtered};
+use crate::letters::{Annotations, Condition, FieldDecoder, Place, filtered};
 
 /// The names and types of the columns after the stored ones.
 const ADDED: [(&str, &str); 4] =
@@ -26,18 +27,21 @@ const PREVIEW: usize = 2000;
 /// Bytes of input that are read to find line numbers.
 const SCANNED_BYTES: u64 = 64 << 20;
 
-/// The dead letters that failed last: the open ones, or `all`.
+/// The dead letters that failed last: the open ones, or `all`. With a decoder, their corrections and fields follow.
 pub(super) async fn newest(
     places: &[Place],
-    filter: &DeadLetterFilter,
-    all: bool,
+    (condition, all): (&Condition, bool),
     limit: usize,
+    decoder: Option<&FieldDecoder>,
 ) -> Result<Rows> {
-    let condition = Condition::of_request(filter)?;
-    let mut newest = Newest { limit, ..Newest::default() };
+    let (mut newest, mut annotations) = (Newest { limit, ..Newest::default() }, Annotations::default());
     for place in places {
         let mut files = place.files().await?;
         let standing = place.standing(&files).await?;
+        if all && decoder.is_some() {
+            annotations.add(place, &files).await?;
+        }
+        files.retain(|file| condition.admits_step(&file.operator));
         files.sort_by_key(|file| Reverse(file.epoch));
         // For each writer and step, an epoch with a row that is too old. Earlier epochs need not be read.
         let mut too_old = BTreeMap::new();
@@ -51,7 +55,7 @@ pub(super) async fn newest(
                     batch = filtered(&batch, &standing.open(file, &batch)?)?;
                 }
                 let picked = condition.pick(&batch)?;
-                if !newest.add(&picked, &standing.statuses(file, &picked)?) {
+                if !newest.add(&picked, &standing.statuses(file, &picked)?)? {
                     too_old.insert(series, file.epoch);
                 }
             }
@@ -59,17 +63,23 @@ pub(super) async fn newest(
     }
     let mut columns = table::columns(&schema::schema());
     columns.extend(ADDED.map(|(name, kind)| Column { name: name.to_owned(), type_name: kind.to_owned() }));
-    let mut rows: Vec<_> = newest.rows.into_values().map(|(values, _)| values).collect();
+    let (mut rows, letters): (Vec<_>, Vec<_>) =
+        newest.rows.into_values().map(|(values, _, letter)| (values, letter)).unzip();
     add_lines(&mut rows);
+    if let Some(decoder) = decoder {
+        columns.extend(add_fields(&mut rows, &letters, &annotations, decoder)?);
+    }
     Ok(Rows { columns, truncated: rows.len() < newest.seen, rows })
 }
+
+type Listed = (Vec<Value>, usize, Option<RecordBatch>);
 
 /// The newest of the dead letters seen so far that fit into an answer.
 #[derive(Default)]
 struct Newest {
     limit: usize,
-    /// Values and their bytes, by the time of failure and then the order of arrival.
-    rows: BTreeMap<(Reverse<i64>, usize), (Vec<Value>, usize)>,
+    /// Values, their bytes and the dead letter unless it is too large, by the time of failure and then the order of arrival.
+    rows: BTreeMap<(Reverse<i64>, usize), Listed>,
     bytes: usize,
     seen: usize,
     /// The time of the newest row that was displaced.
@@ -78,23 +88,28 @@ struct Newest {
 
 impl Newest {
     /// Returns false if any of these dead letters was too old.
-    fn add(&mut self, letters: &RecordBatch, statuses: &[&str]) -> bool {
+    fn add(&mut self, letters: &RecordBatch, statuses: &[&str]) -> Result<bool> {
         let times = letters[FAILED_AT].as_primitive::<TimestampMicrosecondType>().values();
         for (index, &at_us) in times.iter().enumerate().rev() {
             self.seen += 1;
             if Some(at_us) > self.floor_us {
                 let (values, bytes) = row(letters, index, statuses[index]);
-                self.rows.insert((Reverse(at_us), self.seen), (values, bytes));
+                let is_whole = values.last().is_some_and(Value::is_null);
+                let letter = is_whole
+                    .then(|| credit::detached(letters, index..index + 1))
+                    .transpose()
+                    .map_err(unbuilt)?;
+                self.rows.insert((Reverse(at_us), self.seen), (values, bytes, letter));
                 self.bytes += bytes;
             }
             while (self.rows.len() > self.limit || self.bytes > MAX_BYTES)
-                && let Some(((Reverse(oldest_us), _), (_, bytes))) = self.rows.pop_last()
+                && let Some(((Reverse(oldest_us), _), (_, bytes, _))) = self.rows.pop_last()
             {
                 self.floor_us = Some(oldest_us);
                 self.bytes -= bytes;
             }
         }
-        times.iter().all(|at_us| Some(*at_us) > self.floor_us)
+        Ok(times.iter().all(|at_us| Some(*at_us) > self.floor_us))
     }
 }
 
@@ -121,6 +136,32 @@ fn row(letters: &RecordBatch, index: usize, status: &str) -> (Vec<Value>, usize)
     values.extend([status.into(), is_hex.into(), short(&content)]);
     let bytes = super::json(&values).len() + ADDED_BYTES;
     (values, bytes)
+}
+
+/// Appends to each row its correction and its fields, and returns their columns. Those of fields begin with `row.`.
+fn add_fields(
+    rows: &mut [Vec<Value>],
+    letters: &[Option<RecordBatch>],
+    annotations: &Annotations,
+    decoder: &FieldDecoder,
+) -> Result<Vec<Column>> {
+    let value = |column: &dyn Array, row| table::value(column, row, &mut { MAX_BYTES }).unwrap_or_default();
+    let (mut parts, mut all) = (Vec::new(), Vec::new());
+    for (at, (row, letter)) in rows.iter_mut().zip(letters).enumerate() {
+        let notes = letter.as_ref().map(|letter| annotations.columns(letter)).transpose()?;
+        row.extend(notes.map(|columns| columns.map(|column| value(&column, 0))).unwrap_or_default());
+        // A record whose fields cannot be read now is still listed, with its `raw`.
+        for Part { rows, .. } in letter.iter().flat_map(|letter| decoder.parts(letter).unwrap_or_default()) {
+            fields::unify(&mut all, rows.schema_ref());
+            parts.push(Part { at: vec![at as u32], rows });
+        }
+    }
+    for column in fields::columns(&parts, &all, rows.len())? {
+        rows.iter_mut().enumerate().for_each(|(at, row)| row.push(value(&column, at)));
+    }
+    let named =
+        all.iter().map(|field| field.as_ref().clone().with_name(format!("row.{}", field.name())).into());
+    Ok(table::columns(&Schema::new(Vec::from_iter(Annotations::fields().into_iter().chain(named)))))
 }
 
 /// Appends to each row its line in a local text file, or null.

@@ -2,18 +2,20 @@
 
 use std::time::Duration;
 
+use conveyor_api::repair::Export;
 use conveyor_api::row_request::{MAX_ROWS, RowRequest};
-use conveyor_api::rows::{DeadLetterGroup, DeadLetterGroups, Rows};
+use conveyor_api::rows::{DeadLetterFilter, DeadLetterGroup, DeadLetterGroups, Rows};
 use conveyor_model::{Error, Life, PipelineId, Result};
 use conveyor_store::DeadLetterReader;
 use conveyor_store::dlq::Era;
-use futures::TryStreamExt as _;
+use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 
 use super::RowComponents;
-use super::table::Table;
+use crate::answer::Table;
 use crate::codes;
-use crate::letters::{self, Count, History, Lives, Place};
+use crate::letters::{self, Condition, Count, FieldDecoder, History, LetterTable, Lives, Place};
 
 /// Memory for the sorts and groups of a query.
 const QUERY_BYTES: usize = 128 << 20;
@@ -63,9 +65,43 @@ pub(super) async fn groups(places: &[Place]) -> Result<DeadLetterGroups> {
     Ok(DeadLetterGroups { items: letters::count(places).await?.into_iter().map(group).collect() })
 }
 
-pub(super) async fn query(places: Vec<Place>, sql: &str) -> Result<Rows> {
+/// The places, the compiled filter, and the decoder of the pipeline's rows.
+pub(super) async fn selection(
+    components: &RowComponents,
+    request: &RowRequest,
+    filter: &DeadLetterFilter,
+) -> Result<(Vec<Place>, Condition, FieldDecoder)> {
+    let decoder = FieldDecoder::new([&components.store.get_plan(&request.plan).await?], &components.registry);
+    let places = places(components, request).await?;
+    let condition = Condition::of_request(filter, &decoder, &places).await?;
+    Ok((places, condition, decoder))
+}
+
+pub(super) async fn export(
+    components: &RowComponents,
+    request: &RowRequest,
+    what: &Export,
+) -> Result<BoxStream<'static, Result<Vec<u8>>>> {
+    let (places, condition, decoder) = selection(components, request, &what.filter).await?;
+    let table = LetterTable::open(places, condition, what.all).await?;
+    let Some(sql) = &what.sql else {
+        return letters::export(table.exported(decoder).await?, what.format, what.spreadsheet);
+    };
+    // Any name stands for this pipeline's table. A mistake is reported when the query is planned.
+    let name = conveyor_expr::queried_table(sql)
+        .unwrap_or_default()
+        .pop()
+        .unwrap_or_else(|| "dead_letters".to_owned());
+    let (schema, rows) =
+        letters::query_any((&name, table), decoder, sql, QUERY_BYTES, Some(usize::MAX)).await?;
+    letters::export((schema, rows.map_err(as_bad_query).boxed()), what.format, what.spreadsheet)
+}
+
+pub(super) async fn query(components: &RowComponents, request: &RowRequest, sql: &str) -> Result<Rows> {
+    let (places, _, decoder) = selection(components, request, &DeadLetterFilter::default()).await?;
     // One more row shows whether the answer is complete.
-    let (schema, mut batches) = letters::run_query(places, sql, QUERY_BYTES, Some(MAX_ROWS + 1)).await?;
+    let (schema, mut batches) =
+        letters::run_query(places, decoder, sql, QUERY_BYTES, Some(MAX_ROWS + 1)).await?;
     let mut table = Table::new(&schema, MAX_ROWS);
     while batches.try_next().await.map_err(as_bad_query)?.is_some_and(|batch| table.add(&batch)) {}
     Ok(table.answer)

@@ -6,7 +6,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conveyor_api::row_request::RowRequest;
+use conveyor_api::repair::{CORRECTED_BY, Preview, ReplayAnswer};
+use conveyor_api::row_request::{RowOperation, RowRequest};
 use conveyor_api::rows::{DeadLetterFilter, Purged, ReplayBody, ReplayStatus};
 use conveyor_engine::{Metrics, Summary, carries_dead_letters};
 use conveyor_model::log::Log as _;
@@ -19,21 +20,26 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 use super::lease::{self, FAILED, FINISHED, Lease, RENEW_EVERY, RUNNING};
-use super::read::{own_eras, places, reader};
+use super::read::{own_eras, reader, selection};
 use super::{Reply, RowComponents, json};
 use crate::codes;
-use crate::letters::{Condition, Place, Purge};
+use crate::letters::{Condition, Purge};
 use crate::node::{Node, Served};
 use crate::replay::corrections::Corrections;
-use crate::replay::{Checkpoint, LetterChoice, Observer, Replay, is_served};
+use crate::replay::{Checkpoint, LetterChoice, Observer, Repair, Replay, SqlCorrection, is_served};
 
 /// A replay that takes longer is reported as running.
 const REPLY_AFTER: Duration = Duration::from_secs(2);
 /// A replay that has waited this long for an external system fails, so that it does not block the next one.
 const MAX_WAIT_SECONDS: f64 = 120.0;
 
-pub(super) async fn check_purge(places: &[Place], filter: &DeadLetterFilter) -> Result<Purged> {
-    Ok(Purged { rows: Purge::find(places, &Condition::of_request(filter)?).await?.rows })
+pub(super) async fn check_purge(
+    components: &RowComponents,
+    request: &RowRequest,
+    filter: &DeadLetterFilter,
+) -> Result<Purged> {
+    let (places, condition, _) = selection(components, request, filter).await?;
+    Ok(Purged { rows: Purge::find(&places, &condition).await?.rows })
 }
 
 pub(super) async fn purge(
@@ -41,7 +47,7 @@ pub(super) async fn purge(
     request: &RowRequest,
     filter: &DeadLetterFilter,
 ) -> Result<Purged> {
-    let (condition, places) = (Condition::of_request(filter)?, places(components, request).await?);
+    let (places, condition, _) = selection(components, request, filter).await?;
     let lease = Lease::take(&components.store, &request.pipeline, None).await?;
     let stop = CancellationToken::new();
     let work = async {
@@ -60,10 +66,12 @@ pub(super) async fn check_replay(
     components: &RowComponents,
     request: &RowRequest,
     body: &ReplayBody,
-) -> Result<ReplayStatus> {
+) -> Result<ReplayAnswer> {
     let job = Job::new(components, request, body, true).await?;
     job.run(Lease::unheld(&components.store, &request.pipeline)).await?;
-    Ok(job.progress.end(Ok(())))
+    let mut answer = ReplayAnswer::default();
+    (answer.status, answer.previews) = (job.progress.end(Ok(())), job.progress.previews.lock().clone());
+    Ok(answer)
 }
 
 /// Runs a replay to its end, and replies then or after [`REPLY_AFTER`].
@@ -143,6 +151,7 @@ struct Job<'a> {
     plan: Plan,
     condition: Condition,
     wanted: LetterChoice<'a>,
+    repair: Repair,
     progress: Arc<Progress>,
 }
 
@@ -153,7 +162,16 @@ impl<'a> Job<'a> {
         body: &ReplayBody,
         dry_run: bool,
     ) -> Result<Self> {
-        let condition = Condition::of_request(&body.filter)?;
+        let (_, condition, _) = selection(components, request, &body.filter).await?;
+        let repair = if let RowOperation::Correct { sql, by, .. } = &request.operation {
+            Repair {
+                correction: Some(SqlCorrection::parse(std::slice::from_ref(sql))?.restricted()?),
+                by: by.clone(),
+            }
+        } else {
+            let by = body.corrections.iter().flatten().find_map(|letter| letter[CORRECTED_BY].as_str());
+            Repair { correction: None, by: by.unwrap_or_default().to_owned() }
+        };
         let corrections = body.corrections.clone().map(Corrections::of_request).transpose()?;
         let wanted = LetterChoice { filter: None, life: None, corrections, apart: body.apart, dry_run };
         let plan = components.store.get_plan(&request.plan).await?;
@@ -162,7 +180,7 @@ impl<'a> Job<'a> {
             status: Mutex::new(ReplayStatus { state: RUNNING.to_owned(), ..ReplayStatus::default() }),
             ..Progress::default()
         });
-        Ok(Self { components, request, plan, condition, wanted, progress })
+        Ok(Self { components, request, plan, condition, wanted, repair, progress })
     }
 
     async fn run(&self, log: Arc<Lease>) -> Result<()> {
@@ -197,7 +215,7 @@ impl<'a> Job<'a> {
             checkpoint: Checkpoint::Fixed(self.request.committed.clone()),
             own: own_eras(self.request),
         };
-        replay.run(&self.condition, &self.wanted).await
+        replay.repair(&self.condition, &self.wanted, &self.repair).await
     }
 
     /// Releases claims that a fenced process wrote after its job had been rolled back.
@@ -223,6 +241,7 @@ struct Progress {
     /// What notices about the pipeline start with.
     prefix: String,
     status: Mutex<ReplayStatus>,
+    previews: Mutex<Vec<Preview>>,
     /// Of the job that runs.
     metrics: Mutex<Option<Arc<Metrics>>>,
     stop: CancellationToken,
@@ -266,6 +285,10 @@ impl Observer for Progress {
 
     fn selected(&self, letters: usize) {
         self.status.lock().selected += letters as u64;
+    }
+
+    fn previewed(&self, preview: Preview) {
+        self.previews.lock().push(preview);
     }
 
     fn recovery_failed(&self, error: &Error) {

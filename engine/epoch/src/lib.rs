@@ -12,6 +12,7 @@ mod driver;
 mod epoch_size;
 mod failpoints;
 mod hold;
+pub mod inbox;
 mod metrics;
 #[doc(hidden)]
 pub mod reset;
@@ -33,7 +34,7 @@ pub use crew::{Crew, tasks};
 pub use driver::{Driver, Handle};
 pub use failpoints::{FAILPOINTS, pass as pass_failpoint};
 pub use hold::check_holder;
-pub use metrics::{Durations, EpochMetrics, EpochSnapshot, LastCommit};
+pub use metrics::{CommittedEpoch, Durations, EpochMetrics, EpochSnapshot, LastCommit};
 pub use start::{Start, read};
 
 /// The reason recorded for a finished pipeline.

@@ -1,5 +1,6 @@
 //! Metrics of a pipeline's epochs, readable at any time.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use conveyor_model::manifest::Manifest;
@@ -19,6 +20,26 @@ pub struct EpochMetrics {
     durations: [AtomicU64; BOUNDS.len() + 1],
     failures: AtomicU64,
     last_commit: Mutex<Option<LastCommit>>,
+    recent: Mutex<VecDeque<CommittedEpoch>>,
+}
+
+/// Epochs that [`EpochMetrics::recent`] lists.
+const RECENT: usize = 20;
+
+/// The cost of an epoch that this process has committed.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct CommittedEpoch {
+    /// Its number.
+    pub epoch: u64,
+    /// When its manifest was written, in microseconds since 1970.
+    pub at_us: i64,
+    /// From its barrier to its commit.
+    pub took_us: u64,
+    /// The size of all state objects that it refers to.
+    pub state_bytes: u64,
+    /// The size of the objects that its sinks have staged.
+    pub output_bytes: u64,
 }
 
 /// What a list of pipelines shows of the newest committed epoch.
@@ -82,6 +103,25 @@ impl EpochMetrics {
         self.durations_us.fetch_add(took_us, Relaxed);
         let bucket = BOUNDS.partition_point(|bound| *bound < took_us as f64 / 1e6);
         self.durations[bucket].fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn add_recent(&self, manifest: &Manifest, took_us: u64) {
+        let (acks, mut recent) = (manifest.tasks.iter().map(|task| &task.ack), self.recent.lock());
+        if recent.len() == RECENT {
+            recent.pop_front();
+        }
+        recent.push_back(CommittedEpoch {
+            epoch: manifest.epoch.0,
+            at_us: manifest.written_us,
+            took_us,
+            state_bytes: acks.clone().flat_map(|ack| ack.state.values()).map(|object| object.bytes).sum(),
+            output_bytes: acks.flat_map(|ack| &ack.staged).map(|object| object.bytes).sum(),
+        });
+    }
+
+    /// The last epochs, oldest first.
+    pub fn recent(&self) -> Vec<CommittedEpoch> {
+        self.recent.lock().iter().copied().collect()
     }
 
     pub(crate) fn set_last_commit(&self, manifest: Option<&Manifest>) {

@@ -303,6 +303,15 @@ impl FanOut {
         Ok(sent)
     }
 
+    /// Sends rows that already have the columns of the edge with this index, on that edge only.
+    pub(crate) async fn inject(&mut self, index: usize, batch: Batch) -> Result<()> {
+        self.set_idle(false).await?;
+        let edge = self.edges.iter_mut().find(|edge| edge.index == index).expect("the edge leaves this task");
+        let rows = record_batch(edge.schema.clone(), batch.rows().columns().to_vec(), batch.num_rows())
+            .map_err(picked)?;
+        edge.distribute(batch.with_rows(rows)).await
+    }
+
     /// Computes each edge's row mask (`None` for all rows) and accounts for the rest. A row that fails in one
     /// edge's condition still takes the other matching edges, as if it had failed in a step after the branch.
     fn conditions(&self, batch: &Batch, sent: &mut Sent) -> Result<Vec<Option<BooleanArray>>> {

@@ -17,8 +17,8 @@ use conveyor_model::{Batch, Frame, NodeId, Origin, RowRef};
 
 use crate::dead_letter_rows::carries_dead_letters;
 use crate::operators::expands;
-use crate::operators::labels::START;
 pub(crate) use crate::operators::labels::plain;
+use crate::operators::labels::{START, is_replayed};
 use crate::partition::hash_key;
 use crate::topology::reaches;
 
@@ -100,7 +100,7 @@ impl Labels {
 }
 
 /// The rows with the splits that they were read from, as dead letters name them. A row whose label has a number gets a
-/// hash of both numbers as its own.
+/// hash of both numbers as its own, with the highest bit set if it was replayed.
 pub(crate) fn removed(batch: Batch) -> Batch {
     if !batch.origin().segments().iter().any(|segment| segment.split.contains(START)) {
         return batch;
@@ -109,7 +109,7 @@ pub(crate) fn removed(batch: Batch) -> Batch {
         let split = plain(&row.split);
         let labels = &row.split[split.len()..];
         let hash = || (hash_key(format!("{labels}{ROW}{}", row.sub).as_bytes()) >> 33) as u32;
-        let sub = if labels.contains(ROW) { hash() } else { row.sub };
+        let sub = if labels.contains(ROW) { hash() | u32::from(is_replayed(labels)) << 31 } else { row.sub };
         RowRef { split: split.into(), sub, ..row }
     })
 }

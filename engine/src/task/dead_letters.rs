@@ -82,6 +82,12 @@ impl DeadLetterOutput {
         self.put(step, DeadRows::Typed { rows, errors }, event_times).await
     }
 
+    /// Takes replayed rows that an inbox rejects. They are not new failures, so neither `dlq.enabled` nor `dlq.maxRatio` applies.
+    pub(crate) async fn returned(&mut self, step: &StepInfo, Failed { rows, errors }: Failed) -> Result<u64> {
+        self.count(errors.iter());
+        self.put(step, DeadRows::Typed { rows: labels::removed(rows), errors }, None).await
+    }
+
     /// Takes records that never became rows; returns how many.
     pub(crate) async fn raw(&mut self, step: &StepInfo, rejected: Vec<Rejected>) -> Result<u64> {
         let Some(first) = rejected.first() else { return Ok(0) };

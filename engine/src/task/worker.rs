@@ -1,6 +1,7 @@
 //! Handling of rows, watermarks, barriers and end of input that is common to all tasks.
 
 mod barrier;
+mod inboxes;
 mod output;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub(crate) use self::barrier::SourceProgress;
+use self::inboxes::Inboxes;
 use super::Shared;
 use super::dead_letters::DeadLetterOutput;
 use super::sink::Output;
@@ -25,6 +27,7 @@ use super::uploader::UploadQueue;
 use crate::batch_size::BatchSizer;
 use crate::chain::{Chain, Flow, Signal};
 use crate::coalesce::Coalescer;
+use crate::inbox::Inbox;
 use crate::metrics::{NodeMetrics, StageMeter};
 use crate::restore::Run;
 
@@ -65,6 +68,7 @@ pub(crate) struct Worker {
     /// The value of `passed` when it last looked for finished replays.
     merged: Option<Epoch>,
     refusals: Refusals,
+    inboxes: Inboxes,
     /// Restored state runs, until the uploader takes them.
     runs: BTreeMap<String, Vec<Run>>,
     /// Changes of its source's records that the uploader has not taken; `None` if it keeps none.
@@ -83,13 +87,14 @@ pub(crate) struct Parts {
     /// The state runs that its steps resume from.
     pub(crate) runs: BTreeMap<String, Vec<Run>>,
     pub(crate) output: Output,
+    pub(crate) inboxes: Vec<Inbox>,
     /// Lower bound for the task's watermark.
     pub(crate) floor: Watermark,
 }
 
 impl Worker {
     pub(crate) fn new(parts: Parts) -> Self {
-        let Parts { id, name, shared, metrics, dead, chain, runs, output, floor } = parts;
+        let Parts { id, name, shared, metrics, dead, chain, runs, output, inboxes, floor } = parts;
         // Rows that pass no step have the size that their source or the task before gave them.
         let target = if chain.is_empty() { 0 } else { shared.config.coalesce_rows };
         let gathers = if let Output::Sink(sink) = &output { sink.sink.gathers() } else { 0 };
@@ -123,6 +128,7 @@ impl Worker {
             passed: Epoch(0),
             merged: None,
             refusals: Refusals::default(),
+            inboxes: Inboxes::new(inboxes),
             runs,
             records: None,
             uploader: None,
@@ -204,7 +210,8 @@ impl Worker {
         self.chain.advance(self.watermark);
         self.work().await?;
         self.chain.report_status();
-        self.flush().await
+        self.flush().await?;
+        self.read_inboxes().await
     }
 
     /// Sends rows through the chain and on.
@@ -305,6 +312,7 @@ impl Worker {
     /// restart. `whole` means that the input, and so event time, has ended; otherwise the next run resumes
     /// from the last watermark, and windows stay open unless the drain is final.
     pub(crate) async fn end(&mut self, whole: bool) -> Result<()> {
+        self.read_inboxes().await?;
         // Send the last watermark before the end separately: it applies once all other inputs are idle.
         self.flush().await?;
         if whole {

@@ -90,6 +90,10 @@ pub async fn check_reset(
         let Some((node, source)) = exposed.iter().find(|(node, _)| node.name == task.node) else { continue };
         let (what, first) = if task.ack.status.is_some_and(|held| held.rows_held > 0) {
             ("the state of", "write open windows first with `drain --final` or `run --final`")
+        } else if task.ack.status.is_some()
+            && conveyor_epoch::inbox::has_rows(&manifest, &node.name, store).await?
+        {
+            ("replayed rows that wait for", "start it without a reset first")
         } else if !task.ack.staged.is_empty() && !state.is_settled() && !can_commit(state) {
             ("rows that may not have reached", "start it without a reset first, so that they are published")
         } else {

@@ -60,6 +60,7 @@ pub use aggregates::{AggregateCall, AggregateFunction, Aggregates, PARTIAL_PANE,
 pub use bounded::TooMuch;
 pub use cast::{can_cast, cast};
 pub use codes::{MEMORY_EXHAUSTED, OVERFLOW, QUERY_FAILED};
+pub use conveyor_sql::assignments::assignments;
 pub use error::{ExprError, nearest};
 pub use expr::{Evaluated, Expr};
 pub use functions::function_list;
@@ -67,6 +68,6 @@ pub use json::uses_json;
 pub use lints::number_as_time;
 #[cfg(feature = "query")]
 pub use query::{query, restricted_query};
-pub use restricted::check_restricted;
+pub use restricted::{check_restricted, queried_table};
 pub use select::{GroupedSelect, Groups, Select, Selected};
 pub use zones::with_released_zones;

@@ -1,5 +1,6 @@
 //! Parses and plans SQL for `conveyor-expr`. It does no work for each row, so its large generic code is optimized for size.
 
+pub mod assignments;
 pub mod codes;
 pub mod equivalents;
 pub mod error;

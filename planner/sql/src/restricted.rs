@@ -5,6 +5,8 @@
 
 use std::ops::ControlFlow;
 
+use datafusion_sql::parser::Statement;
+use datafusion_sql::resolve::resolve_table_references;
 use datafusion_sql::sqlparser::ast::{self, Visit, Visitor};
 
 use crate::error::ExprError;
@@ -36,6 +38,23 @@ pub fn check_restricted(sql: &str) -> Result<(), ExprError> {
 /// Parses a query and checks it.
 pub fn select(sql: &str) -> Result<Box<ast::Query>, ExprError> {
     parsed(sql, parse::select)
+}
+
+/// The parts of the name of the table that a restricted query reads; none if it reads no table.
+///
+/// # Errors
+/// As [`select`].
+pub fn queried_table(sql: &str) -> Result<Vec<String>, ExprError> {
+    parse::planning(|| {
+        let query = Statement::Statement(Box::new(ast::Statement::Query(select(sql)?)));
+        let (tables, _) =
+            resolve_table_references(&query, false).map_err(|e| refused(&e.strip_backtrace()))?;
+        match &tables[..] {
+            [] => Ok(Vec::new()),
+            [table] => Ok(table.to_vec()),
+            _ => Err(refused("queries of several tables")),
+        }
+    })
 }
 
 /// Parses a text and checks its tree.

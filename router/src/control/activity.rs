@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use conveyor_api::activity::{Activity, Figures, Overview, PipelineOverview};
+use conveyor_api::timeline::Timeline;
 use conveyor_epoch::LastCommit;
 use conveyor_model::manifest::{ManifestRef, Manifests as _};
 use conveyor_model::{PipelineId, Result};
@@ -50,6 +51,15 @@ impl Control {
         let mut pipeline = PipelineOverview { summary, figures };
         self.add_commits(std::slice::from_mut(&mut pipeline)).await;
         Ok(Activity { at_us: self.0.clock.wall_us(), pipeline, stages, links, samples })
+    }
+
+    pub(crate) async fn timeline(&self, id: &PipelineId) -> Result<Timeline> {
+        self.state(id).await?;
+        match self.backend().ask::<Option<_>>(&Question::Timeline(id.clone())).await {
+            // A leader of an earlier release keeps none.
+            Err(error) if error.code() == codes::QUESTION_MALFORMED => Ok(Timeline::default()),
+            found => Ok(found?.unwrap_or_default()),
+        }
     }
 
     async fn measured(&self, only: Option<&PipelineId>) -> Result<BTreeMap<PipelineId, Measured>> {

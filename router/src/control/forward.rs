@@ -57,6 +57,8 @@ pub(crate) enum Question {
     Cluster,
     /// The figures of all pipelines, or all measurements of one.
     Measured(Option<PipelineId>),
+    /// `Option<Timeline>`.
+    Timeline(PipelineId),
     /// Log lines, as routers of earlier releases exchange them.
     Logs(LineFilter),
     LogExcerpts(LogQuery),
@@ -249,6 +251,7 @@ impl LeaderClient {
             Question::Cluster => json(&cluster_status(log)),
             Question::Logs(wanted) => json(&self.hub.logs.find(wanted)),
             Question::LogExcerpts(query) => json(&self.hub.logs.excerpts(query)),
+            Question::Timeline(id) => json(&look(leading, view::Question::Timeline(id.clone())).await?),
             Question::Measured(only) => json(&look(leading, view::Question::Measured(only.clone())).await?),
             Question::Restore => json(&self.hub.restores.status()),
             Question::Service(inquiry) => inquiry.answer(leading).await,

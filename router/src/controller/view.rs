@@ -31,6 +31,8 @@ pub(crate) enum Question {
     Pipeline(PipelineId),
     /// The figures of all pipelines, or all measurements of one: `Vec<(PipelineId, Measured)>`.
     Measured(Option<PipelineId>),
+    /// `Option<Timeline>`.
+    Timeline(PipelineId),
     /// All sidecars: `Vec<SidecarStatus>`.
     Sidecars,
     /// The sidecars that can reach a service: `Result<BTreeSet<String>, String>`.
@@ -64,6 +66,9 @@ impl Controller {
             Question::Pipelines => self.views(false),
             Question::Counters => self.views(true),
             Question::Pipeline(id) => json(&self.entries.get(id).map(|entry| self.view(entry, true))),
+            Question::Timeline(id) => json(
+                &self.entries.get(id).map(|entry| entry.monitor.history.timeline(&entry.epochs.recent())),
+            ),
             Question::Measured(only) => {
                 let wanted = self.entries.iter().filter(|(id, entry)| {
                     entry.state.plan.is_some() && only.as_ref().is_none_or(|only| only == *id)

@@ -43,9 +43,11 @@ pub(super) fn build() -> Schema {
         .expect("a test builds the same schema")
 }
 
-/// Probes and metrics are not JSON, and signing in and out needs cookies.
+/// Probes, metrics and exports are not JSON, and signing in and out needs cookies.
 fn has_field(method: &str, path: &str) -> bool {
-    path.starts_with("/v1/") && (method == "get" || !path.starts_with("/v1/session"))
+    path.starts_with("/v1/")
+        && !path.ends_with("/export")
+        && (method == "get" || !path.starts_with("/v1/session"))
 }
 
 /// An operation id without its verb: `listPipelines` becomes `pipelines`.

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use conveyor_api::activity::{Activity, Overview};
+use conveyor_api::timeline::Timeline;
 use conveyor_model::log::Phase;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -14,7 +15,7 @@ use super::views;
 use crate::control::Control;
 
 pub(super) fn routes() -> OpenApiRouter<Control> {
-    OpenApiRouter::new().routes(routes!(overview)).routes(routes!(activity))
+    OpenApiRouter::new().routes(routes!(overview)).routes(routes!(activity)).routes(routes!(timeline))
 }
 
 /// A filter for pipelines.
@@ -60,4 +61,16 @@ async fn activity(
     _: QueryParams<NoQuery>,
 ) -> Result<Json<Activity>, Problem> {
     Ok(Json(control.activity(&id).await?))
+}
+
+/// Shows a pipeline's rates and backlog over the last day, and its recent checkpoints.
+#[utoipa::path(get, path = "/v1/pipelines/{namespace}/{name}/timeline", tag = "pipelines",
+    operation_id = "getPipelineTimeline", params(PipelinePath), security(("bearer" = [])),
+    responses((status = 200, description = "Its timeline", body = Timeline), ReadOneErrors))]
+async fn timeline(
+    ForCaller(control): ForCaller,
+    PathId(id): PathId,
+    _: QueryParams<NoQuery>,
+) -> Result<Json<Timeline>, Problem> {
+    Ok(Json(control.timeline(&id).await?))
 }

@@ -1,6 +1,10 @@
 //! The public gRPC API. Each call becomes a REST request in this process, so both have the same checks and effects.
 
 mod call;
+#[cfg(feature = "query")]
+mod flight_sql;
+#[cfg(feature = "query")]
+mod tables;
 
 use axum::Router;
 use axum::extract::State;
@@ -18,7 +22,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tonic::{Request, Response, Status};
 
-use self::call::{Caller, encoded, message, status};
+pub(super) use self::call::encoded;
+use self::call::{Caller, message, status};
 use super::access::bearer;
 
 const PIPELINES: &str = "/v1/pipelines";
@@ -26,12 +31,16 @@ const OBJECTS: &str = "/v1/objects";
 
 type Answer<T> = Result<Response<T>, Status>;
 
-/// The service, and both versions of reflection. `rest` must authorize each request itself.
+/// The service, Arrow Flight SQL, and both versions of reflection. `rest` must authorize each request itself.
 pub(super) fn routes(rest: Router, guard: Guard) -> Router {
     let reflection =
         || tonic_reflection::server::Builder::configure().register_encoded_file_descriptor_set(DESCRIPTORS);
     let valid = "the descriptors are made by the build";
-    Router::new()
+    let routes = Router::new();
+    #[cfg(feature = "query")]
+    let routes = routes
+        .route_service("/arrow.flight.protocol.FlightService/{method}", flight_sql::service(rest.clone()));
+    routes
         .route_service(
             "/conveyor.api.v1.Control/{method}",
             ControlServer::new(Api(rest)).max_decoding_message_size(MAX_REST_BODY),

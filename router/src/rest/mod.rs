@@ -11,6 +11,7 @@ mod backups;
 mod cluster;
 mod convert;
 mod events;
+mod export;
 mod extract;
 mod feeds;
 mod grpc;
@@ -114,6 +115,7 @@ fn routes_and_document() -> (axum::Router<Control>, utoipa::openapi::OpenApi) {
         .merge(versions::routes())
         .merge(actions::routes())
         .merge(rows::routes())
+        .merge(export::routes())
         .merge(cluster::routes())
         .merge(stored::routes())
         .merge(routers::routes())

@@ -1,13 +1,14 @@
 //! Routes that carry rows: dead letters, replays and taps. Their bodies are written by a sidecar.
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
+use conveyor_api::repair::{CORRECTED_BY, ReplayAnswer, ReplayRequest};
 use conveyor_api::row_request::{MAX_ROWS, RowOperation};
-use conveyor_api::rows::{
-    DeadLetterFilter, DeadLetterGroups, Purged, QueryBody, ReplayBody, ReplayStatus, Rows,
-};
+use conveyor_api::rows::{DeadLetterFilter, DeadLetterGroups, Purged, QueryBody, ReplayBody, Rows};
+use conveyor_net::Principal;
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
@@ -49,6 +50,10 @@ struct ListQuery {
     #[serde(default)]
     #[param(required = false)]
     all: bool,
+    /// Adds who has corrected each, and the fields of its row as columns `row.NAME`.
+    #[serde(default)]
+    #[param(required = false)]
+    fields: bool,
     /// Maximum number of rows; 100 by default.
     #[serde(default, deserialize_with = "digits")]
     #[param(required = false, nullable = false, minimum = 1, maximum = 1000)]
@@ -106,9 +111,14 @@ async fn list(
     PathId(id): PathId,
     QueryParams(query): QueryParams<ListQuery>,
 ) -> Result<Response, Problem> {
-    let ListQuery { step_id, code, condition, all, limit } = query;
+    let ListQuery { step_id, code, condition, all, fields, limit } = query;
     let (filter, limit) = (DeadLetterFilter { step_id, code, condition }, row_limit(limit, 100)?);
-    Ok(json(control.rows(&id, RowOperation::List { filter, all, limit }).await?))
+    let list = if fields {
+        RowOperation::ListFields { filter, all, limit }
+    } else {
+        RowOperation::List { filter, all, limit }
+    };
+    Ok(json(control.rows(&id, list).await?))
 }
 
 /// Runs a SELECT over the table `dead_letters`. Requires the dead-letter permission.
@@ -129,22 +139,31 @@ async fn query(
 /// Sends open dead letters through the current plan, from the step at which they failed. Requires the dead-letter permission.
 #[utoipa::path(post, path = "/v1/pipelines/{namespace}/{name}/dead-letters/replay", tag = "repair",
     operation_id = "replayDeadLetters", params(PipelinePath, ChangeQuery), security(("bearer" = [])),
-    request_body(content = ReplayBody, content_type = "application/json"),
-    responses((status = 200, description = "The replay, which may still be running", body = ReplayStatus), RowWithBodyErrors))]
+    request_body(content = ReplayRequest, content_type = "application/json"),
+    responses((status = 200, description = "The replay, which may still be running", body = ReplayAnswer), RowWithBodyErrors))]
 async fn replay(
     _: DeadLetterAccess,
     State(control): State<Control>,
     PathId(id): PathId,
     QueryParams(ChangeQuery { validate_only: dry_run }): QueryParams<ChangeQuery>,
-    JsonBody(body): JsonBody<ReplayBody>,
+    Extension(Principal { name: by, .. }): Extension<Principal>,
+    JsonBody(ReplayRequest { filter, mut corrections, correct, apart, .. }): JsonBody<ReplayRequest>,
 ) -> Result<Response, Problem> {
-    Ok(json(control.rows(&id, RowOperation::Replay { body, dry_run }).await?))
+    for letter in corrections.iter_mut().flatten().filter_map(serde_json::Value::as_object_mut) {
+        letter.insert(CORRECTED_BY.to_owned(), by.as_str().into());
+    }
+    let body = ReplayBody { filter, corrections, apart };
+    let operation = match correct {
+        Some(sql) => RowOperation::Correct { body, sql, by, dry_run },
+        None => RowOperation::Replay { body, dry_run },
+    };
+    Ok(json(control.rows(&id, operation).await?))
 }
 
 /// Shows the latest replay that was started through this API. Requires the dead-letter permission.
 #[utoipa::path(get, path = "/v1/pipelines/{namespace}/{name}/dead-letters/replay", tag = "repair",
     operation_id = "getReplay", params(PipelinePath), security(("bearer" = [])),
-    responses((status = 200, description = "The replay", body = ReplayStatus), RowErrors))]
+    responses((status = 200, description = "The replay", body = ReplayAnswer), RowErrors))]
 async fn replay_status(
     _: DeadLetterAccess,
     State(control): State<Control>,

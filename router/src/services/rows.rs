@@ -51,7 +51,7 @@ impl RowHosts {
         let mut required = Requirements { labels: plan.placement.labels.clone(), ..Requirements::default() };
         match operation {
             RowOperation::Tap { link, .. } => return Self::Senders(link.clone()),
-            RowOperation::Replay { body, .. } => {
+            RowOperation::Replay { body, .. } | RowOperation::Correct { body, .. } => {
                 for node in nodes_from(plan, body.filter.step_id.as_deref()) {
                     required.add(plan, node, registry);
                 }

@@ -18,6 +18,10 @@ impl Standalone {
         Ok(match question {
             Question::Pipelines => self.slots.keys().map(|id| json!((id, self.view(id)))).collect(),
             Question::Pipeline(id) => json!(self.view(id)),
+            Question::Timeline(id) => {
+                let epochs = self.host.recent_epochs(id);
+                json!(self.slots.get(id).map(|slot| slot.monitor.lock().history.timeline(&epochs)))
+            }
             Question::Measured(only) => {
                 let wanted = self.slots.iter().filter(|(id, _)| only.as_ref().is_none_or(|only| only == *id));
                 wanted.map(|(id, slot)| json!((id, slot.monitor.lock().measured(only.is_some())))).collect()

@@ -50,6 +50,10 @@ impl Encoder {
             let json = nested::to_json("list of compacted files", &parts)?;
             pairs.push(KeyValue::new(PARTS_KEY.to_owned(), String::from_utf8_lossy(&json).into_owned()));
         }
+        Self::with_metadata(schema, life, pairs)
+    }
+
+    pub(crate) fn with_metadata(schema: SchemaRef, life: &str, pairs: Vec<KeyValue>) -> Result<Self> {
         let writer = ArrowWriter::try_new_with_options(Vec::new(), schema, options(life, pairs));
         writer.map(Self).map_err(unwritable)
     }
@@ -92,7 +96,7 @@ fn checksum(body: &[u8], footer: &[u8]) -> [u8; 4] {
 }
 
 /// A value of a file's key-value metadata.
-fn metadata(place: &str, bytes: &Bytes, key: &str) -> Result<Option<String>> {
+pub(crate) fn metadata(place: &str, bytes: &Bytes, key: &str) -> Result<Option<String>> {
     let known = ArrowReaderMetadata::load(bytes, ArrowReaderOptions::new())
         .map_err(|e| damaged(place, "cannot be read").because(e))?;
     let pairs = known.metadata().file_metadata().key_value_metadata();
@@ -203,7 +207,7 @@ pub(crate) fn batches(
     Ok(batches.map(move |batch| batch.map_err(|e| damaged(place, "cannot be read").because(e))))
 }
 
-fn damaged(place: &str, why: &str) -> Error {
+pub(crate) fn damaged(place: &str, why: &str) -> Error {
     Error::corrupt(codes::DEAD_LETTERS_DAMAGED, format!("a dead-letter file {why}"))
         .in_split(place)
         .help("restore it from a backup, or move it out of the folder to continue without it")

@@ -117,6 +117,13 @@ impl LetterKey {
         Ok((0..letters.num_rows()).map(key).collect())
     }
 
+    /// The keys of the records that the rows were read from, which stay the same in all steps.
+    pub(super) fn of_records(letters: &RecordBatch) -> Result<Vec<Self>> {
+        let Columns { texts: [_, source, split], numbers: [position, _] } = Columns::of(letters)?;
+        let key = |row| Self::new(["", source.value(row), split.value(row)], [position.value(row), 0]);
+        Ok((0..letters.num_rows()).map(key).collect())
+    }
+
     fn new(texts: [&str; 3], numbers: [i64; 2]) -> Self {
         let mut hash = Sha256::new();
         for text in texts {

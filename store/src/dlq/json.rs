@@ -40,6 +40,15 @@ pub(crate) fn append_rows(rows: &RecordBatch, out: &mut StringBuilder) -> Result
     Ok(total)
 }
 
+/// Each row as `row_json` holds it.
+///
+/// # Errors
+/// For a type that has no form in JSON.
+pub fn json_rows(rows: &RecordBatch) -> Result<arrow::array::StringArray> {
+    let mut texts = StringBuilder::new();
+    append_rows(rows, &mut texts).map(|_| texts.finish())
+}
+
 /// Encodes values that JSON or the library cannot represent so that they round-trip: NaN and infinities as
 /// strings; durations and out-of-range dates and times as raw numbers.
 #[derive(Debug)]

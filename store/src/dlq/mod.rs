@@ -4,6 +4,7 @@
 //! columns are in [`schema`]; none has the name of a partition key.
 
 mod compact;
+mod corrected;
 mod era;
 mod exact;
 mod file;
@@ -21,10 +22,11 @@ mod store;
 mod tally;
 mod writer;
 
+pub use corrected::{Corrected, CorrectedRecords, CorrectionNote};
 pub use era::Era;
 pub use exact::{inexact_column, quote_long_numbers};
 pub use id::{LetterId, LetterKey};
-pub use json::retype;
+pub use json::{json_rows, retype};
 pub use numbers::LetterNumbers;
 pub use reader::{Counted, DeadLetterFile, DeadLetterReader, Summary, Unread};
 pub use replayed::{Claimed, Replayed};

@@ -1,4 +1,4 @@
-//! ClickHouse, the queues and the gRPC API: the cases in `tests/scenarios`, and the SDK's conformance suite for each broker.
+//! ClickHouse, the queues, repairs and the gRPC API: the cases in `tests/scenarios`, and the SDK's conformance suite for each broker.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
@@ -40,7 +40,12 @@ fn queues() {
 
 #[test]
 fn clickhouse_examples_and_grpc() {
-    pytest(&["--ignore=test_kills.py", "--ignore=test_queues.py"]);
+    pytest(&["--ignore=test_kills.py", "--ignore=test_queues.py", "--ignore-glob=test_repair*"]);
+}
+
+#[test]
+fn repairs() {
+    pytest(&["test_repair.py", "test_repair_state.py"]);
 }
 
 async fn conforms(kind: &str) {

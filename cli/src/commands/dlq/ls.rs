@@ -12,7 +12,7 @@ use crate::output::{self, or_dash, talk};
 /// Lists the dead letters of all locations.
 pub(super) async fn run(args: &DlqArgs, registry: &Registry) -> Result<()> {
     let passed = PassedOver::default();
-    let all = count(&places_with(args, &passed, registry).await?).await?;
+    let all = count(&places_with(args, &passed, registry).await?.0).await?;
     if let Some(path) = args.path.as_ref().filter(|_| all.is_empty()) {
         talk(format_args!("there are no such dead letters at {path}"));
     }

@@ -52,6 +52,10 @@ impl Host for Process {
         ))
     }
 
+    fn recent_epochs(&self, id: &PipelineId) -> Vec<conveyor_epoch::CommittedEpoch> {
+        current(&self.pipelines, id).map(|start| start.metrics.epoch().recent()).unwrap_or_default()
+    }
+
     fn resources(&self) -> SidecarStatus {
         let machine = Machine::here();
         SidecarStatus {

@@ -6,21 +6,27 @@ use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
 use arrow::datatypes::Int64Type;
 use conveyor_model::Result;
 use conveyor_model::dead_letter::REPLAY;
-use conveyor_model::plan::Forget;
+use conveyor_model::plan::{Forget, Node, RIGHT};
 use conveyor_store::DeadLetterReader;
-use conveyor_store::dlq::{DeadLetterFile, Era, LetterKey, schema};
+use conveyor_store::dlq::{CorrectedRecords, CorrectionNote, DeadLetterFile, Era, LetterKey, schema};
 
-use super::{Groups, LetterChoice, Replay, how_to_finish, is_served};
+use super::{Group, Groups, LetterChoice, Repair, Replay, how_to_finish, is_served};
 use crate::codes;
-use crate::letters::{Condition, filtered, of_pipeline};
+use crate::letters::{Condition, FieldDecoder, filtered, of_pipeline};
+use crate::replay::into_state;
 use crate::replay::plan::{Entry, derive};
 use crate::replay::source::origins;
+
+/// Follows the id of a join, for dead letters that may be of either input.
+pub(super) const EITHER_INPUT: &str = "#either";
 
 /// Dead letters that match a replay's condition and are left out.
 #[derive(Default)]
 struct Skipped<'a> {
     /// They have failed too often.
     spent: u64,
+    /// They have failed again after the same correction.
+    corrected: u64,
     /// They are results of their step.
     results: usize,
     /// Their records were too long to be kept whole.
@@ -38,7 +44,7 @@ impl Replay<'_> {
         reader: &DeadLetterReader,
         era: &Era,
         condition: &Condition,
-        wanted: &LetterChoice<'_>,
+        (wanted, repair): (&LetterChoice<'_>, &Repair),
     ) -> Result<Groups> {
         let (of, limit) = (&self.plan.pipeline, i64::from(self.plan.dlq.max_retries));
         // In this order, a replay that ends concurrently appears in one of the two.
@@ -53,15 +59,19 @@ impl Replay<'_> {
         skipped.reread = one_of_several.is_none()
             && files.iter().any(|f| f.pipeline == *of && f.life == era.life && f.epoch <= era.since);
         files.retain(|file| of_pipeline(&file.pipeline, of) && replayed.is_about(file, of, era));
-        for file in files {
+        let (decoder, mut records) = (FieldDecoder::new([self.plan], self.registry), None);
+        for file in files.into_iter().filter(|file| condition.admits_step(&file.operator)) {
             for batch in reader.read(&file).await? {
                 let [sources, reasons] =
                     [schema::SOURCE, schema::CODE].map(|name| batch[name].as_string_view());
                 let attempts = batch[schema::ATTEMPTS].as_primitive::<Int64Type>().values();
                 let (ids, raw) = (LetterKey::of(&batch)?, batch[schema::ROW_JSON].null_count() > 0);
                 let is_limited = wanted.corrections.is_none()
+                    && repair.correction.is_none()
                     && attempts.iter().any(|tried| *tried > limit)
                     && !self.has_changed_since(&file, raw).await?;
+                let repeats =
+                    self.already_corrected((reader, era), repair, (&file, &batch), &mut records).await?;
                 let mut open = |row: usize| -> Result<bool> {
                     if !wanted.names(&ids[row]) || !replayed.is_open(&ids[row], attempts[row])? {
                         return Ok(false);
@@ -73,6 +83,8 @@ impl Replay<'_> {
                         && reasons.value(row) == codes::RECORD_TOO_LONG
                     {
                         skipped.cut += 1;
+                    } else if repeats[row] {
+                        skipped.corrected += 1;
                     } else if is_limited && attempts[row] > limit {
                         skipped.spent += 1;
                     } else {
@@ -88,19 +100,88 @@ impl Replay<'_> {
                 let mask = mask.collect::<Result<BooleanArray>>()?;
                 let picked = self.without_results(&file.operator, filtered(&batch, &mask)?)?;
                 skipped.results += mask.true_count() - picked.num_rows();
-                if picked.num_rows() > 0 {
-                    let group = match groups.entry((file.operator.clone(), raw)) {
-                        btree_map::Entry::Occupied(known) => known.into_mut(),
-                        btree_map::Entry::Vacant(new) => {
-                            new.insert(self.group(&file.operator, raw, era, wanted)?)
-                        }
-                    };
-                    group.add(&wanted.corrected(picked)?)?;
+                for (input, picked) in self.by_input(&file.operator, picked)? {
+                    let group = self.group_of(&mut groups, (&input, raw), era, wanted)?;
+                    group.add(&picked, (wanted, repair), &decoder)?;
                 }
             }
         }
         self.report_skipped(skipped, wanted);
         Ok(groups)
+    }
+
+    /// Divides the dead letters of a step by the input that they came from.
+    fn by_input(&self, operator: &str, letters: RecordBatch) -> Result<Vec<(String, RecordBatch)>> {
+        let is_join =
+            |node: &&Node| node.steps.first().is_some_and(|step| step.id == operator && step.is_join());
+        let Some(join) = self.plan.nodes.iter().find(is_join) else {
+            return Ok(Vec::from_iter((letters.num_rows() > 0).then(|| (operator.to_owned(), letters))));
+        };
+        let sources = into_state::sources(self.plan, join);
+        let suffix = |(source, code): (Option<&str>, Option<&str>)| match sources
+            .each_ref()
+            .map(|all| all.contains(source.unwrap_or_default()))
+        {
+            // An inbox has named the input.
+            _ if code == Some(conveyor_engine::REPLAY_MISSED) => "",
+            [true, false] => "",
+            [false, true] => RIGHT,
+            _ => EITHER_INPUT,
+        };
+        let suffixes: Vec<_> = letters[schema::SOURCE]
+            .as_string_view()
+            .iter()
+            .zip(letters[schema::CODE].as_string_view())
+            .map(suffix)
+            .collect();
+        let part = |suffix| {
+            Ok((
+                format!("{operator}{suffix}"),
+                filtered(&letters, &suffixes.iter().map(|own| Some(own == suffix)).collect())?,
+            ))
+        };
+        BTreeSet::from_iter(&suffixes).into_iter().map(part).collect()
+    }
+
+    fn group_of<'g>(
+        &self,
+        groups: &'g mut Groups,
+        (operator, raw): (&str, bool),
+        era: &Era,
+        wanted: &LetterChoice<'_>,
+    ) -> Result<&'g mut Group> {
+        Ok(match groups.entry((operator.to_owned(), raw)) {
+            btree_map::Entry::Occupied(known) => known.into_mut(),
+            btree_map::Entry::Vacant(new) => new.insert(self.group(operator, raw, era, wanted)?),
+        })
+    }
+
+    /// Which dead letters have failed after a replay with the same correction, and must not get it twice. `records` is a cache.
+    async fn already_corrected(
+        &self,
+        (reader, era): (&DeadLetterReader, &Era),
+        repair: &Repair,
+        (file, letters): (&DeadLetterFile, &RecordBatch),
+        records: &mut Option<CorrectedRecords>,
+    ) -> Result<Vec<bool>> {
+        let (of, indices) =
+            (&self.plan.pipeline, letters[schema::ROW_INDEX].as_primitive::<Int64Type>().values());
+        // The index of a row that has passed an inbox has bit 31.
+        let was_replayed = |index: &i64| file.pipeline != *of || index >> 31 != 0;
+        let Some(correction) = repair.correction.as_ref().filter(|_| indices.iter().any(was_replayed)) else {
+            return Ok(vec![false; indices.len()]);
+        };
+        let is_same = |note: &CorrectionNote| note.sql.as_ref().is_some_and(|sql| correction.repeats(sql));
+        let records = match records {
+            Some(records) => records,
+            None => records.insert(reader.corrected_records(of, era, is_same).await?),
+        };
+        Ok(records
+            .have(letters)?
+            .into_iter()
+            .zip(indices)
+            .map(|(has, index)| has && was_replayed(index))
+            .collect())
     }
 
     /// Whether the rows of a file failed in a replay whose plan was not the one that they would get now.
@@ -138,7 +219,7 @@ impl Replay<'_> {
 
     /// Reports the open dead letters that are not replayed.
     fn report_skipped(&self, skipped: Skipped<'_>, wanted: &LetterChoice<'_>) {
-        let Skipped { spent, results, cut, reread, taken } = skipped;
+        let Skipped { spent, corrected, results, cut, reread, taken } = skipped;
         let (of, limit) = (&self.plan.pipeline, self.plan.dlq.max_retries);
         let with = if self.node.served.is_some() { "corrections" } else { "--from" };
         if reread {
@@ -157,6 +238,12 @@ impl Replay<'_> {
             self.observer.notice(format_args!(
                 "{of}: {spent} dead letters are skipped, because they have failed more than `dlq.maxRetries` \
                  ({limit}) times: change the manifest, correct them and replay them with `{with}`, or raise the limit"
+            ));
+        }
+        if corrected > 0 {
+            self.observer.notice(format_args!(
+                "{of}: {corrected} dead letters are skipped, because they already have an assignment of this correction \
+                 and failed again: replay them without it"
             ));
         }
         if results > 0 {

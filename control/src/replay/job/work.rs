@@ -10,7 +10,9 @@ use std::sync::Arc;
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::Int64Type;
-use conveyor_engine::{EngineComponents, Metrics, Shutdown};
+use conveyor_engine::operators::codes::LATE;
+use conveyor_engine::{EngineComponents, Metrics, Shutdown, Summary};
+use conveyor_model::connector::Registry;
 use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::log::{Command, Committed, Outcome};
 use conveyor_model::manifest::{Manifest, ManifestRef, Manifests};
@@ -21,36 +23,34 @@ use conveyor_store::DeadLetterReader;
 use conveyor_store::dlq::{Era, LetterKey, schema};
 use tokio_util::sync::CancellationToken;
 
+use super::dry_run::Scratch;
 use super::seed::Seed;
 use super::{Checkpoint, LOCAL_DIGITS, Replay, SERVED_DIGITS, how_to_finish};
 use crate::codes;
 use crate::letters::{ClusterStorage, of_pipeline};
+use crate::replay::inbox_sink::Inboxes;
+use crate::replay::into_state::is_inbox;
 use crate::replay::letters_file::{self, Writer};
-use crate::replay::plan::{Entry, derive};
 use crate::replay::source::{self, CONNECTOR, DeadLetterSource};
 
 impl Replay<'_> {
     /// Creates a unique replay name, and the file for its dead letters.
-    pub(super) fn begin(&self, era: &Era) -> Result<(PipelineId, Writer)> {
+    pub(super) fn begin(&self, era: &Era, scratch: Option<&Scratch>) -> Result<(PipelineId, Writer)> {
         let of = &self.plan.pipeline;
         let unique = uuid::Uuid::new_v4().simple().to_string();
         let digits = if self.node.served.is_some() { SERVED_DIGITS } else { LOCAL_DIGITS };
         let id = PipelineId::new(&of.namespace, format!("{}{REPLAY}{}", of.name, &unique[..digits]));
-        let file = Writer::create(&self.file(&id), era)?;
+        let file = Writer::create(&scratch.map_or_else(|| self.file(&id), Scratch::letters), era)?;
         Ok((id, file))
     }
 
-    /// Makes the dead letters durable and registers the plan that replays them.
-    pub(super) async fn register(&self, entry: &Entry, id: &PipelineId, letters: Writer) -> Result<()> {
-        letters.finish()?;
-        let plan = derive(self.plan, entry, id.clone(), self.file(id).display().to_string(), self.registry)?;
-        self.node.put_plan(&plan, 0).await?;
-        Ok(())
-    }
-
     /// Runs a registered replay to its end. If it fails before any commit, its dead letters are unchanged.
-    pub(super) async fn finish(&self, reader: &DeadLetterReader, id: &PipelineId, era: &Era) -> Result<()> {
-        let Err(error) = self.work(reader, id, era, None).await else { return Ok(()) };
+    /// Returns the number of rows for closed windows.
+    pub(super) async fn finish(&self, reader: &DeadLetterReader, id: &PipelineId, era: &Era) -> Result<u64> {
+        let error = match self.work(reader, id, era, None).await {
+            Ok(late) => return Ok(late),
+            Err(error) => error,
+        };
         if self.node.current(id).await.is_ok_and(|(state, _)| state.committed.is_none())
             && let Err(left) = self.abort(reader, id).await
         {
@@ -115,10 +115,10 @@ impl Replay<'_> {
         if self.node.served.is_some() {
             // The file was on another machine. Nothing more is read, and the claim names its dead letters in the same order.
             Writer::create(&path, &era)?.finish()?;
-            return self.work(&reader, id, &era, Some(source::delivered_letters(&manifest))).await;
+            return self.work(&reader, id, &era, Some(source::delivered_letters(&manifest))).await.map(drop);
         }
         letters_file::keep(&path, source::delivered(&manifest))?;
-        self.work(&reader, id, &era, None).await
+        self.work(&reader, id, &era, None).await.map(drop)
     }
 
     /// The location and era of a replay's claim. The pipeline's `dlq.path` may have been edited since.
@@ -137,9 +137,9 @@ impl Replay<'_> {
         id: &PipelineId,
         era: &Era,
         claimed: Option<usize>,
-    ) -> Result<()> {
+    ) -> Result<u64> {
         let (state, plan) = self.node.current(id).await?;
-        let Some(mut plan) = plan else { return Ok(()) };
+        let Some(mut plan) = plan else { return Ok(0) };
         self.relocate_letters(&mut plan)?;
         // A replay that has committed has already claimed its dead letters.
         if state.committed.is_none() {
@@ -149,9 +149,7 @@ impl Replay<'_> {
         for batch in self.letters(id)? {
             LetterKey::of(&batch?)?.into_iter().try_for_each(|id| tried.raise(id, |times| times + 1))?;
         }
-        let mut registry = self.registry.clone();
-        registry.sources.insert(CONNECTOR, Arc::new(DeadLetterSource::new(self.registry.clone())));
-        let mut components = self.node.components_of_replay(&plan, registry, tried, &era.life)?;
+        let mut components = self.node.components_of_replay(&plan, self.connectors(), tried, &era.life)?;
         // A replay that has committed reads no more rows.
         if state.committed.is_none() {
             self.seed(&plan, &mut components).await?;
@@ -186,11 +184,36 @@ impl Replay<'_> {
         }
         self.forget(id).await?;
         self.observer.finished(&plan, &end);
-        Ok(())
+        Ok(self.report_inboxes(&plan, &end))
+    }
+
+    /// Says when the rows in inboxes will count, and returns the number of those that were late.
+    fn report_inboxes(&self, plan: &Plan, end: &Summary) -> u64 {
+        let inboxes = || plan.nodes.iter().zip(&end.nodes).filter(|(node, _)| is_inbox(node));
+        let when = match (&self.checkpoint, &self.node.served) {
+            (Checkpoint::Fixed(_), None) => "at the next `conveyorctl run`",
+            _ => "within seconds if the pipeline runs, and otherwise when it is resumed",
+        };
+        for (node, done) in inboxes().filter(|(_, done)| done.totals.rows_out > 0) {
+            let (of, rows) = (&self.plan.pipeline, done.totals.rows_out);
+            self.observer.notice(format_args!("{of}: {rows} rows enter the state of {} {when}", node.name));
+        }
+        inboxes().next().and(end.dead_letters_by_code.get(LATE).copied()).unwrap_or(0)
+    }
+
+    /// The connectors, with those of replays.
+    pub(super) fn connectors(&self) -> Registry {
+        let mut registry = self.registry.clone();
+        registry.add_sink(Inboxes(self.node.store.clone()));
+        registry.sources.insert(CONNECTOR, Arc::new(DeadLetterSource::new(self.registry.clone())));
+        registry
     }
 
     /// A replay's dead letters, one batch in memory at a time.
-    fn letters(&self, id: &PipelineId) -> Result<impl Iterator<Item = Result<RecordBatch>> + use<>> {
+    pub(super) fn letters(
+        &self,
+        id: &PipelineId,
+    ) -> Result<impl Iterator<Item = Result<RecordBatch>> + use<>> {
         Ok(letters_file::open(&self.file(id))?.map(|batch| batch.map_err(letters_file::unreadable)))
     }
 
@@ -208,7 +231,7 @@ impl Replay<'_> {
     }
 
     /// Gives the replay's `dedupe` steps the keys of the pipeline's committed epoch.
-    async fn seed(&self, replay: &Plan, components: &mut EngineComponents) -> Result<()> {
+    pub(super) async fn seed(&self, replay: &Plan, components: &mut EngineComponents) -> Result<()> {
         let steps = replay.nodes.iter().flat_map(|node| &node.steps);
         let steps: Vec<String> =
             steps.filter(|step| step.op.properties().seeds_replay).map(|step| step.id.clone()).collect();
@@ -247,6 +270,20 @@ impl Replay<'_> {
         let state: ReplayState =
             steps.iter().map(|step| (step.clone(), state_of(&epoch, std::slice::from_ref(step)))).collect();
         self.node.store.add_replay_state(&self.plan.pipeline, state).await
+    }
+
+    /// The manifest of [`Self::newest_checkpoint`].
+    pub(super) async fn newest_manifest(&self) -> Result<Option<Manifest>> {
+        let mut missing = None;
+        while let Some(newest) = self.newest_checkpoint().await? {
+            match self.node.store.read(&self.plan.pipeline, &newest).await {
+                Err(error) if error.code() == codes::OBJECT_MISSING && missing.as_ref() != Some(&newest) => {
+                    missing = Some(newest)
+                }
+                read => return read.map(Some),
+            }
+        }
+        Ok(None)
     }
 
     /// A recent committed epoch of a pipeline that may be running.
@@ -316,7 +353,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    fn file(&self, id: &PipelineId) -> PathBuf {
+    pub(super) fn file(&self, id: &PipelineId) -> PathBuf {
         self.node.folder.join("replay").join(format!("{}.{}.arrow", id.namespace, id.name))
     }
 }

@@ -64,6 +64,8 @@ impl Driver {
             self.counters.entry(task.node.clone()).or_default().add(&task.ack.counters);
         }
         self.metrics.set_last_commit(Some(&manifest));
+        self.metrics
+            .add_recent(&manifest, self.components.clock.monotonic_us().saturating_sub(self.state.begun_us));
         let watermarks = watermarks(&self.plan, &manifest);
         self.totals = manifest.totals;
         self.rejected = manifest.rejected;

@@ -135,14 +135,14 @@ impl WholeJoin {
         self.state.account(0).map(drop)
     }
 
-    /// Refuses keys that suggest a table that was delivered again. A join of one row with many never has them.
+    /// Refuses keys that suggest a table that was delivered again. A join of one row with many never has them, and replayed rows are no sign of it.
     fn check_repeated_keys(&self, range: HashRange) -> Result<()> {
         let ([left, earlier_left], [right, earlier_right]) =
             (self.chunks(LEFT, range), self.chunks(RIGHT, range));
         let (others, why) = match self.role.grouped[RIGHT] {
             true => (vec![earlier_right], "the right input has a group for a key that an earlier run had"),
             false => (
-                vec![earlier_right, left, earlier_left],
+                vec![earlier_right, left, earlier_left, right.clone()],
                 "both inputs have a key again that both had in earlier runs",
             ),
         };
@@ -152,11 +152,13 @@ impl WholeJoin {
             let mut found = vec![0; table.rows.len()];
             for (chunks, number) in others.iter().zip(0..) {
                 for id in chunks.iter().take(if found.contains(&number) { usize::MAX } else { 0 }) {
-                    for row in table
-                        .find(&self.read(*id, range)?.keys, self.role.grouped[RIGHT])?
-                        .into_iter()
-                        .filter(|row| *row != ABSENT)
-                    {
+                    let rows = self.read(*id, range)?;
+                    let (is_replayed, matches) =
+                        (rows.replayed(), table.find(&rows.keys, self.role.grouped[RIGHT])?);
+                    let counts = |&(at, row): &(usize, u32)| {
+                        row != ABSENT && (self.is_earlier(id.slot) || !is_replayed(at))
+                    };
+                    for (_, row) in matches.into_iter().enumerate().filter(counts) {
                         found[row as usize] += u8::from(found[row as usize] == number);
                     }
                 }

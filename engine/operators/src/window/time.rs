@@ -11,6 +11,7 @@ use conveyor_model::{Batch, Result, Watermark};
 use crate::codes;
 use crate::event_time::micros;
 use crate::failed::Failed;
+use crate::labels::is_replayed;
 use crate::layout::{kernel, no_such_column};
 use crate::operator::Emitter;
 
@@ -68,12 +69,15 @@ impl EventTimes {
         }
         out.late((refused - times.null_count()) as u64);
         let mut failed = Failed::default();
+        let has_replayed = batch.origin().segments().iter().any(|segment| is_replayed(&segment.split));
         for row in (!&good).set_indices() {
             match self.retention.on_late {
                 _ if batch.rows().column(self.index).is_null(row) => failed.add_row(row, || self.null()),
                 _ if times.is_null(row) => failed.add_row(row, || self.out_of_range()),
-                OnLate::Dlq => failed.add_row(row, || self.late(values[row])),
-                OnLate::Drop => out.filtered(1),
+                OnLate::Drop if !has_replayed || !is_replayed(&batch.origin().get(row).split) => {
+                    out.filtered(1)
+                }
+                OnLate::Dlq | OnLate::Drop => failed.add_row(row, || self.late(values[row])),
             }
         }
         failed.report(&batch, out)?;

@@ -33,6 +33,9 @@ impl Worker {
         self.follow(&progress);
         self.flush().await?;
         if !self.ended {
+            if self.inboxes.has_record() {
+                self.read_inboxes().await?;
+            }
             self.signal(|operator, out| operator.on_barrier(out)).await?;
             // Output of the barrier has made the channels active.
             if self.idle {
@@ -50,6 +53,7 @@ impl Worker {
         self.refusals.none();
         // Snapshot only now: a step returns its changes once, and a refused epoch would lose them.
         let mut states = self.chain.snapshot(self.shared.level >= level::SECOND);
+        states.extend(self.inboxes.snapshot());
         if let Some(changes) = self.records.take() {
             let state = source_records::state(&changes, &self.shared.config.room)?;
             states.push((source_records::STEP.to_owned(), state));

@@ -1,5 +1,7 @@
 //! Runs a query in [the restricted part of SQL](crate::restricted), with the sizes of computed values checked.
 
+use std::convert::Infallible;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use arrow_schema::SchemaRef;
@@ -41,10 +43,18 @@ pub fn restricted_query(
     Box::pin(async move {
         let (name, columns) = (table.0.clone(), table.1.clone());
         let planning = |e: DataFusionError| ExprError::planning(&e, sql, &columns);
-        let tree = restricted::select(sql).map_err(|error| match error.code {
+        let mut tree = restricted::select(sql).map_err(|error| match error.code {
             codes::NOT_A_SELECT => error.help(format!("write SELECT … FROM {name} WHERE …")),
             _ => error,
         })?;
+        // The caller has resolved the table's catalog and schema.
+        let ControlFlow::<Infallible>::Continue(()) =
+            ast::visit_relations_mut(&mut tree, |ast::ObjectName(parts)| {
+                if parts.last().and_then(|last| last.as_ident()).is_some_and(|last| last.value == name) {
+                    parts.drain(..parts.len() - 1);
+                }
+                ControlFlow::Continue(())
+            });
         let runtime = RuntimeEnvBuilder::new()
             .with_memory_limit(memory_limit_bytes, 1.0)
             .with_disk_manager_builder(DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled));
@@ -58,7 +68,9 @@ pub fn restricted_query(
         }
         let started = async {
             let plan = state.statement_to_plan(statement).await?;
-            let plan = LogicalPlanBuilder::from(plan).limit(0, Some(max_rows))?.build()?;
+            let plan = LogicalPlanBuilder::from(plan)
+                .limit(0, Some(max_rows).filter(|rows| *rows < usize::MAX))?
+                .build()?;
             let plan = bounded::constants(|| state.optimize(&plan))?;
             execute_stream(state.query_planner().create_physical_plan(&plan, &state).await?, state.task_ctx())
         };

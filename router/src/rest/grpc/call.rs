@@ -45,6 +45,20 @@ impl Caller {
         version: Option<u64>,
         body: Option<Value>,
     ) -> Result<Value, Status> {
+        match to_bytes(self.open(method, uri, version, body).await?, usize::MAX).await.map_err(internal)? {
+            bytes if bytes.is_empty() => Ok(json!({})),
+            bytes => conveyor_model::nested::from_json(&bytes).map_err(internal),
+        }
+    }
+
+    /// The body of a successful response.
+    pub(super) async fn open(
+        &self,
+        method: Method,
+        uri: &str,
+        version: Option<u64>,
+        body: Option<Value>,
+    ) -> Result<Body, Status> {
         let request = Request::builder().method(method).uri(uri).header(CONTENT_TYPE, "application/json");
         let request = match version {
             Some(0) => request.header(IF_NONE_MATCH, "*"),
@@ -55,12 +69,11 @@ impl Caller {
         let mut request = request.body(body).map_err(|error| Status::invalid_argument(error.to_string()))?;
         request.headers_mut().extend(self.headers.clone());
         let Ok(response) = self.rest.clone().oneshot(request).await;
-        let is_success = response.status().is_success();
-        match to_bytes(response.into_body(), usize::MAX).await.map_err(internal)? {
-            bytes if !is_success => Err(status(&serde_json::from_slice(&bytes).map_err(internal)?)),
-            bytes if bytes.is_empty() => Ok(json!({})),
-            bytes => conveyor_model::nested::from_json(&bytes).map_err(internal),
+        if response.status().is_success() {
+            return Ok(response.into_body());
         }
+        let problem = to_bytes(response.into_body(), usize::MAX).await.map_err(internal)?;
+        Err(status(&serde_json::from_slice(&problem).map_err(internal)?))
     }
 
     pub(super) async fn page(&self, path: &str, page: &ListRequest) -> Result<Value, Status> {
@@ -137,7 +150,7 @@ fn remove_nulls(value: &mut Value) {
     }
 }
 
-pub(super) fn encoded(text: &str) -> String {
+pub(in crate::rest) fn encoded(text: &str) -> String {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-');
     utf8_percent_encode(text, ESCAPED).to_string()
 }
@@ -168,6 +181,6 @@ pub(super) fn status(problem: &Problem) -> Status {
     status
 }
 
-fn internal(error: impl std::fmt::Display) -> Status {
+pub(super) fn internal(error: impl std::fmt::Display) -> Status {
     Status::internal(format!("the response cannot be converted: {error}"))
 }

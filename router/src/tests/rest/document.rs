@@ -49,9 +49,10 @@ fn everything_promised_is_described() {
     promised
         .extend(["overview", "events", "cluster/events", "session"].map(|part| format!("GET /v1/{part}")));
     promised.extend(["POST /v1/session", "DELETE /v1/session", "POST /v1/session/codes"].map(str::to_owned));
-    let parts = ["activity", "events", "graph", "versions", "manifest", "diff", "tap"];
+    let parts = ["activity", "events", "graph", "versions", "manifest", "diff", "tap", "timeline"];
     promised.extend(parts.map(|part| format!("GET {one}/{part}")));
-    promised.extend(["groups", "rows", "replay"].map(|part| format!("GET {one}/dead-letters/{part}")));
+    promised
+        .extend(["groups", "rows", "replay", "export"].map(|part| format!("GET {one}/dead-letters/{part}")));
     promised.extend(["query", "replay", "purge"].map(|part| format!("POST {one}/dead-letters/{part}")));
     promised.extend(["GET /v1/cluster/self", "POST /v1/cluster/bootstrap"].map(str::to_owned));
     promised.sort();

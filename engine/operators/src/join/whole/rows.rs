@@ -8,6 +8,7 @@ use arrow::datatypes::{DataType, Field, Schema};
 use conveyor_model::{Result, credit};
 
 use crate::groups::GroupTable;
+use crate::labels::is_replayed;
 use crate::layout::{conform, kernel};
 use crate::window::identity;
 
@@ -64,6 +65,12 @@ impl Rows {
 
     pub(super) fn len(&self) -> usize {
         self.identities[0].len()
+    }
+
+    /// Tells whether a row of a chunk came from an inbox.
+    pub(super) fn replayed(&self) -> impl Fn(usize) -> bool {
+        let all = (self.identities.len() > 1).then(|| identity::Identities::new(&self.identities));
+        move |row| all.as_ref().is_some_and(|all| is_replayed(all.get(row).3))
     }
 
     pub(super) fn bytes(&self) -> usize {

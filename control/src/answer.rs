@@ -6,29 +6,30 @@ use arrow::util::display::array_value_to_string;
 use conveyor_api::graph::Column;
 use conveyor_api::rows::Rows;
 use conveyor_model::types::type_name;
+use serde::Serialize;
 use serde_json::{Number, Value};
 
 use crate::letters::readable::shown;
 
 /// Maximum bytes of the rows in an answer. It shares a stream with the sidecar's heartbeats.
-pub(super) const MAX_BYTES: usize = 1 << 20;
+pub(crate) const MAX_BYTES: usize = 1 << 20;
 /// The largest integer up to which a double holds them all.
 const MAX_EXACT: u64 = (1 << 53) - 1;
 
 /// An answer that is being filled.
-pub(super) struct Table {
-    pub(super) answer: Rows,
+pub(crate) struct Table {
+    pub(crate) answer: Rows,
     limit: usize,
     bytes: usize,
 }
 
 impl Table {
-    pub(super) fn new(schema: &Schema, limit: usize) -> Self {
+    pub(crate) fn new(schema: &Schema, limit: usize) -> Self {
         Self { answer: Rows { columns: columns(schema), ..Rows::default() }, limit, bytes: 0 }
     }
 
     /// Adds rows, except those that no answer can hold. Returns false once the answer is full.
-    pub(super) fn add(&mut self, batch: &RecordBatch) -> bool {
+    pub(crate) fn add(&mut self, batch: &RecordBatch) -> bool {
         for index in 0..batch.num_rows() {
             let Some((values, bytes)) = row(batch, index) else {
                 self.answer.truncated = true;
@@ -45,22 +46,26 @@ impl Table {
     }
 }
 
-pub(super) fn columns(schema: &Schema) -> Vec<Column> {
+pub(crate) fn json(answer: impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(&answer).expect("answers are JSON with text keys")
+}
+
+pub(crate) fn columns(schema: &Schema) -> Vec<Column> {
     let fields = schema.fields().iter();
     fields.map(|f| Column { name: f.name().clone(), type_name: type_name(f.data_type()) }).collect()
 }
 
 /// The values of a row and their size as JSON; `None` if that exceeds [`MAX_BYTES`].
-pub(super) fn row(batch: &RecordBatch, index: usize) -> Option<(Vec<Value>, usize)> {
+pub(crate) fn row(batch: &RecordBatch, index: usize) -> Option<(Vec<Value>, usize)> {
     let mut room = MAX_BYTES;
     let values =
         batch.columns().iter().map(|column| value(column, index, &mut room)).collect::<Option<Vec<_>>>()?;
-    let bytes = super::json(&values).len() + 1;
+    let bytes = json(&values).len() + 1;
     (bytes <= MAX_BYTES).then_some((values, bytes))
 }
 
 /// One value, whose minimum size is taken from `room`; `None` if that does not suffice.
-pub(super) fn value(array: &dyn Array, at: usize, room: &mut usize) -> Option<Value> {
+pub(crate) fn value(array: &dyn Array, at: usize, room: &mut usize) -> Option<Value> {
     *room = room.checked_sub(1)?;
     let mut list =
         |items: &dyn Array| (0..items.len()).map(|item| value(items, item, room)).collect::<Option<Value>>();

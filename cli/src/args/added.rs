@@ -1,14 +1,16 @@
-//! `verify`, and the options of `cutover`. They are parsed apart, so that [`Command`](super::Command) stays as released.
+//! `verify`, `dlq export`, and the options of `cutover`. They are parsed apart, so that [`Command`](super::Command) stays as released.
 
 use std::ffi::OsString;
 
 use clap::{Args as ClapArgs, Command, FromArgMatches as _};
 
+use super::dlq::ExportArgs;
 use super::embedding::ProcessArgs;
 use super::{Files, Format, Global, help};
 
-pub(crate) enum CopyCommand {
+pub(crate) enum AddedCommand {
     Verify(VerifyArgs),
+    Export(Box<ExportArgs>),
     Cutover(Files, CutoverArgs),
 }
 
@@ -43,22 +45,30 @@ pub(crate) struct CutoverArgs {
     pub(crate) no_verify: bool,
 }
 
-impl CopyCommand {
+impl AddedCommand {
     pub(super) fn add_to(command: Command) -> Command {
         let verify = VerifyArgs::augment_args(Command::new("verify"))
             .about("Compares copied tables with their source, and names the keys that differ")
             .override_usage("conveyorctl verify -f <FILE|DIR|->... [OPTIONS]");
-        command.subcommand(verify).mut_subcommand("cutover", CutoverArgs::augment_args)
+        let export = ExportArgs::augment_args(Command::new("export"))
+            .about("Writes dead letters with the fields of their rows as CSV, NDJSON or Parquet");
+        command
+            .mut_subcommand("dlq", |dlq| dlq.subcommand(export))
+            .subcommand(verify)
+            .mut_subcommand("cutover", CutoverArgs::augment_args)
     }
 
     /// `None` for any other command, and for a line with a mistake.
     pub(crate) fn parse(line: &[OsString]) -> Option<(Global, ProcessArgs, Self)> {
-        line.iter().find(|word| *word == "verify" || *word == "cutover")?;
+        line.iter().find(|word| *word == "verify" || *word == "cutover" || *word == "export")?;
         let matches = help::command().try_get_matches_from(line).ok()?;
         let command = match matches.subcommand()? {
             ("verify", of) => Self::Verify(VerifyArgs::from_arg_matches(of).ok()?),
             ("cutover", of) => {
                 Self::Cutover(Files::from_arg_matches(of).ok()?, CutoverArgs::from_arg_matches(of).ok()?)
+            }
+            ("dlq", of) => {
+                Self::Export(ExportArgs::from_arg_matches(of.subcommand_matches("export")?).ok()?.into())
             }
             _ => return None,
         };

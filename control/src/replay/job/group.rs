@@ -1,0 +1,94 @@
+//! The selected dead letters of one step: corrected, and held in a file rather than in memory.
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use conveyor_api::repair::Preview;
+use conveyor_model::{Error, PipelineId, Result};
+use conveyor_store::dlq::retype;
+
+use super::dry_run::Scratch;
+use super::{LetterChoice, Repair};
+use crate::codes;
+use crate::letters::FieldDecoder;
+use crate::replay::letters_file::Writer;
+use crate::replay::recorder::{SHOWN, add_failures, sample};
+use crate::replay::sql_correction::Refused;
+
+/// The dead letters of each step that a server's dry run tries. It only counts the others.
+const SAMPLE: usize = 2000;
+
+#[derive(Default)]
+pub(super) struct Group {
+    /// Without those that are `refused`.
+    pub(super) rows: usize,
+    /// Row counts by schema; empty for raw dead letters.
+    pub(super) columns: Vec<(SchemaRef, usize)>,
+    /// Their replay and its file; `None` if there is a `refusal`.
+    pub(super) replay: Option<(PipelineId, Writer)>,
+    /// Why they cannot be replayed. This does not keep other groups from it.
+    pub(super) refusal: Option<Error>,
+    pub(super) refused: Refused,
+    /// Of a dry run.
+    pub(super) scratch: Option<Scratch>,
+    pub(super) is_sampled: bool,
+    pub(super) shown: Preview,
+}
+
+impl Group {
+    /// Adds selected dead letters of one file.
+    pub(super) fn add(
+        &mut self,
+        letters: &RecordBatch,
+        (wanted, repair): (&LetterChoice<'_>, &Repair),
+        decoder: &FieldDecoder,
+    ) -> Result<()> {
+        let (edited, all) = (wanted.corrected(letters.clone())?, letters.num_rows());
+        self.rows += all;
+        if let Some(row) = retype(&edited.slice(0, 1))? {
+            match self.columns.iter_mut().find(|(schema, _)| *schema == row.schema()) {
+                Some((_, rows)) => *rows += all,
+                None => self.columns.push((row.schema(), all)),
+            }
+        }
+        let tried = if self.is_sampled { all.min(SAMPLE - self.shown.tried as usize) } else { all };
+        let Some((_, file)) = self.replay.as_mut().filter(|_| tried > 0) else { return Ok(()) };
+        let [before, after] = match &repair.correction {
+            Some(correction) => correction.apply(&edited.slice(0, tried), decoder, &mut self.refused)?,
+            None => [letters, &edited].map(|letters| letters.slice(0, tried)),
+        };
+        self.rows -= tried - after.num_rows();
+        self.shown.tried += tried as u64;
+        if wanted.dry_run && self.shown.before.rows.is_empty() {
+            let first =
+                |letters: &RecordBatch| decoder.shown(&letters.slice(0, letters.num_rows().min(SHOWN)));
+            self.shown.before = sample(&first(&before));
+            if repair.correction.is_some() || wanted.corrections.is_some() {
+                self.shown.after = sample(&first(&after));
+            }
+        }
+        file.write_in_parts(&after)
+    }
+
+    /// What a dry run knows before the steps have run.
+    pub(super) fn preview(&self, operator: &str) -> Preview {
+        let mut preview = self.shown.clone();
+        (preview.step, preview.selected) = (operator.to_owned(), (self.rows + self.refused.rows) as u64);
+        if let Some(first) = &self.refused.first {
+            add_failures(&mut preview, operator, (codes::CORRECTION_UNFIT, first), self.refused.rows);
+        }
+        preview
+    }
+
+    /// The error for the rows that the correction does not fit.
+    pub(super) fn unfit(&self, operator: &str) -> Option<Error> {
+        let Refused { rows, first } = &self.refused;
+        let why = format!(
+            "the correction does not fit {rows} dead letters of `{operator}`, which stay open: {}",
+            first.as_ref()?
+        );
+        Some(
+            Error::bad_input(codes::CORRECTION_UNFIT, why)
+                .help("give those another correction, or leave them out with a condition"),
+        )
+    }
+}

@@ -1,34 +1,13 @@
 /** The walk-through of docs/dashboard.md. */
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { mkdirSync, readdirSync, readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "@playwright/test";
-import { audit, test as base, button, card, confirm, openTab, retype } from "./support/browser";
-import { setting } from "./support/conveyorctl";
+import { audit, button, card, confirm, openTab, retype } from "./support/browser";
+import { withRun } from "./support/run";
 
 const EXAMPLE = join(import.meta.dirname, "../../examples/dashboard");
-const LINK = /http\S+#\/sign-in\/\S+(?=\s)/;
 
-const test = base.extend<{ link: string }>({
-  link: async ({ page }, use, { outputDir }) => {
-    mkdirSync(outputDir, { recursive: true });
-    const run = spawn(setting("CONVEYORCTL"), ["run", EXAMPLE, "--dashboard", "127.0.0.1:0"], {
-      cwd: outputDir,
-    });
-    const ended = once(run, "exit");
-    let output = "";
-    run.stderr.on("data", (chunk) => (output += String(chunk)));
-    try {
-      await expect.poll(() => output).toMatch(LINK);
-      await use(LINK.exec(output)![0]);
-      await page.goto("about:blank");
-    } finally {
-      run.kill("SIGKILL");
-      await ended;
-    }
-  },
-});
+const test = withRun(() => EXAMPLE);
 
 /** The ids of the rows that the sink has published. */
 function publishedIds() {

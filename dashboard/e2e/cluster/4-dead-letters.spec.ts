@@ -25,7 +25,11 @@ test("dead letters are queried, corrected, replayed and purged", async ({ page, 
   await page.keyboard.press("Escape");
   await expect(inspect.first()).toBeFocused();
 
-  await page.getByRole("row", { name: '"id":11,' }).getByRole("button").click();
+  await card(page, "Failed rows of check")
+    .getByRole("row")
+    .filter({ has: page.getByRole("cell", { name: "11", exact: true }) })
+    .getByRole("button")
+    .click();
   await retype(page, '"id": 11', '"id": 1100,');
   // Playwright declines to discard the correction.
   await page.keyboard.press("Escape");

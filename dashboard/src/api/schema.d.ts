@@ -399,6 +399,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/pipelines/{namespace}/{name}/dead-letters/export": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Exports dead letters with the fields of their rows. Requires the dead-letter permission. */
+        get: operations["exportDeadLetters"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/pipelines/{namespace}/{name}/dead-letters/groups": {
         parameters: {
             query?: never;
@@ -684,6 +701,23 @@ export interface paths {
          *     dead-letter permission.
          */
         get: operations["tapPipeline"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/pipelines/{namespace}/{name}/timeline": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Shows a pipeline's rates and backlog over the last day, and its recent checkpoints. */
+        get: operations["getPipelineTimeline"];
         put?: never;
         post?: never;
         delete?: never;
@@ -1097,6 +1131,34 @@ export interface components {
              * @description Objects to destroy, including the old halves of replacements.
              */
             toDestroy: number;
+        };
+        /** @description A committed epoch. */
+        Checkpoint: {
+            /**
+             * Format: int64
+             * @description When it was written, in microseconds since 1970.
+             */
+            atUs: number;
+            /**
+             * Format: double
+             * @description Seconds from its barrier to its commit.
+             */
+            durationSeconds: number;
+            /**
+             * Format: int64
+             * @description Its number.
+             */
+            epoch: number;
+            /**
+             * Format: int64
+             * @description The size of the output that it has staged.
+             */
+            outputBytes: number;
+            /**
+             * Format: int64
+             * @description The size of the state that a restart from it would read.
+             */
+            stateBytes: number;
         };
         /** @description The routers. */
         ClusterStatus: {
@@ -2026,6 +2088,55 @@ export interface components {
             /** @description Pipelines that use it, as `namespace/name`. */
             usedBy: string[];
         };
+        /** @description What the steps have done with the dead letters of one step in a dry run. */
+        Preview: {
+            /** @description The same rows after the correction; none without one. */
+            after: components["schemas"]["Rows"];
+            /** @description The first rows as they are stored. */
+            before: components["schemas"]["Rows"];
+            /** @description Why rows would fail again, or cannot be corrected. */
+            failures: components["schemas"]["PreviewFailure"][];
+            /** @description What each sink would get. */
+            outputs: components["schemas"]["PreviewOutput"][];
+            /**
+             * Format: int64
+             * @description Dead letters that match.
+             */
+            selected: number;
+            /** @description The id of the step. */
+            step: string;
+            /**
+             * Format: int64
+             * @description How many of them were tried. The other figures are about these.
+             */
+            tried: number;
+        };
+        /** @description Rows that would fail at one step for one reason. */
+        PreviewFailure: {
+            /** @description The reason, as a stable code. */
+            code: string;
+            /** @description The message of the first. */
+            message: string;
+            /**
+             * Format: int64
+             * @description How many.
+             */
+            rows: number;
+            /** @description The name of the step. */
+            step: string;
+        };
+        /** @description The rows that would reach a sink. */
+        PreviewOutput: {
+            /**
+             * Format: int64
+             * @description How many.
+             */
+            rows: number;
+            /** @description The first of them. */
+            sample: components["schemas"]["Rows"];
+            /** @description The name of the sink. */
+            sink: string;
+        };
         /** @description An error response. */
         Problem: {
             /** @description A stable kebab-case code for programs to match on. */
@@ -2075,6 +2186,8 @@ export interface components {
         ReplayBody: {
             /** @description Lets rows pass `aggregate` and `top`, apart from the pipeline's state: they give further results of their own. */
             apart?: boolean;
+            /** @description Assignments in SQL that correct each row, such as `amount = replace(amount, ',', '.')`. */
+            correct?: string | null;
             /** @description Only these dead letters: each an object with its columns, in which `raw` or `row_json` may be edited. */
             corrections?: unknown[] | null;
             /** @description Which open dead letters; all by default. */
@@ -2091,6 +2204,8 @@ export interface components {
             failed: number;
             /** @description Where the rows re-enter and which are skipped, a sentence each. */
             notices: string[];
+            /** @description Of a dry run, one for each step at which rows would re-enter. */
+            previews?: components["schemas"]["Preview"][];
             /**
              * Format: int64
              * @description Dead letters that re-enter the pipeline, or would.
@@ -2681,6 +2796,20 @@ export interface components {
              * @description The version.
              */
             version: number;
+        };
+        /** @description What the current leader has seen of a pipeline. All lists begin with the oldest. */
+        Timeline: {
+            /** @description The last 20 checkpoints. */
+            checkpoints: components["schemas"]["Checkpoint"][];
+            /** @description For each five minutes of the last day, the means of the rates and of the latency, and the last backlog. */
+            day: components["schemas"]["TimelinePoint"][];
+            /** @description The samples of the last five minutes. */
+            recent: components["schemas"]["TimelinePoint"][];
+        };
+        /** @description A pipeline's figures at one time. */
+        TimelinePoint: components["schemas"]["Sample"] & {
+            /** @description What its sources had not read. */
+            backlog: components["schemas"]["Backlog"];
         };
         /**
          * @description What happens to a piece of state.
@@ -5157,6 +5286,127 @@ export interface operations {
             };
         };
     };
+    exportDeadLetters: {
+        parameters: {
+            query?: {
+                /** @description `csv` by default. */
+                format?: "csv" | "ndjson" | "parquet" | "arrow";
+                /** @description Those of this step. */
+                step_id?: string;
+                /** @description Those with this code. */
+                code?: string;
+                /** @description A condition in SQL over the columns of `dead_letters`. */
+                where?: string;
+                /** @description Includes those that do not await a replay. */
+                all?: boolean;
+                /** @description A SELECT over these dead letters, whose result is exported instead. */
+                sql?: string;
+                /** @description In CSV, puts an apostrophe before text that a spreadsheet would take for a formula. */
+                spreadsheet?: boolean;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description Namespace of the pipeline.
+                 * @example default
+                 */
+                namespace: string;
+                /**
+                 * @description Name of the pipeline.
+                 * @example orders
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The file. A later failure aborts the response */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "text/csv": unknown;
+                    "application/x-ndjson": unknown;
+                    "application/vnd.apache.parquet": unknown;
+                    "application/vnd.apache.arrow.stream": unknown;
+                };
+            };
+            /** @description A parameter, a header or the body is malformed */
+            400: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description No bearer token or session, or one that is not valid */
+            401: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The token lacks the role or permission, or a session's request lacks `X-CSRF-Token` */
+            403: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description There is no such pipeline, version or node of its plan, object or process */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description It conflicts with the current state */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The manifest or the SQL, or something that it names, has errors */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router failed */
+            500: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router, or a system that it needs, is not available now */
+            503: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     listDeadLetterGroups: {
         parameters: {
             query?: never;
@@ -5755,6 +6005,8 @@ export interface operations {
                 where?: string;
                 /** @description Includes those that do not await a replay. */
                 all?: boolean;
+                /** @description Adds who has corrected each, and the fields of its row as columns `row.NAME`. */
+                fields?: boolean;
                 /** @description Maximum number of rows; 100 by default. */
                 limit?: number;
             };
@@ -7080,6 +7332,91 @@ export interface operations {
             };
             /** @description The manifest or the SQL, or something that it names, has errors */
             422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router failed */
+            500: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router, or a system that it needs, is not available now */
+            503: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    getPipelineTimeline: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description Namespace of the pipeline.
+                 * @example default
+                 */
+                namespace: string;
+                /**
+                 * @description Name of the pipeline.
+                 * @example orders
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Its timeline */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Timeline"];
+                };
+            };
+            /** @description A parameter, a header or the body is malformed */
+            400: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description No bearer token or session, or one that is not valid */
+            401: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The token lacks the role or permission, or a session's request lacks `X-CSRF-Token` */
+            403: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description There is no such pipeline, version or node of its plan, object or process */
+            404: {
                 headers: {
                     [name: string]: unknown;
                 };

@@ -8,6 +8,7 @@ import { useRoute } from "../lib/route";
 import logo from "./logo.svg";
 import { Routes } from "./Routes";
 import { ThemeSwitch } from "./ThemeSwitch";
+import { useZone } from "./useZone";
 
 const SECTIONS = [
   { path: "pipelines", label: "Pipelines", Icon: Workflow },
@@ -18,6 +19,7 @@ const SECTIONS = [
 
 /** The navigation around every page. */
 export function Shell() {
+  const zone = useZone();
   const identity = useIdentity();
   const { segments } = useRoute();
   const leave = useMutation({ mutationFn: signOut });
@@ -55,6 +57,9 @@ export function Shell() {
           <a className="icon-button" href="docs/" aria-label="REST API" title="REST API">
             <BookOpen />
           </a>
+          <button className="link" title="Switch the time zone" onClick={zone.toggle}>
+            {zone.utc ? "UTC" : "Local time"}
+          </button>
           <ThemeSwitch />
           {identity.csrfToken && (
             <button

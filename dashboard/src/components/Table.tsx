@@ -1,6 +1,6 @@
-import type { ReactNode } from "react";
+import { useState, type ReactNode } from "react";
 import type { Api } from "../api/types";
-import { valueText, visibleText } from "../lib/format";
+import { valueText, visibleText, type Maybe } from "../lib/format";
 import { Scroll } from "./Layout";
 
 export interface Column<T> {
@@ -8,6 +8,8 @@ export interface Column<T> {
   cell: (row: T) => ReactNode;
   className?: string;
   hint?: string;
+  /** Makes it sortable. */
+  key?: (row: T) => Maybe<number | string>;
 }
 
 interface Props<T> {
@@ -18,20 +20,34 @@ interface Props<T> {
 }
 
 export function Table<T>({ label, columns, rows, isSelected }: Props<T>) {
+  const [sort, setSort] = useState<{ title: string; sign: number }>();
+  const key = columns.find(({ title }) => title === sort?.title)?.key;
+  const compare = (a: Maybe<number | string>, b: Maybe<number | string>) =>
+    typeof a === "string" ? a.localeCompare(String(b), "en", { numeric: true }) : (a ?? -1) - Number(b ?? -1);
+  const sorted = key && sort ? rows.toSorted((a, b) => sort.sign * compare(key(a), key(b))) : rows;
+  const sortBy = ({ title, className }: Column<T>) =>
+    setSort({ title, sign: title === sort?.title ? -sort.sign : className === "number" ? -1 : 1 });
   return (
     <Scroll label={label}>
       <table>
         <thead>
           <tr>
             {columns.map((column, i) => (
-              <th key={i} className={column.className} title={column.hint}>
-                {column.title}
+              <th
+                key={i}
+                className={column.className}
+                title={column.hint}
+                aria-sort={
+                  column.title !== sort?.title ? undefined : sort.sign < 0 ? "descending" : "ascending"
+                }
+              >
+                {column.key ? <button onClick={() => sortBy(column)}>{column.title}</button> : column.title}
               </th>
             ))}
           </tr>
         </thead>
         <tbody>
-          {rows.map((row, index) => (
+          {sorted.map((row, index) => (
             <tr key={index} className={isSelected?.(row) ? "selected" : undefined}>
               {columns.map((column, i) => (
                 <td key={i} className={column.className}>

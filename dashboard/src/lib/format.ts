@@ -9,24 +9,28 @@ const known = (format: (value: number) => string) => (value: Maybe<number>) =>
 
 const exact = new Intl.NumberFormat("en");
 const short = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
-const clock = new Intl.DateTimeFormat("en", { timeStyle: "medium", hourCycle: "h23" });
-const calendar = new Intl.DateTimeFormat("en", {
-  dateStyle: "medium",
-  timeStyle: "medium",
-  hourCycle: "h23",
-});
+
+let inUtc = false;
+/** Sets the zone of all times: UTC, or the browser's. */
+export const showUtc = (utc: boolean) => (inUtc = utc);
 
 /** Event times come from users' data and may be outside the range of `Date`. */
-const instant = (format: Intl.DateTimeFormat) =>
-  known((us) => (Number.isNaN(new Date(us / 1000).getTime()) ? DASH : format.format(us / 1000)));
+function instant(style: Intl.DateTimeFormatOptions) {
+  const format = (timeZone?: string) =>
+    new Intl.DateTimeFormat("en", { ...style, hourCycle: "h23", timeZone });
+  const [local, utc] = [format(), format("UTC")];
+  return known((us) =>
+    Number.isNaN(new Date(us / 1000).getTime()) ? DASH : (inUtc ? utc : local).format(us / 1000),
+  );
+}
 
 export const count = known((n) => exact.format(n));
 export const compact = known((n) => short.format(n));
 export const rate = known((n) => `${compact(n)}/s`);
 export const percent = known((share) => `${Math.round(share * 100)}%`);
-export const time = instant(clock);
-export const dateTime = instant(calendar);
-const date = instant(new Intl.DateTimeFormat("en", { dateStyle: "medium" }));
+export const time = instant({ timeStyle: "medium" });
+export const dateTime = instant({ dateStyle: "medium", timeStyle: "medium" });
+const date = instant({ dateStyle: "medium" });
 /** The time of day if it is within twelve hours, otherwise the date. */
 export const moment = (us: Maybe<number>) =>
   us != null && Math.abs(Date.now() - us / 1000) < 12 * 3_600_000 ? time(us) : date(us);

@@ -68,3 +68,8 @@ fn a_new_user_repairs_the_example_in_the_browser() -> anyhow::Result<()> {
 fn values_are_shown_exactly() -> anyhow::Result<()> {
     playwright("units", &[])
 }
+
+#[test]
+fn many_rows_are_corrected_in_the_browser() -> anyhow::Result<()> {
+    playwright("repair", &[])
+}

@@ -6,11 +6,9 @@ import type { Tone } from "../Notice";
 import { Line } from "./Line";
 import { ceiling } from "./paths";
 
-/** Samples that are further apart are not joined. */
-const GAP_US = 10e6;
 const MIN_SPAN_US = 60e6;
 
-type Sample = Api["Sample"];
+type Sample = Api["Sample"] & Api["Backlog"];
 export interface Series {
   label: string;
   field: keyof Sample;
@@ -21,26 +19,27 @@ interface Props {
   title: string;
   samples: Sample[];
   nowUs: number;
+  /** Samples that are further apart are not joined. */
+  gapUs: number;
+  versions: Api["PipelineVersion"][];
   series: Series[];
   format: (value: Maybe<number>) => string;
 }
 
-export function TimeChart({ title, samples, nowUs, series, format }: Props) {
+export function TimeChart({ title, samples, nowUs, gapUs, versions, series, format }: Props) {
   const [pointer, setPointer] = useState<number>();
   const span = Math.max(MIN_SPAN_US, nowUs - (samples[0]?.atUs ?? nowUs));
   const values = series.flatMap(({ field }) => samples.map((sample) => sample[field]));
   const top = ceiling(values);
-  const x = (sample: Sample) => 1 - (nowUs - sample.atUs) / span;
+  const x = (sample: { atUs: number }) => 1 - (nowUs - sample.atUs) / span;
   const points = (field: keyof Sample) =>
     samples.flatMap((sample, i) => {
       const value = sample[field];
       const point = { x: x(sample), y: value == null ? null : value / top };
-      return sample.atUs - (samples[i - 1] ?? sample).atUs > GAP_US
-        ? [{ ...point, y: null }, point]
-        : [point];
+      return sample.atUs - (samples[i - 1] ?? sample).atUs > gapUs ? [{ ...point, y: null }, point] : [point];
     });
   const hovered = pointer === undefined ? undefined : samples.find((sample) => x(sample) >= pointer);
-  const shown = hovered ?? samples.findLast((sample) => nowUs - sample.atUs < GAP_US);
+  const shown = hovered ?? samples.findLast((sample) => nowUs - sample.atUs < gapUs);
 
   function track(event: PointerEvent) {
     const box = event.currentTarget.getBoundingClientRect();
@@ -65,6 +64,13 @@ export function TimeChart({ title, samples, nowUs, series, format }: Props) {
             <Line key={field} points={points(field)} tone={tone} />
           ))}
           {values.every((value) => value == null) && <p>No recent measurements</p>}
+          {versions
+            .filter((version) => x(version) >= 0 && x(version) <= 1)
+            .map((version) => (
+              <div key={version.version} className="chart-cursor" style={{ left: `${x(version) * 100}%` }}>
+                <span>v{version.version}</span>
+              </div>
+            ))}
           {hovered && (
             <div className="chart-cursor" style={{ left: `${x(hovered) * 100}%` }}>
               <span>{time(hovered.atUs)}</span>

@@ -20,16 +20,19 @@ const FACTS = {
   position: "Position",
   plan_version: "Version",
   attempts: "Attempts",
+  corrected_by: "Corrected by",
+  correction: "Correction",
 };
 
 interface Props {
   letter: Letter;
+  href: string;
   onReplay: (corrected: Letter) => void;
   onClose: () => void;
 }
 
 /** One row with its error. An operator can correct and replay it. */
-export function LetterDialog({ letter, onReplay, onClose }: Props) {
+export function LetterDialog({ letter, href, onReplay, onClose }: Props) {
   const { mayOperate } = useIdentity();
   const [edited, setEdited] = useState<string>();
   const editable = mayOperate && letter.preview == null;
@@ -65,6 +68,9 @@ export function LetterDialog({ letter, onReplay, onClose }: Props) {
               </Fact>
             ),
         )}
+        <Fact label="Share">
+          <a href={href}>Link to this row</a>
+        </Fact>
       </dl>
       {letter.raw_is_hex === true && (
         <Notice tone="info">

@@ -2,24 +2,17 @@ import { RefreshCw, RotateCcw, Trash2 } from "lucide-react";
 import { useState } from "react";
 import { useIdentity } from "../../api/session";
 import type { Api, PipelineId } from "../../api/types";
-import { Status } from "../../components/Indicators";
 import { Card } from "../../components/Layout";
 import { Empty, Loaded } from "../../components/States";
-import { Table, Value, type Column } from "../../components/Table";
-import { dateTime, valueText } from "../../lib/format";
+import { Table, type Column } from "../../components/Table";
 import { setParams, useRoute } from "../../lib/route";
+import { letterColumns } from "./columns";
 import { LetterDialog } from "./LetterDialog";
 import { PurgeDialog } from "./PurgeDialog";
-import { refresh, useLetters, type Filter, type Letter, type Scope } from "./queries";
+import { exportHref, letterHref, refresh, useLetters, type Filter, type Letter, type Scope } from "./queries";
 import { ReplayDialog } from "./ReplayDialog";
 
-const STATUS: Column<Letter> = {
-  title: "Status",
-  cell: ({ status }) =>
-    typeof status === "string" && (
-      <Status tone={status === "open" ? "bad" : "neutral"}>{status.replace("-", " ")}</Status>
-    ),
-};
+const FORMATS = ["CSV", "NDJSON", "Parquet"];
 
 /** The dead letters of a step or of all, and the actions on exactly that selection. */
 export function Letters({ id, scope }: { id: PipelineId; scope?: Scope }) {
@@ -33,7 +26,7 @@ export function Letters({ id, scope }: { id: PipelineId; scope?: Scope }) {
     setParams({ where: typed });
     setDraft(undefined);
   };
-  const [opened, setOpened] = useState<Letter>();
+  const [clicked, setClicked] = useState<Letter>();
   const [replaying, setReplaying] = useState<Api["ReplayBody"]>();
   const [purging, setPurging] = useState<Filter>();
   const filterBy = (condition: string) => ({
@@ -45,36 +38,27 @@ export function Letters({ id, scope }: { id: PipelineId; scope?: Scope }) {
   // Actions respect a condition that was typed but not yet submitted.
   const filter = filterBy(typed);
 
-  const columns: Column<Letter>[] = [
-    {
-      title: "Failed at",
-      className: "muted wide-only",
-      cell: (letter) => dateTime(Date.parse(valueText(letter.failed_at)) * 1000),
-    },
-    ...(all ? [STATUS] : []),
-    { title: "Error", className: "wrap", cell: (letter) => valueText(letter.message) },
-    {
-      title: "Row",
-      className: "wide-only",
-      cell: (letter) => <Value value={letter.preview ?? letter.row_json ?? letter.raw} />,
-    },
-    {
-      title: "Details",
-      className: "number",
-      cell: (letter) => (
-        <button className="link" onClick={() => setOpened(letter)}>
-          Inspect
-        </button>
-      ),
-    },
-  ];
+  const opened = clicked ?? (params.has("open") ? rows.data?.letters[0] : undefined);
+  const close = () => {
+    setClicked(undefined);
+    setParams({ open: "" });
+  };
+
+  const details: Column<Letter> = {
+    title: "Details",
+    cell: (letter) => (
+      <button className="link" onClick={() => setClicked(letter)}>
+        Inspect
+      </button>
+    ),
+  };
   const actions = (
     <>
       <input
         className="mono"
         size={36}
         aria-label="SQL condition"
-        placeholder="SQL condition, such as attempts > 1"
+        placeholder="SQL condition, on fields or on code"
         value={typed}
         onChange={(event) => setDraft(event.target.value)}
         onKeyDown={(event) => event.key === "Enter" && submit()}
@@ -112,14 +96,22 @@ export function Letters({ id, scope }: { id: PipelineId; scope?: Scope }) {
       title={scope ? `Failed rows of ${scope.step}` : "Failed rows"}
       actions={actions}
       footer={
-        rows.data?.truncated &&
-        `The newest ${rows.data.letters.length} are shown. Replay and purge apply to all that match.`
+        <span className="row">
+          Export:{" "}
+          {FORMATS.map((format) => (
+            <a key={format} download href={exportHref(id, filter, all, format.toLowerCase())}>
+              {format}
+            </a>
+          ))}
+          {rows.data?.truncated &&
+            `The newest ${rows.data.letters.length} are shown. Export, replay and purge apply to all that match.`}
+        </span>
       }
     >
       <Loaded query={rows}>
-        {({ letters }) =>
+        {({ letters, fields }) =>
           letters.length ? (
-            <Table label="Rows" columns={columns} rows={letters} />
+            <Table label="Rows" columns={[details, ...letterColumns(letters, fields, all)]} rows={letters} />
           ) : (
             <Empty title="No open rows match">
               They were replayed or purged, or the selection excludes them.
@@ -130,17 +122,13 @@ export function Letters({ id, scope }: { id: PipelineId; scope?: Scope }) {
       {opened && (
         <LetterDialog
           letter={opened}
-          onClose={() => setOpened(undefined)}
+          href={letterHref(id, opened)}
+          onClose={close}
           onReplay={(letter) => setReplaying({ corrections: [letter] })}
         />
       )}
       {replaying && (
-        <ReplayDialog
-          id={id}
-          request={replaying}
-          onStarted={() => setOpened(undefined)}
-          onClose={() => setReplaying(undefined)}
-        />
+        <ReplayDialog id={id} request={replaying} onStarted={close} onClose={() => setReplaying(undefined)} />
       )}
       {purging && <PurgeDialog id={id} filter={purging} onClose={() => setPurging(undefined)} />}
     </Card>

@@ -2,8 +2,13 @@
 import { useQuery } from "@tanstack/react-query";
 import { api, ApiError, body, queries, send } from "../../api/client";
 import type { Api, PipelineId } from "../../api/types";
+import { valueText } from "../../lib/format";
+import { pipelineHref } from "../../lib/route";
 
 const PATH = "/v1/pipelines/{namespace}/{name}/dead-letters";
+
+/** What the columns for the fields of a row begin with. */
+export const FIELD = "row.";
 
 const REFRESH_MS = 10_000;
 
@@ -29,6 +34,7 @@ export function useLetters(id: PipelineId, filter: Filter, all: boolean) {
     code: filter.code ?? undefined,
     where: filter.where ?? undefined,
     all,
+    fields: true,
   };
   return useQuery({
     queryKey: [id, "dead-letters", "rows", query],
@@ -39,13 +45,37 @@ export function useLetters(id: PipelineId, filter: Filter, all: boolean) {
       const letters = rows.map((row): Letter =>
         Object.fromEntries(columns.map(({ name }, i) => [name, row[i]])),
       );
-      return { letters, truncated };
+      return { letters, truncated, fields: columns.filter(({ name }) => name.startsWith(FIELD)) };
     },
     // A list that looks complete must agree with the groups. A longer one holds still for its reader.
     refetchInterval: ({ state }) => state.data?.truncated === false && REFRESH_MS,
     refetchOnWindowFocus: false,
     gcTime: 0,
   });
+}
+
+/** Relative to the page, which may be behind a path prefix. */
+export function exportHref(id: PipelineId, { stepId, code, where }: Filter, all: boolean, format: string) {
+  const query = Object.entries({ format, step_id: stepId, code, where, all, spreadsheet: format === "csv" });
+  const given = query.filter(([, value]) => value).map(([name, value]) => [name, String(value)]);
+  return `v1/pipelines/${[id.namespace, id.name].map(encodeURIComponent).join("/")}/dead-letters/export?${new URLSearchParams(given)}`;
+}
+
+/** A page that shows this dead letter alone, whatever has become of it. */
+export function letterHref(id: PipelineId, letter: Letter) {
+  const texts = ["pipeline_id", "source", "split"].map(
+    (name) => `"${name}" = '${valueText(letter[name]).replaceAll("'", "''")}'`,
+  );
+  const numbers = ["incarnation", "position", "row_index"].map(
+    (name) => `"${name}" = ${valueText(letter[name])}`,
+  );
+  const query = {
+    step: valueText(letter.operator_id),
+    where: [...texts, ...numbers].join(" AND "),
+    all: "true",
+    open: "true",
+  };
+  return `${pipelineHref(id, "dead-letters")}?${new URLSearchParams(query)}`;
 }
 
 export const runSql = (id: PipelineId, sql: string) =>

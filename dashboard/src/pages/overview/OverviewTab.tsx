@@ -1,18 +1,19 @@
 import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import { api, body } from "../../api/client";
 import type { Api } from "../../api/types";
-import { TimeChart } from "../../components/charts/TimeChart";
 import { Fact } from "../../components/Layout";
 import { Notice, Sentence } from "../../components/Notice";
 import { Loaded } from "../../components/States";
 import { ago, backlog, count, duration, rate } from "../../lib/format";
-import { pipelineHref } from "../../lib/route";
 import type { TabProps } from "../pipeline/tab";
+import { Charts } from "./Charts";
 import { GraphCard } from "./graph/GraphCard";
 import { LiveRows } from "./LiveRows";
 import { OpenWindows } from "./OpenWindows";
 import { hasWindows, select, stageName, useSelection } from "./selection";
 import { StagePanel } from "./StagePanel";
+import { StageTable } from "./StageTable";
+import { Totals } from "./Totals";
 
 export default function OverviewTab({ id, activity }: TabProps) {
   const { pipeline } = activity;
@@ -30,21 +31,21 @@ export default function OverviewTab({ id, activity }: TabProps) {
   return (
     <>
       <dl className="card stats">
-        <Fact label="Rows read">{rate(pipeline.rowsInPerSecond)}</Fact>
-        <Fact label="Rows written">{rate(pipeline.rowsOutPerSecond)}</Fact>
-        <Fact label="Latency">{duration(pipeline.latencySeconds)}</Fact>
-        <Fact label="Backlog">{backlog(pipeline.backlog)}</Fact>
+        {pipeline.phase === "finished" ? (
+          <Totals id={id} graph={graph.data} />
+        ) : (
+          <>
+            <Fact label="Rows read">{rate(pipeline.rowsInPerSecond)}</Fact>
+            <Fact label="Rows written">{rate(pipeline.rowsOutPerSecond)}</Fact>
+            <Fact label="Latency">{duration(pipeline.latencySeconds)}</Fact>
+            <Fact label="Backlog">{backlog(pipeline.backlog)}</Fact>
+          </>
+        )}
         <Fact label="Failed in total" tone={pipeline.errorsPerSecond ? "bad" : undefined}>
           {count(pipeline.deadLetters)}
         </Fact>
         <Fact label="Last commit">{ago(pipeline.committedAtUs, activity.atUs)}</Fact>
       </dl>
-      {pipeline.phase === "finished" && (
-        <p className="muted">
-          A finished job has no rates. See{" "}
-          <a href={pipelineHref(id, "tasks")}>how many rows it read and wrote</a>.
-        </p>
-      )}
       <Loaded query={graph}>
         {(graph) => (
           <>
@@ -66,6 +67,7 @@ export default function OverviewTab({ id, activity }: TabProps) {
               <GraphCard graph={graph} activity={activity} />
               <Details id={id} graph={graph} activity={activity} />
             </div>
+            <StageTable id={id} graph={graph} activity={activity} />
           </>
         )}
       </Loaded>
@@ -75,34 +77,13 @@ export default function OverviewTab({ id, activity }: TabProps) {
 
 function Details({ id, graph, activity }: TabProps & { graph: Api["Graph"] }) {
   const { stage, link } = useSelection(graph);
-  const history = { samples: activity.samples, nowUs: activity.atUs };
   return (
     <div className="stack">
       {stage && <StagePanel key={stage.id} id={id} graph={graph} stage={stage} activity={activity} />}
       {link && (
         <LiveRows key={`${graph.version}/${link.id}`} id={id} graph={graph} link={link} activity={activity} />
       )}
-      <TimeChart
-        title="Throughput"
-        {...history}
-        format={rate}
-        series={[
-          { label: "Read", field: "rowsInPerSecond", tone: "info" },
-          { label: "Written", field: "rowsOutPerSecond", tone: "good" },
-        ]}
-      />
-      <TimeChart
-        title="Latency"
-        {...history}
-        format={duration}
-        series={[{ label: "Read to commit", field: "latencySeconds", tone: "info" }]}
-      />
-      <TimeChart
-        title="Failing rows"
-        {...history}
-        format={rate}
-        series={[{ label: "Failed", field: "errorsPerSecond", tone: "bad" }]}
-      />
+      <Charts id={id} activity={activity} />
     </div>
   );
 }

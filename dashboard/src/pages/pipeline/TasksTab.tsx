@@ -4,9 +4,10 @@ import { Card, Fact } from "../../components/Layout";
 import { Notice, Sentence } from "../../components/Notice";
 import { Empty, Loaded } from "../../components/States";
 import { Table, type Column } from "../../components/Table";
-import { count, dateTime, duration } from "../../lib/format";
+import { bytes, count, dateTime, duration } from "../../lib/format";
 import type { TabProps } from "./tab";
 import { useStatus } from "./useStatus";
+import { useTimeline } from "./useTimeline";
 
 const TASKS: Column<Api["PlacedTask"]>[] = [
   { title: "Node", cell: (task) => <strong>{task.name}</strong> },
@@ -30,8 +31,17 @@ const WITH_STATE: Column<Api["NodeStatus"]>[] = [
   { title: "Late", className: "number", cell: (node) => count(node.counters.late ?? 0) },
 ];
 
+const CHECKPOINTS: Column<Api["Checkpoint"]>[] = [
+  { title: "Epoch", cell: (one) => <strong>{one.epoch}</strong> },
+  { title: "Time", cell: (one) => dateTime(one.atUs) },
+  { title: "Duration", className: "number", cell: (one) => duration(one.durationSeconds) },
+  { title: "State", className: "number", cell: (one) => bytes(one.stateBytes) },
+  { title: "Staged output", className: "number", cell: (one) => bytes(one.outputBytes) },
+];
+
 export function TasksTab({ id }: TabProps) {
   const status = useStatus(id);
+  const checkpoints = useTimeline(id).data?.checkpoints.toReversed();
   return (
     <Loaded query={status}>
       {({ tasks, nodes, epoch, epochs, incarnation, lastFailure, windows }) => (
@@ -62,6 +72,11 @@ export function TasksTab({ id }: TabProps) {
           {!!nodes?.length && (
             <Card title="Nodes" footer="A node is a group of stages that run in the same tasks.">
               <Table label="Nodes" columns={windows?.length ? WITH_STATE : NODES} rows={nodes} />
+            </Card>
+          )}
+          {!!checkpoints?.length && (
+            <Card title="Recent checkpoints">
+              <Table label="Checkpoints" columns={CHECKPOINTS} rows={checkpoints} />
             </Card>
           )}
         </>

@@ -1,6 +1,4 @@
-import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import { useState } from "react";
-import { api, body } from "../../api/client";
 import { useIdentity } from "../../api/session";
 import type { Api } from "../../api/types";
 import { Card } from "../../components/Layout";
@@ -11,17 +9,13 @@ import type { TabProps } from "../pipeline/tab";
 import { Comparison } from "./Comparison";
 import { History } from "./History";
 import { RollbackDialog } from "./RollbackDialog";
+import { useVersions } from "./useVersions";
 
 export default function VersionsTab({ id, activity }: TabProps) {
   const current = activity.pipeline.version;
   const { mayOperate } = useIdentity();
   const [rollback, setRollback] = useState<{ from: number; to: number }>();
-  const versions = useQuery({
-    queryKey: [id, "versions", current],
-    queryFn: () => body(api.GET("/v1/pipelines/{namespace}/{name}/versions", { params: { path: id } })),
-    select: (page) => page.items.toSorted((a, b) => b.version - a.version),
-    placeholderData: keepPreviousData,
-  });
+  const versions = useVersions(id, current);
   const columns: Column<Api["PipelineVersion"]>[] = [
     { title: "Version", cell: (entry) => <strong>{entry.version}</strong> },
     { title: "Applied", cell: (entry) => dateTime(entry.atUs) },

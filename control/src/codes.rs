@@ -12,6 +12,8 @@ pub(crate) const FILTER_LETTERS: &str = "filter-letters";
 pub(crate) const PLAN_REFUSED: &str = "plan-refused";
 /// The predicate exceeds the length limit. (input)
 pub(crate) const PREDICATE_TOO_LONG: &str = "predicate-too-long";
+/// The condition of a purge reads a field that some selected dead letters have not kept. (input)
+pub(crate) const PURGE_FIELD: &str = "purge-field";
 #[cfg(not(feature = "query"))]
 /// This build has no SQL over dead letters. Use `dlq show`, or build with default features. (input)
 pub(crate) const QUERY_NOT_BUILT: &str = "query-not-built";

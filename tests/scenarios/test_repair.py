@@ -110,8 +110,8 @@ def test_values_that_do_not_fit_stay_open(job):
 
 def test_a_repeated_command_does_not_correct_a_row_twice(job):
     orders(job, ["1,5000,AT,a", "2,50000,AT,b"]).run()
-    for _ in range(2):
-        job.run("dlq", "replay", "--correct", "amount = amount / 10")
+    for correction in "amount = amount / 10", "amount=amount/10":
+        job.run("dlq", "replay", "--correct", correction)
         said = job.log()
         job.run("dlq", "replay")
     assert job.numbers() == [1] and "1 dead letters are skipped" in said
@@ -193,3 +193,20 @@ def test_a_cluster_serves_repairs_exports_and_flight_sql(job):
 def test_dead_letters_of_the_first_release_have_fields(job):
     letters = json.loads(dlq(job, "query", "SELECT * FROM dead_letters ORDER BY replay_status", "--path", str(ROOT / "tests/released/dlq"), "-o", "json"))
     assert letters and all(json.loads(letter["row_json"]).items() <= letter.items() for letter in letters)
+
+
+def test_corrections_and_exports_lose_no_digit_member_or_byte(job):
+    columns = {"n": [0], "d": pyarrow.array([1], pyarrow.decimal128(18, 2)), "o": [{"x": 1, "y": 2}], "f": pyarrow.array([b"\xff"], pyarrow.binary(1)), "b": [b"ff"]}
+    pyarrow.parquet.write_table(pyarrow.table(columns), job.folder / "in/a.parquet")
+    job.define({"file": {"path": "in/*.parquet"}}, steps=[{"validate": {"rules": {"positive": "n > 0"}}}]).run()
+    assert [(row["f"], row["b"]) for row in csv.DictReader(io.StringIO(dlq(job, "export")))] == [("ff", "6666")]
+    for wrong in "d = d * 1234567890123456.78", "o = named_struct('xx', 4, 'y', 5)":
+        job.fails("correction-unfit", "dlq", "replay", "--correct", wrong)
+    job.run("dlq", "replay", "--correct", "n = 1, d = 1234567890123456.78, o = named_struct('y', o.y, 'x', 4)")
+    assert '"d":1234567890123456.78,"o":{"x":4,"y":2}' in "".join(file.read_text() for file in job.folder.glob("out/*.ndjson"))
+
+
+def test_a_purge_does_not_take_an_unread_field_for_null(job):
+    orders(job, ["1,1,at,a"], [RULES, {"select": ["n"]}]).run()
+    purge = subprocess.run([PROGRAM, "dlq", "purge", "--yes", "--where", "row_code IS NULL"], cwd=job.folder, capture_output=True, text=True)
+    assert "purge-field" in purge.stderr and len(job.dead_letters()) == 1

@@ -135,6 +135,17 @@ impl Condition {
         Ok(picked)
     }
 
+    /// Fails if it has picked a row without knowing one of its fields, which counts as null.
+    pub(super) fn check_fields_were_kept(&self) -> Result<()> {
+        let Some(name) = self.on_fields.as_ref().and_then(|fields| fields.absent.get()) else {
+            return Ok(());
+        };
+        let why =
+            format!("the condition reads `{name}`, and selects dead letters that have not kept this field");
+        Err(Error::bad_input(codes::PURGE_FIELD, why)
+            .help("nothing was deleted; select those by `operator_id` or by other fields"))
+    }
+
     /// Grants the full time again, for a second pass over the same dead letters.
     pub(crate) fn renew_time(&self) {
         if let Some(spent_us) = &self.spent_us {

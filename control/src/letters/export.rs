@@ -10,7 +10,7 @@ use conveyor_formats::portable::{Form, PortableCast};
 use conveyor_formats::{CsvOptions, Encoder, TextFormat};
 use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
-use conveyor_store::dlq::json_rows;
+use conveyor_store::dlq::{json_rows, schema};
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 
@@ -61,13 +61,23 @@ pub fn export(
     Ok(steps.map(encode).boxed())
 }
 
+/// Other bytes are always written in hex.
+fn with_raw_as_text(rows: &RecordBatch) -> Result<RecordBatch> {
+    let shown = readable(rows);
+    let columns = rows.schema_ref().fields().iter().enumerate().map(|(at, field)| {
+        let from = if field.name() == schema::RAW { &shown } else { rows };
+        (field.name(), from.column(at).clone(), true)
+    });
+    RecordBatch::try_from_iter_with_nullable(columns).map_err(unbuilt)
+}
+
 fn texts(rows: &RecordBatch, spreadsheet: bool) -> Result<RecordBatch> {
     let guarded = |text: &str| {
         let is_formula =
             spreadsheet && (text.trim_start().starts_with(FORMULA) || text.starts_with(['\t', '\r', '\n']));
         if is_formula { format!("'{text}") } else { text.to_owned() }
     };
-    let mut columns = Vec::new();
+    let (rows, mut columns) = (with_raw_as_text(rows)?, Vec::new());
     for (field, column) in rows.schema_ref().fields().iter().zip(rows.columns()) {
         let mut texts = as_text(column)?;
         if spreadsheet && !field.data_type().is_numeric() {
@@ -85,7 +95,7 @@ struct Ndjson;
 
 impl Encoder for Ndjson {
     fn encode(&mut self, rows: &RecordBatch, out: &mut Vec<u8>) -> Result<Refused> {
-        for line in json_rows(&readable(rows))?.iter().flatten() {
+        for line in json_rows(&with_raw_as_text(rows)?)?.iter().flatten() {
             out.extend_from_slice(line.as_bytes());
             out.push(b'\n');
         }

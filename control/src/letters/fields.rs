@@ -23,7 +23,6 @@ use conveyor_model::{Error, Kind, PipelineId, Result};
 use conveyor_store::dlq::retype;
 use conveyor_store::dlq::schema::{self, CODE, COLUMN_NAME, OPERATOR_ID, PIPELINE_ID, RAW, SPLIT};
 
-use super::readable::readable;
 use crate::codes;
 
 /// The columns that stand between the stored ones and the fields.
@@ -262,9 +261,14 @@ pub(super) fn column(rows: &RecordBatch, field: &Field) -> ArrayRef {
 
 /// Nested values become JSON, and bytes that are not UTF-8 hex digits.
 pub(super) fn as_text(values: &ArrayRef) -> Result<ArrayRef> {
-    let alone = readable(&RecordBatch::try_from_iter([("", values.clone())]).map_err(unbuilt)?);
+    let alone = RecordBatch::try_from_iter([("", values.clone())]).map_err(unbuilt)?;
+    if values.data_type().is_binary() {
+        let bytes = arrow::compute::cast(values, &DataType::Binary).map_err(unbuilt)?;
+        let texts = bytes.as_binary::<i32>().iter().map(|bytes| bytes.map(conveyor_model::text::hex));
+        return Ok(Arc::new(texts.collect::<arrow::array::StringViewArray>()));
+    }
     if !values.data_type().is_nested() {
-        return arrow::compute::cast(alone.column(0), &DataType::Utf8View).map_err(unbuilt);
+        return arrow::compute::cast(values, &DataType::Utf8View).map_err(unbuilt);
     }
     let objects = conveyor_store::dlq::json_rows(&alone)?;
     let texts = objects.iter().enumerate().map(|(row, object)| {

@@ -28,7 +28,7 @@ impl<'a> Purge<'a> {
                 }
             }
         }
-        Ok(purge)
+        condition.check_fields_were_kept().map(|()| purge)
     }
 
     /// Deletes them permanently.

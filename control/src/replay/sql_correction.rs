@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::{
     ArrayRef, AsArray as _, BinaryArray, RecordBatch, StringViewArray, StringViewBuilder, new_null_array,
 };
-use arrow::datatypes::{Field, FieldRef, Schema, SchemaRef};
+use arrow::datatypes::{DataType, Field, FieldRef, Float64Type, Schema, SchemaRef};
 use arrow::util::display::array_value_to_string;
 use conveyor_expr::{Expr, ExprError};
 use conveyor_formats::convert::convert_checked;
@@ -73,10 +73,9 @@ impl SqlCorrection {
 
     /// Whether it has an assignment of an earlier correction.
     pub(super) fn repeats(&self, earlier: &str) -> bool {
-        conveyor_expr::assignments(earlier)
-            .into_iter()
-            .flatten()
-            .any(|(name, sql)| self.assignments.get(&name) == Some(&sql))
+        conveyor_expr::assignments(earlier).into_iter().flatten().any(|(name, sql)| {
+            self.assignments.get(&name).is_some_and(|own| conveyor_expr::is_same_expression(own, &sql))
+        })
     }
 
     pub(super) fn text(&self) -> String {
@@ -197,7 +196,10 @@ impl SqlCorrection {
     ) -> Result<ArrayRef, String> {
         let (name, of) = (field.name(), type_name(field.data_type()));
         let compile = || {
-            Expr::compile(&self.assignments[name], rows.schema_ref())
+            let sql = &self.assignments[name];
+            // As a literal, it would pass through a float.
+            let is_decimal = field.data_type().is_decimal() && sql.parse::<f64>().is_ok_and(f64::is_finite);
+            Expr::compile(&if is_decimal { format!("'{sql}'") } else { sql.clone() }, rows.schema_ref())
                 .map(Arc::new)
                 .map_err(|e| format!("`{name}`: {}", e.message))
         };
@@ -207,6 +209,23 @@ impl SqlCorrection {
         new.failures.iter().for_each(|(row, error)| refuse(*row, format!("`{name}`: {}", error.message)));
         if new.values.logical_null_count() == rows.num_rows() {
             return Ok(new_null_array(field.data_type(), rows.num_rows()));
+        }
+        if !has_same_members(new.values.data_type(), field.data_type()) {
+            return Err(format!("`{name}` is {of}, and its new value {}", type_name(expr.data_type())));
+        }
+        if let (Some(floats), Some(limit)) =
+            (new.values.as_primitive_opt::<Float64Type>(), float_limit(field.data_type()))
+        {
+            for (row, _) in
+                floats.iter().enumerate().filter(|(_, value)| value.is_some_and(|value| value.abs() >= limit))
+            {
+                refuse(
+                    row,
+                    format!(
+                        "the new value of `{name}` is a float, which has too few digits for {of}; use CAST"
+                    ),
+                );
+            }
         }
         let (values, lost) =
             convert_checked(&new.values, &Field::new(name, new.values.data_type().clone(), true), field)
@@ -252,6 +271,36 @@ impl SqlCorrection {
                 },
             );
         Ok(Arc::new(BinaryArray::from_iter_values(records)))
+    }
+}
+
+/// For a type with more than the 15 digits that a float keeps, the least value that needs more.
+fn float_limit(of: &DataType) -> Option<f64> {
+    match of {
+        DataType::Int64 | DataType::UInt64 => Some(1e15),
+        DataType::Decimal128(16.., scale) | DataType::Decimal256(16.., scale) => {
+            Some(10_f64.powi(15 - i32::from(*scale)))
+        }
+        _ => None,
+    }
+}
+
+/// Whether no member of a nested value would be dropped, left null or taken from too short a float.
+fn has_same_members(new: &DataType, of: &DataType) -> bool {
+    let fits = |new: &FieldRef, of: &FieldRef| {
+        let (new, of) = (new.data_type(), of.data_type());
+        has_same_members(new, of) && !(new.is_floating() && float_limit(of).is_some())
+    };
+    match (new, of) {
+        (DataType::Struct(new), DataType::Struct(of)) => {
+            new.len() == of.len()
+                && of.iter().all(|of| new.find(of.name()).is_some_and(|(_, new)| fits(new, of)))
+        }
+        (
+            DataType::List(new),
+            DataType::List(of) | DataType::LargeList(of) | DataType::FixedSizeList(of, _),
+        ) => fits(new, of),
+        _ => true,
     }
 }
 

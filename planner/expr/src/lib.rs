@@ -60,7 +60,7 @@ pub use aggregates::{AggregateCall, AggregateFunction, Aggregates, PARTIAL_PANE,
 pub use bounded::TooMuch;
 pub use cast::{can_cast, cast};
 pub use codes::{MEMORY_EXHAUSTED, OVERFLOW, QUERY_FAILED};
-pub use conveyor_sql::assignments::assignments;
+pub use conveyor_sql::assignments::{assignments, is_same_expression};
 pub use error::{ExprError, nearest};
 pub use expr::{Evaluated, Expr};
 pub use functions::function_list;

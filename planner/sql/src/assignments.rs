@@ -33,9 +33,24 @@ pub fn assignments(sql: &str) -> Result<Vec<(String, String)>, ExprError> {
             parse::planning(|| parse::expression(text).map(drop))?;
             Ok((name.value.clone(), text.to_owned()))
         }
+        [_, dot, ..] if dot.token == Token::Period => Err(wrong("a member cannot be assigned")
+            .help("assign the whole field, as in `o = named_struct('x', 4, 'y', o.y)`")),
         _ => Err(wrong("this is not an assignment")),
     };
     parts.map(assignment).collect()
+}
+
+/// Whether two expressions differ only in spacing, comments and the case of unquoted words.
+pub fn is_same_expression(a: &str, b: &str) -> bool {
+    let words = |sql| {
+        let tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize().unwrap_or_default();
+        tokens.into_iter().filter_map(|token| match token {
+            Token::Whitespace(_) => None,
+            Token::Word(word) if word.quote_style.is_none() => Some(word.value.to_lowercase()),
+            other => Some(other.to_string()),
+        })
+    };
+    words(a).eq(words(b))
 }
 
 #[cfg(test)]

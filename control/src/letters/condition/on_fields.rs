@@ -1,7 +1,7 @@
 //! A condition that reads the fields of rows. It is compiled for the types of each row, so that its result does not depend on others.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::take_arrays;
@@ -22,6 +22,8 @@ pub(super) struct OnFields {
     /// The fields that it reads, with types that it accepts. They apply to rows whose own types it does not accept.
     fields: Vec<FieldRef>,
     compiled: Mutex<HashMap<Vec<FieldRef>, Option<Arc<Expr>>>>,
+    /// A field that it reads, and that a row which it has picked does not keep.
+    pub(super) absent: OnceLock<String>,
 }
 
 fn schema_with(fields: &[FieldRef]) -> SchemaRef {
@@ -40,7 +42,13 @@ impl OnFields {
                 .filter(|field| expr.columns().contains(beside_letters(field).name()))
                 .cloned()
                 .collect();
-            Ok(Self { sql: sql.to_owned(), decoder: decoder.clone(), fields, compiled: Mutex::default() })
+            Ok(Self {
+                sql: sql.to_owned(),
+                decoder: decoder.clone(),
+                fields,
+                compiled: Mutex::default(),
+                absent: OnceLock::new(),
+            })
         };
         let (mut fields, mut seen) = (decoder.planned.clone(), Vec::new());
         let mut found = with(&fields);
@@ -98,6 +106,12 @@ impl OnFields {
                 take_arrays(letters.columns(), &UInt32Array::from(at.clone()), None).map_err(unbuilt)?;
             columns.extend(fields.iter().map(|field| column(&rows, field)));
             let results = test(&expr, &RecordBatch::try_new(schema_with(fields), columns).map_err(unbuilt)?)?;
+            if rows.num_columns() > 0
+                && results.contains(&true)
+                && let Some(field) = fields.iter().find(|field| rows.column_by_name(field.name()).is_none())
+            {
+                self.absent.get_or_init(|| field.name().clone());
+            }
             at.into_iter().zip(results).for_each(|(row, result)| picked[row as usize] = result);
         }
         Ok(picked)

@@ -4850,12 +4850,11 @@ spec:
                           ledger:
                             type: string
                             nullable: true
-                          inDoubt:
+                          skipInsert:
                             type: string
-                            enum:
-                              - fail
-                              - resend
-                              - skip
+                            nullable: true
+                          resendInsert:
+                            type: string
                             nullable: true
                           replayOverwrites:
                             type: boolean
@@ -15621,13 +15620,13 @@ spec:
                       description: "The table that records which checkpoints are written. By default `conveyor_ledger` in the database of `table`."
                       type: string
                       nullable: true
-                    inDoubt:
-                      description: "What to do with an interrupted insert that the server may no longer recognize. Set it only for the start that needs it. Default: fail."
+                    skipInsert:
+                      description: "The id from a `clickhouse-in-doubt` error, if the rows of that insert have arrived."
                       type: string
-                      enum:
-                        - fail
-                        - resend
-                        - skip
+                      nullable: true
+                    resendInsert:
+                      description: "The id from such an error, if none of its rows has arrived."
+                      type: string
                       nullable: true
                     replayOverwrites:
                       description: "With `upsert` and `changes`: writes a replayed row although the table may have a newer one. By default it stays a dead letter. Default: false."

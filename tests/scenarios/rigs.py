@@ -210,6 +210,10 @@ class Pipeline:
     def mebibytes(self) -> float:
         return int(Path(f"/proc/{self.started[-1].pid}/status").read_text().split("RssAnon:")[1].split()[0]) / 1024
 
+    def decision(self, verb: str) -> Json:
+        """The setting that the last `clickhouse-in-doubt` offers."""
+        return {f"{verb}Insert": self.log().split(f"`{verb}Insert: ")[-1].split("`")[0]}
+
     def disturb(self, rows: int, progress: Callable[[], Any], restart: Callable[[], None]) -> None:
         """Runs the job to its end under kills and restarts of the server, each after it has made progress."""
         dice, faults = random.Random(SEED), ["kill"] * KILLS + ["restart"] * RESTARTS
@@ -223,7 +227,7 @@ class Pipeline:
             # ClickHouse died between storing an insert and answering. The caller checks that skipping it was right.
             if "a token without its rows" in self.log():
                 self.kill()
-                self.spec["sink"]["clickhouse"]["inDoubt"] = "skip"
+                self.spec["sink"]["clickhouse"] |= self.decision("skip")
                 self.start()
             self.until(lambda: progress() != before)
 

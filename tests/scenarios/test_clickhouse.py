@@ -71,9 +71,9 @@ def test_a_forgotten_token_stops_the_sink(decision, ch, job):
     ch(f"CREATE TABLE t (n Int64) ENGINE = MergeTree ORDER BY n {WINDOW} = 10")
     intercept(ch, "deduplication_token", outage)
     job.add(numbered(0, 5))
-    job.define(sink=ch.at(), parallelism=1).fails("clickhouse-in-doubt")
+    job.define(sink=ch.at(**{f"{decision}Insert": "an-earlier-one"}), parallelism=1).fails("clickhouse-in-doubt")
     job.fails("clickhouse-in-doubt")
-    job.define(sink=ch.at(inDoubt=decision), parallelism=1).run()
+    job.define(sink=ch.at(**job.decision(decision)), parallelism=1).run()
     assert ch.numbers() == list(range(-12, 5))
 
 
@@ -97,7 +97,7 @@ def test_a_crash_that_separates_a_token_from_its_rows_stops_the_sink(unsynced, r
     job.add(numbered(0, 5))
     job.define(sink=ch.at(), parallelism=1).fails("clickhouse-in-doubt")
     job.fails("clickhouse-in-doubt")
-    job.define(sink=ch.at(inDoubt=decision), parallelism=1).run()
+    job.define(sink=ch.at(**job.decision(decision)), parallelism=1).run()
     ch("DROP VIEW system.asynchronous_metrics")
     assert ch.numbers() == list(range(5))
 
@@ -107,6 +107,8 @@ def test_a_crash_that_separates_a_token_from_its_rows_stops_the_sink(unsynced, r
     [
         ("r % 16", []),
         ("n", ["RENAME TABLE w TO w2"]),
+        ("n", ["ALTER TABLE w MODIFY QUERY SELECT n FROM t WHERE n < 9"]),
+        ("n", ["TRUNCATE TABLE m", "INSERT INTO m SELECT n FROM t"]),
         ("n", [f"ALTER TABLE t MODIFY SETTING non_replicated_deduplication_window = {size}" for size in (0, 1000)]),
     ],
 )
@@ -123,6 +125,27 @@ def test_a_repeat_that_its_token_would_miss_is_not_sent(partition, changes, ch, 
     job.add(numbered(0, 5))
     job.define(sink=ch.at(), parallelism=1).fails("clickhouse-in-doubt")
     assert ch.numbers() == [n for [n] in ch("SELECT toInt32(n) FROM m ORDER BY n")] == list(range(5))
+
+
+def test_a_view_that_has_failed_gets_its_rows_after_a_repair(ch, job):
+    for table in "tm":
+        ch(f"CREATE TABLE {table} (n Int64) ENGINE = MergeTree PARTITION BY n % 2 ORDER BY n {WINDOW} = 100")
+    ch("CREATE MATERIALIZED VIEW w TO m AS SELECT n FROM t WHERE intDiv(10, n - 2) < 100")
+    job.add(numbered(0, 5))
+    job.define(sink=ch.at(), parallelism=1).fails("Division by zero")
+    ch("ALTER TABLE w MODIFY QUERY SELECT n FROM t")
+    job.run()
+    assert ch.numbers() == ch.numbers("m") == list(range(5))
+
+
+def test_the_later_upsert_wins_across_ledgers(ch, job, other):
+    job.add([{"k": 1, "n": 1}])
+    job.define({"file": {"path": "in/*.ndjson", "follow": True}}, ch.at(mode="upsert", key=["k"]), mode="streaming", checkpoint={"interval": "100ms"}).start()
+    job.until(ch.count)
+    other.add({"k": 1, "n": n} for n in range(2, 9))
+    other.define(sink=ch.at(mode="upsert", ledger="second")).run()
+    job.add([{"k": 1, "n": 9}])
+    job.until(lambda: ch.numbers("t FINAL") == [9])
 
 
 def test_settings_of_the_user_neither_double_nor_cut_rows(ch, job, other):
@@ -159,8 +182,8 @@ def test_equal_rows_of_another_writer_hide_no_loss_in_a_crash(arrives, ch, job):
 @pytest.mark.parametrize(
     "changes, why, rows",
     [
-        ("DETACH PARTITION ALL", "forgotten", 0),
-        ("DETACH PARTITION ALL, ATTACH PARTITION ALL", "forgotten", 6),
+        ("DETACH PARTITION ALL", "were detached", 0),
+        ("DETACH PARTITION ALL, ATTACH PARTITION ALL", "been replaced", 6),
         ("DETACH PART 'all_2_2_0', ATTACH PART 'all_2_2_0'", "more of its rows", 11),
     ],
 )

@@ -6,7 +6,7 @@ pub(crate) use conveyor_model::codes::*;
 pub(crate) const CLICKHOUSE_CHANGE: &str = "clickhouse-change";
 /// Rows cannot be converted for or from ClickHouse. (failed)
 pub(crate) const CLICKHOUSE_DATA: &str = "clickhouse-data";
-/// The server cannot tell whether an interrupted insert has arrived. Look for its rows, and set `inDoubt`. (input)
+/// The server cannot tell whether an interrupted insert has arrived. Look for its rows, and set `skipInsert` or `resendInsert`. (input)
 pub(crate) const CLICKHOUSE_IN_DOUBT: &str = "clickhouse-in-doubt";
 /// Rows have appeared or disappeared behind the position of an incremental query. (input)
 pub(crate) const CLICKHOUSE_LATE_ROWS: &str = "clickhouse-late-rows";

@@ -474,7 +474,8 @@ class SinkClickhouse(TypedDict, total=False):
     create: bool
     nullAsDefault: bool
     ledger: str
-    inDoubt: Literal["fail", "resend", "skip"]
+    skipInsert: str
+    resendInsert: str
     replayOverwrites: bool
 
 

@@ -18,7 +18,7 @@ use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Result};
 use sha2::{Digest as _, Sha256};
 
-use super::config::{Config, InDoubt, WriteMode};
+use super::config::{Config, WriteMode};
 use super::ddl;
 use super::layout::Layout;
 use super::ledger::{Current, Ledger, State};
@@ -46,10 +46,6 @@ const INSERT_SETTINGS: [(&str, &str); 11] = [
     ("max_insert_threads", "1"),
 ];
 
-// Why an interrupted insert is in doubt.
-const COMPUTED: &str =
-    "a default or a materialized view computes its partitions, so a repeat may not be recognized";
-const FORGOTTEN: &str = "the table may have forgotten its token since, through other inserts, a change of the table, its partitions or its views, or a restart of its machine";
 const CRASHED: &str =
     "the server has restarted since. It knows the token, but a crash can keep a token without its rows";
 const SURPLUS: &str = "after a repeat, the table has more of its rows than were sent: from another writer, or from a part that was attached";
@@ -114,6 +110,12 @@ impl Publisher {
         let mut current =
             earlier.unwrap_or_else(|| Current { object: object.clone(), marks: None, resends: 0 });
         self.state.current = Some(current.clone());
+        if self.config.skip_insert == Some(current.id()) {
+            return Ok(());
+        }
+        if self.config.resend_insert == Some(current.id()) {
+            (current.marks, current.resends) = (None, current.resends + 1);
+        }
         let layout = Layout::of_staged(rows)?;
         let (table, name) = (self.table(&layout).await?, &layout.table);
         let needs_token =
@@ -121,13 +123,13 @@ impl Publisher {
         let windows = if needs_token { Window::all(&self.client, name, &table).await? } else { Vec::new() };
         let (earlier, mut marks) = (current.marks.clone(), Vec::new());
         for window in &windows {
-            match &earlier {
-                Some(_) if window.computes_partitions(name, rows) => {
-                    return self.resolve_doubt(current, rows, COMPUTED).await;
-                }
-                Some(earlier) if window.reaches(&self.client, earlier).await? => {}
-                Some(_) => return self.resolve_doubt(current, rows, FORGOTTEN).await,
-                None => marks.push(window.mark(&self.client).await?.0),
+            let Some(earlier) = &earlier else {
+                marks.push(window.mark(&self.client).await?.0);
+                continue;
+            };
+            if let Some(why) = window.doubt(&self.client, earlier, rows).await? {
+                let why = format!("{} may not recognize a repeat, because {why}", window.table);
+                return Err(in_doubt(&current, rows, &windows, &why));
             }
         }
         current.marks = earlier.clone().or(needs_token.then_some(marks));
@@ -162,11 +164,11 @@ impl Publisher {
         let is_written = dropped.is_unchanged(&self.client).await?;
         for window in &windows {
             if !is_written && window.may_have_crashed(&self.client, &marks).await? {
-                return self.resolve_doubt(current, rows, CRASHED).await;
+                return Err(in_doubt(&current, rows, &windows, CRASHED));
             }
         }
         if own.has_surplus(&self.client, &table, &marks, &sent).await? {
-            return self.resolve_doubt(current, rows, SURPLUS).await;
+            return Err(in_doubt(&current, rows, &windows, SURPLUS));
         }
         Ok(())
     }
@@ -271,32 +273,6 @@ impl Publisher {
         table.ok_or_else(|| ddl::missing(name))
     }
 
-    /// Follows `inDoubt`.
-    async fn resolve_doubt(&mut self, current: Current, rows: &RecordBatch, why: &str) -> Result<()> {
-        let show = |row| {
-            list(rows.columns().iter().map(|column| array_value_to_string(column, row).unwrap_or_default()))
-        };
-        match self.config.in_doubt {
-            InDoubt::Resend if why != SURPLUS => {
-                self.state.current =
-                    Some(Current { marks: None, resends: current.resends + 1, ..current.clone() });
-                Box::pin(self.apply(current.object, rows)).await
-            }
-            InDoubt::Skip => Ok(()),
-            InDoubt::Fail | InDoubt::Resend => {
-                let message = format!(
-                    "an insert of {} rows into {} was interrupted, and {why}",
-                    rows.num_rows(),
-                    Layout::of_staged(rows)?.table
-                );
-                Err(Error::bad_input(codes::CLICKHOUSE_IN_DOUBT, message).help(format!(
-                    "look for its rows, from ({:.100}) to ({:.100}). Start once with `inDoubt: skip` if each is there once, and with `inDoubt: resend` if none is",
-                    show(0), show(rows.num_rows() - 1)
-                )))
-            }
-        }
-    }
-
     /// Checks the rows again if the table has been altered since they were staged.
     fn refitted(&self, layout: &Layout, table: &Table, rows: &RecordBatch) -> Result<RecordBatch> {
         let changed = |why: &str| {
@@ -322,6 +298,19 @@ impl Publisher {
         let (rows, refused) = now.convert(rows, self.config.null_as_default)?;
         refused.values().next().map_or(Ok(rows), |error| Err(changed(&error.message)))
     }
+}
+
+fn in_doubt(insert: &Current, rows: &RecordBatch, windows: &[Window], why: &str) -> Error {
+    let message =
+        format!("an insert of {} rows into {} was interrupted, and {why}", rows.num_rows(), windows[0].table);
+    let [first, last] = [0, rows.num_rows() - 1].map(|row| {
+        list(rows.columns().iter().map(|column| array_value_to_string(column, row).unwrap_or_default()))
+    });
+    let (id, tables) = (insert.id(), list(windows.iter().map(|window| window.table.to_string())));
+    Error::bad_input(codes::CLICKHOUSE_IN_DOUBT, message).help(format!(
+"look for its rows, from ({first:.100}) to ({last:.100}), in {tables}. Give the sink `skipInsert: {id}` if all have arrived \
+         once everywhere, and `resendInsert: {id}` if none has. Otherwise add or delete rows first, until one of the two holds"
+))
 }
 
 /// Unique among the inserts of all pipelines, even of those with equal rows.

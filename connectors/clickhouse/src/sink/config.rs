@@ -32,9 +32,12 @@ pub(crate) struct Config {
     /// The table that records which checkpoints are written. By default `conveyor_ledger` in the database of `table`.
     #[setting(operational)]
     ledger: Option<String>,
-    /// What to do with an interrupted insert that the server may no longer recognize. Set it only for the start that needs it.
-    #[setting(default = "fail", operational)]
-    pub(super) in_doubt: InDoubt,
+    /// The id from a `clickhouse-in-doubt` error, if the rows of that insert have arrived.
+    #[setting(operational)]
+    pub(super) skip_insert: Option<String>,
+    /// The id from such an error, if none of its rows has arrived.
+    #[setting(operational)]
+    pub(super) resend_insert: Option<String>,
     /// With `upsert` and `changes`: writes a replayed row although the table may have a newer one. By default it stays a dead letter.
     #[setting(default = false, operational)]
     pub(super) replay_overwrites: bool,
@@ -51,13 +54,6 @@ pub(super) enum WriteMode {
     Append,
     Upsert,
     Changes,
-}
-
-#[derive(Clone, Copy, PartialEq, Settings)]
-pub(super) enum InDoubt {
-    Fail,
-    Resend,
-    Skip,
 }
 
 impl Config {

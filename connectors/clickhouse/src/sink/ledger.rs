@@ -40,6 +40,13 @@ pub(super) struct Current {
     pub(super) resends: u64,
 }
 
+impl Current {
+    /// What a user decides on, so that a decision applies to no other insert.
+    pub(super) fn id(&self) -> String {
+        format!("{:.21}-{}", self.object, self.resends)
+    }
+}
+
 pub(super) struct Ledger {
     client: Client,
     pub(super) table: TableName,
@@ -48,7 +55,7 @@ pub(super) struct Ledger {
     revision: u64,
     confirmed: u64,
     exists: bool,
-    /// The greatest `_version` that any sink of this ledger has reserved.
+    /// The greatest `_version` that any sink of this ledger has reserved. It is at least the server's time in nanoseconds, which orders the writes of different ledgers.
     pub(super) version: u64,
 }
 
@@ -73,7 +80,7 @@ impl Ledger {
     pub(super) async fn read(&mut self) -> Result<State> {
         let ours = format!("writer = {}", literal(&self.writer));
         let query = format!(
-            "SELECT argMaxIf(state, revision, {ours}), maxIf(revision, {ours}), max(version) FROM {}",
+            "SELECT argMaxIf(state, revision, {ours}), maxIf(revision, {ours}), greatest(max(version), toUInt64(toUnixTimestamp64Nano(now64(9)))) FROM {}",
             self.table
         );
         let found = self.client.row::<(String, u64, u64)>(&query).await;

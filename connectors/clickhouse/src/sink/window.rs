@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use arrow::array::RecordBatch;
 use conveyor_model::Result;
+use conveyor_model::text::hex;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use crate::client::{Client, exception};
 use crate::codes;
@@ -59,13 +61,16 @@ impl Mark {
 
 /// Of a table, or of the target of a materialized view that it feeds.
 pub(super) struct Window {
-    table: TableName,
+    pub(super) table: TableName,
     uuid: String,
     blocks: u64,
     /// Only for replicated tables, which also number the blocks of each partition separately.
     seconds: Option<u64>,
-    /// What its tokens depend on: the size of the window, its last `ALTER`, and the names of its views.
+    /// What its tokens depend on: the size of the window, its last `ALTER`, and the views that lead to it.
     definition: String,
+    is_view_target: bool,
+    /// Whether merges combine rows, so that a second copy could not be counted.
+    aggregates: bool,
     partition_columns: Vec<String>,
 }
 
@@ -103,8 +108,7 @@ impl Window {
         };
         // Each replica has its own time.
         let altered = (!is_replicated).then_some(table.altered);
-        let definition =
-            serde_json::json!([blocks, seconds, altered, BTreeSet::from_iter(&table.views)]).to_string();
+        let definition = serde_json::json!([blocks, seconds, altered]).to_string();
         let partition_columns = table
             .columns
             .iter()
@@ -117,6 +121,10 @@ impl Window {
             blocks,
             seconds,
             definition,
+            is_view_target: false,
+            aggregates: ["Summing", "Aggregating", "Collapsing", "Graphite"]
+                .iter()
+                .any(|kind| engine.contains(kind)),
             partition_columns,
         })
     }
@@ -132,9 +140,11 @@ impl Window {
             return Err(unfit(name, why).help(help));
         }
         let (mut all, mut views) = (vec![Self::of(client, name, table).await?], table.views.clone());
+        let mut queries = BTreeSet::new();
         while let Some((database, name)) = views.pop() {
             let name = TableName { database: Some(database), name };
             let Some(view) = Table::describe(client, &name).await? else { continue };
+            queries.insert(format!("{} {}", view.altered, view.statement));
             let target = match split(&view.statement, ' ')[..] {
                 [_, _, _, _, "TO", target, ..] if target != "INNER" => TableName::parse(target)?,
                 _ => TableName { name: format!(".inner_id.{}", view.uuid), ..name },
@@ -142,10 +152,12 @@ impl Window {
             if all.iter().all(|known| known.table != target)
                 && let Some(table) = Table::describe(client, &target).await?
             {
-                all.push(Self::of(client, &target, &table).await?);
+                all.push(Self { is_view_target: true, ..Self::of(client, &target, &table).await? });
                 views.extend(table.views.into_iter().chain(view.views));
             }
         }
+        let queries = hex(&Sha256::digest(String::from_iter(queries))[..16]);
+        all[1..].iter_mut().for_each(|target| target.definition += &queries);
         Ok(all)
     }
 
@@ -230,38 +242,55 @@ impl Window {
         exception(&surplus).map_or(Ok(!surplus.is_empty()), Err)
     }
 
-    /// Whether a partition has lost all its older blocks, as when it is attached again under new numbers and without tokens.
-    async fn is_renumbered(&self, client: &Client, then: &Mark) -> Result<bool> {
+    /// Whether the numbers of blocks leave it open that parts were replaced by others, which have no tokens.
+    async fn may_be_replaced(&self, client: &Client, then: &Mark, now: &Mark) -> Result<bool> {
+        let is_plain = self.seconds.is_none();
+        let is_new = if is_plain {
+            format!("max_block_number >= {}", then.blocks)
+        } else {
+            format!("modification_time >= {}", then.time)
+        };
         let query = format!(
-            "SELECT uniqExactIf(partition_id, min_block_number < {}), uniqExact(partition_id) FROM system.parts WHERE {} AND active AND rows > 0",
+            "SELECT uniqExactIf(partition_id, min_block_number < {}), uniqExactIf(partition_id, {is_new}) FROM system.parts WHERE {} AND active AND rows > 0",
             then.blocks,
             self.table.condition("table")
         );
-        let (older, all): (u64, u64) = client.row(&query).await?;
-        Ok(self.seconds.is_none() && older < then.partitions.min(all))
+        let (older, grown): (u64, u64) = client.row(&query).await?;
+        // An insert takes one number for each partition. Those of a plain table start at 1.
+        let has_others = now.blocks.saturating_sub(then.blocks.max(is_plain.into())) > grown;
+        Ok((is_plain && older < then.partitions.min(now.partitions))
+            || (has_others && (self.is_view_target || self.aggregates)))
     }
 
-    /// Whether the server computes the partitions of rows that are inserted into `table`. Tokens are kept for each partition, and with
-    /// a value such as `now()` a repeat goes to another.
-    pub(super) fn computes_partitions(&self, table: &TableName, rows: &RecordBatch) -> bool {
-        self.partition_columns
-            .iter()
-            .any(|column| self.table != *table || rows.column_by_name(column).is_none())
-    }
-
-    /// Whether it has all tokens since one of these marks, with half of the window to spare.
-    pub(super) async fn reaches(&self, client: &Client, marks: &[Mark]) -> Result<bool> {
+    /// Why it might not recognize a repeat of these rows, which were first sent after one of the marks.
+    pub(super) async fn doubt(
+        &self,
+        client: &Client,
+        marks: &[Mark],
+        rows: &RecordBatch,
+    ) -> Result<Option<&'static str>> {
         let (now, newest) = self.mark(client).await?;
-        let Some(then) = self.own(marks) else { return Ok(false) };
-        let is_recent = self.seconds.is_none_or(|seconds| newest.saturating_sub(then.time) <= seconds / 2);
-        let has_rebooted = then.boot.unwrap_or(0).abs_diff(now.boot.unwrap_or(0)) > BOOT_TIME_JITTER
-            && then.precedes_restart(client).await?;
-        let is_altered = now.blocks != then.blocks && now.definition != then.definition;
-        Ok(is_recent
-            && !is_altered
-            && !has_rebooted
-            && now.detached <= then.detached
-            && !self.is_renumbered(client, then).await?
-            && now.blocks.saturating_sub(then.blocks) <= self.blocks / 2)
+        let Some(then) = self.own(marks) else { return Ok(Some("it is new or was replaced")) };
+        let has_restarted = then.precedes_restart(client).await?;
+        // Tokens are kept for each partition, and with a value such as `now()` a repeat goes to another.
+        let is_computed = |column: &String| self.is_view_target || rows.column_by_name(column).is_none();
+        let is_old = self.seconds.is_some_and(|seconds| newest.saturating_sub(then.time) > seconds / 2);
+        Ok(if has_restarted && then.boot.unwrap_or(0).abs_diff(now.boot.unwrap_or(0)) > BOOT_TIME_JITTER {
+            Some("its machine has restarted")
+        } else if now.detached > then.detached {
+            Some("parts were detached")
+        } else if (now.blocks, now.rows) == (then.blocks, then.rows) {
+            None
+        } else if self.partition_columns.iter().any(is_computed) {
+            Some("a default or a materialized view computes its partitions")
+        } else if now.definition != then.definition {
+            Some("it or a materialized view was altered")
+        } else if has_restarted && self.is_view_target {
+            Some("a restart of the server can change the tokens of a materialized view")
+        } else if is_old || now.blocks.saturating_sub(then.blocks) > self.blocks / 2 {
+            Some("other inserts have used half of its deduplication window")
+        } else {
+            self.may_be_replaced(client, then, &now).await?.then_some("parts may have been replaced")
+        })
     }
 }

@@ -6,6 +6,7 @@ import shutil
 from decimal import Decimal
 from pathlib import Path
 
+import pyarrow
 import pytest
 from rigs import forward, numbered, serve
 
@@ -73,6 +74,9 @@ def test_a_forgotten_token_stops_the_sink(decision, ch, job):
     job.add(numbered(0, 5))
     job.define(sink=ch.at(**{f"{decision}Insert": "an-earlier-one"}), parallelism=1).fails("clickhouse-in-doubt")
     job.fails("clickhouse-in-doubt")
+    store = job.folder / ".conveyor/store"
+    [named] = [file for file in store.rglob("*") if file.is_file() and str(file.relative_to(store)) in job.log()]
+    assert pyarrow.ipc.open_stream(named).read_all()["n"].to_pylist() == list(range(5))
     job.define(sink=ch.at(**job.decision(decision)), parallelism=1).run()
     assert ch.numbers() == list(range(-12, 5))
 
@@ -182,14 +186,15 @@ def test_equal_rows_of_another_writer_hide_no_loss_in_a_crash(arrives, ch, job):
 @pytest.mark.parametrize(
     "changes, why, rows",
     [
+        ("DELETE WHERE n >= 0 SETTINGS mutations_sync = 2", "were deleted", 1),
         ("DETACH PARTITION ALL", "were detached", 0),
         ("DETACH PARTITION ALL, ATTACH PARTITION ALL", "been replaced", 6),
         ("DETACH PART 'all_2_2_0', ATTACH PART 'all_2_2_0'", "more of its rows", 11),
     ],
 )
-def test_detached_parts_stop_the_sink(changes, why, rows, ch, job):
+def test_removed_rows_stop_the_sink(changes, why, rows, ch, job):
     ch(f"CREATE TABLE t ENGINE = MergeTree ORDER BY n {WINDOW} = 100 AS SELECT toInt64(-1) AS n")
-    ch("SYSTEM STOP MERGES t")
+    "DELETE" in changes or ch("SYSTEM STOP MERGES t")
     intercept(ch, "deduplication_token", lambda send: send() and ch(f"ALTER TABLE t {changes}") or None)
     job.add(numbered(0, 5))
     job.define(sink=ch.at(), parallelism=1).fails(why)
@@ -201,6 +206,7 @@ def test_detached_parts_stop_the_sink(changes, why, rows, ch, job):
     "table, mode, expected",
     [
         ("(n Int64) ENGINE = MergeTree ORDER BY n", "append", "MODIFY SETTING"),
+        ("(n Int64, v UInt64) ENGINE = ReplacingMergeTree(v) ORDER BY n", "append", "older rows would replace"),
         ("(n Int64) ENGINE = Memory", "append", "at_least_once"),
         ("(N Int64) ENGINE = MergeTree ORDER BY N", "append", "no column `n`"),
         ("(n DateTime) ENGINE = MergeTree ORDER BY n", "append", "DateTime there"),
@@ -395,3 +401,14 @@ def test_a_lookup_over_tls_sees_the_newest_rows(mode, ch, certs, job):
     job.add([{"k": 44, "u": UUID}, {"k": 300, "u": UUID}, {"k": 44, "u": "'"}])
     job.define(steps=[{"lookup": {**table, "on": {"k": "k", "u": "u"}, "select": ["v"]}}], parallelism=1).run()
     assert [row.get("v") for row in job.rows()] == ["new", None, None]
+
+
+@pytest.mark.parametrize("storage", ["TO r", "ENGINE = ReplacingMergeTree ORDER BY k"])
+def test_a_view_is_read_without_replaced_rows(storage, ch, job):
+    ch("CREATE TABLE s (k Int8, n Int8) ENGINE = Null")
+    ch("CREATE TABLE r AS s ENGINE = ReplacingMergeTree ORDER BY k")
+    ch(f"CREATE MATERIALIZED VIEW t {storage} AS SELECT * FROM s")
+    for n in 1, 2:
+        ch(f"INSERT INTO s VALUES (1, {n})")
+    job.define(ch.at()).run()
+    assert job.numbers() == [2]

@@ -85,15 +85,22 @@ impl Relation {
         let table = Table::describe(&client, name).await?;
         let query = match &table {
             Some(table) => {
+                let target = match table.target(name)? {
+                    Some(target) => Table::describe(&client, &target).await?,
+                    None => None,
+                };
+                let stored = target.as_ref().unwrap_or(table);
                 let is_internal = |name: &str| {
-                    table.replaces() && [VERSION, DELETED].contains(&name) && table.engine().1.contains(&name)
+                    stored.replaces()
+                        && [VERSION, DELETED].contains(&name)
+                        && stored.engine().1.contains(&name)
                 };
                 let columns =
                     table.columns.iter().filter(|column| column.is_readable && !is_internal(&column.name));
                 format!(
                     "SELECT {} FROM {name}{}",
                     list(columns.map(|column| quoted(&column.name))),
-                    if table.replaces() { " FINAL" } else { "" }
+                    if stored.replaces() { " FINAL" } else { "" }
                 )
             }
             None => format!("SELECT * FROM {name}"),

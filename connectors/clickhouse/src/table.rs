@@ -22,6 +22,7 @@ pub(crate) struct Column {
     pub(crate) is_computed: bool,
     pub(crate) is_readable: bool,
     pub(crate) is_in_partition_key: bool,
+    pub(crate) has_default: bool,
 }
 
 #[derive(Deserialize)]
@@ -47,7 +48,7 @@ impl Table {
             name.condition("name")
         );
         let columns = format!(
-            "SELECT name, type, comment, toBool(default_kind IN ('MATERIALIZED', 'ALIAS')), toBool(default_kind != 'EPHEMERAL'), toBool(is_in_partition_key) FROM system.columns WHERE {} ORDER BY position",
+            "SELECT name, type, comment, toBool(default_kind IN ('MATERIALIZED', 'ALIAS')), toBool(default_kind != 'EPHEMERAL'), toBool(is_in_partition_key), toBool(default_kind != '') FROM system.columns WHERE {} ORDER BY position",
             name.condition("table")
         );
         let Some(table) = client.rows::<Self>(&table).await?.pop() else { return Ok(None) };
@@ -65,6 +66,27 @@ impl Table {
 
     pub(crate) fn replaces(&self) -> bool {
         self.engine().0.ends_with("ReplacingMergeTree")
+    }
+
+    /// The table that has the rows of a materialized view with this name, or of a `Distributed` table.
+    pub(crate) fn target(&self, name: &TableName) -> Result<Option<TableName>> {
+        Ok(Some(match (&split(&self.statement, ' ')[..], self.engine()) {
+            ([_, "MATERIALIZED", _, _, "TO", target, ..], _) if *target != "INNER" => {
+                TableName::parse(target)?
+            }
+            ([_, "MATERIALIZED", ..], _) => {
+                TableName { name: format!(".inner_id.{}", self.uuid), ..name.clone() }
+            }
+            (_, ("Distributed", arguments)) if let [_, database, table, ..] = arguments[..] => {
+                TableName { database: Some(unquoted(database)), name: unquoted(table) }
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    /// The column that decides which row of a key it keeps.
+    pub(crate) fn version(&self) -> Option<&Column> {
+        self.engine().1.into_iter().find_map(|name| self.column(&unquoted(name))).filter(|_| self.replaces())
     }
 
     /// A setting that the table overrides.

@@ -13,7 +13,7 @@ use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Delivery;
 use conveyor_model::sink::{Committer, SinkContext, Staging};
-use conveyor_model::text::hex;
+use conveyor_model::text::{hex, truncated};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Result};
 use sha2::{Digest as _, Sha256};
@@ -99,7 +99,9 @@ impl Publisher {
             };
             let rows =
                 self.staging.get(one).await?.pop().ok_or_else(|| broken("a staged object is empty"))?;
-            self.apply(name(at), &rows).await?;
+            let with_file =
+                |e: Error| if e.code() == codes::CLICKHOUSE_IN_DOUBT { e.in_split(&one.publish) } else { e };
+            self.apply(name(at), &rows).await.map_err(with_file)?;
             self.retry.on_progress();
             *next = Some(at + 1);
         }
@@ -128,7 +130,7 @@ impl Publisher {
                 continue;
             };
             if let Some(why) = window.doubt(&self.client, earlier, rows).await? {
-                let why = format!("{} may not recognize a repeat, because {why}", window.table);
+                let why = format!("{} may not handle a repeat correctly, because {why}", window.table);
                 return Err(in_doubt(&current, rows, &windows, &why));
             }
         }
@@ -303,12 +305,15 @@ impl Publisher {
 fn in_doubt(insert: &Current, rows: &RecordBatch, windows: &[Window], why: &str) -> Error {
     let message =
         format!("an insert of {} rows into {} was interrupted, and {why}", rows.num_rows(), windows[0].table);
-    let [first, last] = [0, rows.num_rows() - 1].map(|row| {
-        list(rows.columns().iter().map(|column| array_value_to_string(column, row).unwrap_or_default()))
-    });
+    let columns = rows.schema_ref().fields().iter().zip(rows.columns());
+    let sample = list(columns.map(|(field, column)| {
+        format!("{} = {}", field.name(), array_value_to_string(column, 0).unwrap_or_default())
+    }));
+    let sample = truncated(&sample, 200);
     let (id, tables) = (insert.id(), list(windows.iter().map(|window| window.table.to_string())));
     Error::bad_input(codes::CLICKHOUSE_IN_DOUBT, message).help(format!(
-"look for its rows, from ({first:.100}) to ({last:.100}), in {tables}. Give the sink `skipInsert: {id}` if all have arrived \
+"that file of the store has its rows as an Arrow stream, such as ({sample}). Look for them in {tables}. \
+         Give the sink `skipInsert: {id}` if all have arrived \
          once everywhere, and `resendInsert: {id}` if none has. Otherwise add or delete rows first, until one of the two holds"
 ))
 }

@@ -56,6 +56,13 @@ impl Layout {
         if let Some(why) = table.filter(|_| !key.is_empty()).and_then(|table| table.fault(&key, is_changes)) {
             return Err(unfit(&name, why));
         }
+        if let Some(version) = table.filter(|_| key.is_empty()).and_then(Table::version)
+            && !version.has_default
+            && schema.index_of(&version.name).is_err()
+        {
+            let why = format!("the rows have no `{}`, so older rows would replace them", version.name);
+            return Err(unfit(&name, why).help("set `mode: upsert`, or add that column in a step"));
+        }
         let mut columns = Vec::new();
         for field in schema.fields() {
             let (column, is_key) = (field.name().as_str(), config.key.contains(field.name()));

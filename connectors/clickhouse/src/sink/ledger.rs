@@ -127,7 +127,7 @@ impl Ledger {
 
     pub(super) fn release(&self) -> String {
         format!(
-            "empty the table and run `DELETE FROM {} WHERE writer = {}`",
+            "empty the table, run `DELETE FROM {} WHERE writer = {}`, and use `--reset`",
             self.table,
             literal(&self.writer)
         )

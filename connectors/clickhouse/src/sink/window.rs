@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::client::{Client, exception};
 use crate::codes;
-use crate::sql::{TableName, list, quoted, split};
+use crate::sql::{TableName, list, quoted};
 use crate::table::{Table, unfit};
 
 const PLAIN: &str = "non_replicated_deduplication_window";
@@ -36,6 +36,9 @@ pub(super) struct Mark {
     /// The number of partitions with rows.
     #[serde(default)]
     partitions: u64,
+    /// A hash of its mutations. Deleted rows keep their token.
+    #[serde(default)]
+    mutations: u64,
 }
 
 /// How many blocks the server has dropped as repeats, in any table, and when it started.
@@ -145,10 +148,7 @@ impl Window {
             let name = TableName { database: Some(database), name };
             let Some(view) = Table::describe(client, &name).await? else { continue };
             queries.insert(format!("{} {}", view.altered, view.statement));
-            let target = match split(&view.statement, ' ')[..] {
-                [_, _, _, _, "TO", target, ..] if target != "INNER" => TableName::parse(target)?,
-                _ => TableName { name: format!(".inner_id.{}", view.uuid), ..name },
-            };
+            let Some(target) = view.target(&name)? else { continue };
             if all.iter().all(|known| known.table != target)
                 && let Some(table) = Table::describe(client, &target).await?
             {
@@ -164,11 +164,11 @@ impl Window {
     /// The current mark, and the time of the newest part.
     pub(super) async fn mark(&self, client: &Client) -> Result<(Mark, u64)> {
         let query = format!(
-            "SELECT {0}(block), sum(live), toUInt32(now()), toUInt32(max(time)), countIf(live > 0), (SELECT count() FROM system.detached_parts WHERE {1} AND reason = '') FROM (SELECT max(max_block_number) + 1 AS block, sumIf(rows, active) AS live, max(modification_time) AS time FROM system.parts WHERE {1} GROUP BY partition_id)",
+            "SELECT {0}(block), sum(live), toUInt32(now()), toUInt32(max(time)), countIf(live > 0), (SELECT count() FROM system.detached_parts WHERE {1} AND reason = ''), (SELECT sum(CRC32(mutation_id)) FROM system.mutations WHERE {1}) FROM (SELECT max(max_block_number) + 1 AS block, sumIf(rows, active) AS live, max(modification_time) AS time FROM system.parts WHERE {1} GROUP BY partition_id)",
             if self.seconds.is_some() { "sum" } else { "max" },
             self.table.condition("table")
         );
-        let (blocks, rows, time, newest, partitions, detached) = client.row(&query).await?;
+        let (blocks, rows, time, newest, partitions, detached, mutations) = client.row(&query).await?;
         Ok((
             Mark {
                 uuid: self.uuid.clone(),
@@ -179,6 +179,7 @@ impl Window {
                 definition: self.definition.clone(),
                 detached,
                 partitions,
+                mutations,
             },
             newest,
         ))
@@ -277,6 +278,8 @@ impl Window {
         let is_old = self.seconds.is_some_and(|seconds| newest.saturating_sub(then.time) > seconds / 2);
         Ok(if has_restarted && then.boot.unwrap_or(0).abs_diff(now.boot.unwrap_or(0)) > BOOT_TIME_JITTER {
             Some("its machine has restarted")
+        } else if now.mutations != then.mutations {
+            Some("rows were deleted or updated")
         } else if now.detached > then.detached {
             Some("parts were detached")
         } else if (now.blocks, now.rows) == (then.blocks, then.rows) {

@@ -123,8 +123,8 @@ def test_a_dry_run_predicts_the_replay_and_changes_nothing(job):
     said = job.run("dlq", "replay", "--dry-run", "--correct", COMMA)
     assert all(text in said for text in ("| 2,5 ", "| 2.50 ", "1 rows would pass and reach out", "1 would fail again\n  1 at check")), said
     assert content(job) == before
-    job.run("dlq", "replay", "--correct", COMMA)
-    assert job.numbers() == [1, 2]
+    job.run("dlq", "replay", "--correct", f"{COMMA}, code = 1.10")
+    assert sorted((row["n"], row["code"]) for row in job.rows()) == [(1, "a"), (2, "1.10")]
 
 
 def test_exports_keep_values(job):

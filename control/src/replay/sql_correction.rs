@@ -198,8 +198,9 @@ impl SqlCorrection {
         let compile = || {
             let sql = &self.assignments[name];
             // As a literal, it would pass through a float.
-            let is_decimal = field.data_type().is_decimal() && sql.parse::<f64>().is_ok_and(f64::is_finite);
-            Expr::compile(&if is_decimal { format!("'{sql}'") } else { sql.clone() }, rows.schema_ref())
+            let keeps_digits = (field.data_type().is_decimal() || field.data_type().is_string())
+                && sql.parse::<f64>().is_ok_and(f64::is_finite);
+            Expr::compile(&if keeps_digits { format!("'{sql}'") } else { sql.clone() }, rows.schema_ref())
                 .map(Arc::new)
                 .map_err(|e| format!("`{name}`: {}", e.message))
         };

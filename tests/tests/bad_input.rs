@@ -71,10 +71,10 @@ fn a_truncated_gzip_stops_with_its_name() {
 #[test]
 fn a_decompression_bomb_stops_in_bounded_memory() {
     let case = Case::new();
-    let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
-    let zeros = vec![0; 1 << 20];
-    (0..400).for_each(|_| gzip.write_all(&zeros).expect("memory takes it"));
-    case.write("bomb.ndjson.gz", &gzip.finish().expect("memory takes it"));
+    // A debug build of the library would take a minute.
+    let gzip =
+        std::process::Command::new("sh").args(["-c", "head -c 419430400 /dev/zero | gzip -1"]).output();
+    case.write("bomb.ndjson.gz", &gzip.expect("gzip runs").stdout);
     let source = format!("file: {{path: '{}', maxRatio: 20}}", case.path("bomb.ndjson.gz").display());
     let outcome = case.copy(&source, "{a: int64}", &case.folder_sink());
     refused(&outcome, 2, "decompression-limit");

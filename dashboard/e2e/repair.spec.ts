@@ -38,7 +38,7 @@ test("three corrections give the output of clean input", async ({ page, link }) 
   await page.goto(link.replace(/#.*/, "#/pipelines/default/orders?range=day"));
   await expect(page.locator(".stats")).toContainText(`Written in total${EACH.toLocaleString("en")}`);
   await button(page, "Stage").click();
-  await expect(card(page, "Stages").locator("td:first-child")).toHaveText(["check", "in", "out"]);
+  await expect(card(page, "All stages").locator("td:first-child")).toHaveText(["check", "in", "out"]);
 
   await openTab(page, "Tasks");
   const committed = card(page, "Recent checkpoints").getByRole("cell").nth(1);

@@ -58,7 +58,7 @@ export function StageTable({ id, graph, activity }: TabProps & { graph: Api["Gra
     figure("Backpressure", (row) => row.backpressure, percent),
   ];
   return (
-    <Card title="Stages" footer={!activity.stages.length && "Stages have figures while their tasks run."}>
+    <Card title="All stages" footer={!activity.stages.length && "Stages have figures while their tasks run."}>
       <Table label="All stages" columns={columns} rows={rows} isSelected={(row) => row.id === selected?.id} />
     </Card>
   );

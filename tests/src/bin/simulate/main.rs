@@ -13,6 +13,7 @@ mod many;
 mod net;
 mod people;
 mod plan;
+mod real_time;
 mod rows;
 mod run;
 mod source;

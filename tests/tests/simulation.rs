@@ -10,7 +10,7 @@ use serde_json::Value;
 const ENOUGH: &str = "200";
 /// Where the search begins for the bugs that the first seeds miss.
 const LATE: [(&str, &str); 3] =
-    [("resent-twice", "43"), ("abort-forgets", "11"), ("outage-skips-publishing", "47")];
+    [("resent-twice", "43"), ("abort-forgets", "11"), ("outage-skips-publishing", "62")];
 /// Seeds of the ordinary run: over twice as many as any planted bug needs. `CONTRIBUTING.md` has the command for more.
 const SEEDS: u64 = 120;
 

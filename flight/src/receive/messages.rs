@@ -10,6 +10,9 @@ use tonic::{Code, Status};
 
 use crate::message::{FRAME_HEAD, GRPC_PREFIX};
 
+/// A buffer is at most this many times the bytes that have arrived, whatever length the sender announces.
+const GROWTH: usize = 16;
+
 pub(crate) struct Messages {
     body: Body,
     /// Maximum accepted message size in bytes.
@@ -56,11 +59,12 @@ impl Messages {
         }
         while !self.chunk.is_empty() {
             let length = self.length(&self.begun)?;
-            if let Some(length) = length.filter(|length| self.begun.capacity() < *length) {
-                self.make_room(length);
-            }
             let missing = length.unwrap_or(GRPC_PREFIX) - self.begun.len();
             let part = self.chunk.split_to(missing.min(self.chunk.len()));
+            let arrived = self.begun.len() + part.len();
+            if let Some(length) = length.filter(|_| self.begun.capacity() < arrived) {
+                self.make_room(length.min(GROWTH * arrived));
+            }
             self.begun.extend_from_slice(&part);
             if self.length(&self.begun)? == Some(self.begun.len()) {
                 let mut message = std::mem::take(&mut self.begun).freeze();
@@ -71,8 +75,7 @@ impl Messages {
         Ok(None)
     }
 
-    /// Allocates for a whole message, at the same offset from aligned memory as in a frame, which senders
-    /// rely on.
+    /// Grows the buffer, at the same offset from aligned memory as in a frame, which senders rely on.
     fn make_room(&mut self, length: usize) {
         let mut room = BytesMut::with_capacity(FRAME_HEAD + length);
         room.resize(FRAME_HEAD, 0);
@@ -137,6 +140,13 @@ mod tests {
         let range = frame.as_ptr_range();
         let data = messages(vec![frame.clone()], 100).next().await.unwrap().unwrap();
         assert!(range.contains(&data.data_header.as_ptr()));
+    }
+
+    #[tokio::test]
+    async fn an_announced_length_reserves_no_memory() {
+        let mut messages = messages(vec![Bytes::from_static(&[0, 9, 0, 0, 0, 1, 2, 3, 4, 5])], usize::MAX);
+        assert_eq!(messages.next().await.unwrap_err().code(), Code::Internal);
+        assert!(messages.begun.capacity() < 1024, "{}", messages.begun.capacity());
     }
 
     #[tokio::test]

@@ -64,6 +64,8 @@ def random_value(rng, kind):
 def test_values_come_back_equal(library, seed, monkeypatch):
     monkeypatch.setattr("conveyorctl._frames.SLICE_BYTES", 4000)
     monkeypatch.setattr("conveyorctl._pandas.ROWS", 37)
+    if seed % 2:
+        monkeypatch.setattr("conveyorctl._stream.LEAST_ROWS", 1)
     rng, rows = random.Random(seed), [0, 1, 200][min(seed % 10, 2)]
     kinds = [*LEAVES, pa.timestamp("ns", "Asia/Kathmandu"), *(random_type(rng) for _ in range(8))]
     table = pa.table({f"C.{n}": pa.array([random_value(rng, kind) for _ in range(rows + 3)], kind) for n, kind in enumerate(kinds)})
@@ -105,6 +107,31 @@ def test_rows_keep_their_order_through_checkpoints():
 def test_a_large_frame_can_be_read_in_parallel():
     table = pa.table({"id": range(50_000), "text": ["x" * 1000] * 50_000})
     assert through(table, parallelism=3).sort_by("id").equals(table)
+
+
+def test_a_large_frame_reaches_lookups_and_parallel_sources():
+    table = pa.table({"id": range(200_000), "n": range(200_000, 0, -1)})
+    pipeline = START.define("Lookup", "c", file={"path": "none.csv"}).lookup(table="c", on="id").sink("out")
+    found = pipeline.run(inputs={"c": table, "in": pa.table({"id": [199_999]})}, outputs=["out"]).table("out")
+    assert found.to_pylist() == [{"id": 199_999, "n": 1}]
+    assert through(table, conveyor.Pipeline("p", parallelism=3).source("in")).sort_by("id").equals(table)
+
+
+def test_an_assignment_during_the_run_does_not_reach_its_input():
+    frame = pd.DataFrame({"id": range(3_000_000)})
+
+    def overwrite(rows):
+        frame.iloc[-1, 0] = -1
+        return rows
+
+    assert through(frame, START.python(overwrite))["id"][-1].as_py() == 2_999_999 and frame.iloc[-1, 0] == -1
+
+
+def test_a_stream_that_ends_early_fails_the_run(monkeypatch):
+    whole = conveyor._frames.batches
+    monkeypatch.setattr("conveyorctl._frames.batches", lambda name, frame: whole(name, frame[:150_000]))
+    with pytest.raises(conveyor.RunError, match="150000 of 200000 rows"):
+        through(pa.table({"id": range(200_000)}))
 
 
 def failing_stream():

@@ -30,6 +30,9 @@ pub(crate) struct FrameArgs {
     /// Replaces a source or lookup with an Arrow IPC file.
     #[arg(long, hide = true, value_name = "NAME=FILE", value_parser = parse_pair)]
     pub(crate) frame_in: Vec<(String, String)>,
+    /// The last of those files is empty, and this many rows arrive on standard input instead.
+    #[arg(long, hide = true, value_name = "ROWS")]
+    pub(crate) frame_rows: Option<u64>,
     /// Replaces a sink with a folder of Arrow IPC files.
     #[arg(long, hide = true, value_name = "NAME=DIR", value_parser = parse_pair)]
     pub(crate) frame_out: Vec<(String, String)>,

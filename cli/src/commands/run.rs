@@ -22,7 +22,6 @@ use conveyor_model::plan::{NodeInput, NodeOutput};
 use conveyor_model::{Error, Result};
 use conveyor_net::{Tls, Tokens};
 use conveyor_planner::Compiled;
-use conveyor_sandbox::dry_run::with_read_only_sources;
 use conveyor_sidecar::{Clients, Listen};
 use futures::future::join_all;
 use tokio_util::sync::CancellationToken;
@@ -53,6 +52,7 @@ pub(super) async fn run(
     }
     let given = Some(given).filter(|given| !given.frame_in.is_empty() || !given.frame_out.is_empty());
     let loaded = load(global, args, given, registry).await?;
+    let read_only = given.map(|given| frames::connectors(given, &loaded, registry)).transpose()?;
     let clients = serve_clients(args, &loaded.compiled).await?;
     let shutdown = Shutdown { drain: CancellationToken::new(), stop: CancellationToken::new() };
     let signals = Signals::catch().map(|caught| tokio::spawn(follow_signals(caught, shutdown.clone())));
@@ -91,7 +91,6 @@ pub(super) async fn run(
         .drain_when_idle
         .map(|after| tokio::spawn(drain_when_idle(after, running.clone(), shutdown.drain.clone())));
     let close = if args.close_windows { shutdown.drain.clone() } else { CancellationToken::new() };
-    let read_only = given.map(|_| with_read_only_sources(registry));
     let connectors = read_only.as_ref().unwrap_or(registry);
     let resources = Resources { node: &node, registry: connectors, clients: clients.as_ref(), room, close };
     let ends = if let Some(port) = port {

@@ -18,6 +18,7 @@ from ._manifest import Manifests, prepare
 from ._plan import PlanOptions, data_dir
 from ._process import LOG, Duration, Events, check_keywords, duration, flags, spawn
 from ._results import Progress, Result, RunFiles
+from ._stream import Stream, can_stream
 
 PROGRESS_SECONDS = 0.25
 EXIT_DRAIN_SECONDS = 10
@@ -57,12 +58,12 @@ class RunOptions(PlanOptions, total=False):
 
 def run(manifests: Manifests, **options: Unpack[RunOptions]) -> Result:
     """Runs pipelines until they end. Ctrl-C drains them and raises `Interrupted`; a second one stops them at once."""
-    return Run(manifests, options, serves_flight=False).wait()
+    return Run(manifests, options, is_background=False).wait()
 
 
 def start(manifests: Manifests, **options: Unpack[RunOptions]) -> "Run":
     """Starts pipelines, and returns once they are planned and started."""
-    started = Run(manifests, options, serves_flight=True)
+    started = Run(manifests, options, is_background=True)
     started._wait_for(started._started)
     if not started._events.of("progress"):
         started.wait()
@@ -72,7 +73,7 @@ def start(manifests: Manifests, **options: Unpack[RunOptions]) -> "Run":
 class Run(FlightPipeline):
     """Pipelines that `start` has started. The end of a `with` block drains them, and so does the end of Python."""
 
-    def __init__(self, manifests: Manifests, options: RunOptions, *, serves_flight: bool) -> None:
+    def __init__(self, manifests: Manifests, options: RunOptions, *, is_background: bool) -> None:
         check_keywords(options, RunOptions.__optional_keys__)
         rest: dict[str, Any] = {name: value for name, value in options.items() if value is not None}
         inputs, outputs, variables = rest.pop("inputs", {}), rest.pop("outputs", ()), rest.pop("env", {})
@@ -84,38 +85,48 @@ class Run(FlightPipeline):
         self._started, self._exited, self._ended = threading.Event(), threading.Event(), threading.Event()
         self._has_frames, self._is_draining, self._may_idle = bool(inputs or outputs), False, "drain_when_idle" in rest
         self._token: str | None = None
+        self._stream: Stream | None = None
         if self._may_idle:
             rest["drain_when_idle"] = duration(rest["drain_when_idle"])
-        if serves_flight and "flight" not in rest:
+        if is_background and "flight" not in rest:
             self._token, tokens = secrets.token_hex(32), self._files.folder / "tokens"
             tokens.write_text(f"admin python {hashlib.sha256(self._token.encode()).hexdigest()}\n")
             rest |= {"flight": "127.0.0.1:0", "tokens": tokens}
         with ExitStack() as stack:
             files, own = prepare(manifests, self._files.folder, stack, [*inputs, *outputs])
             if self._has_frames:
-                rest = self._with_frames(rest, dict(inputs), outputs, stack)
+                rest = self._with_frames(rest, dict(inputs), outputs, stack, may_stream=not is_background)
             place = {name: rest.pop(name, None) for name in ("store", "store_settings")}
             self._files.data_flags = flags(data_dir=data_dir(rest.pop("data_dir", None)), **place)
             self._files.variables = variables
-            self._process = spawn(["run", *files, *self._files.data_flags, *flags(**rest)], own | dict(variables))
+            stdin = self._stream.stdin if self._stream else None
+            self._process = spawn(["run", *files, *self._files.data_flags, *flags(**rest)], own | dict(variables), stdin=stdin)
             self._stack = stack.pop_all()
         atexit.register(self._at_exit)
         threading.Thread(target=self._read, daemon=True).start()
         threading.Thread(target=self._report, daemon=True).start()
 
-    def _with_frames(self, rest: dict[str, Any], inputs: Mapping[str, Any], outputs: Sequence[str], stack: ExitStack) -> dict[str, Any]:
+    def _with_frames(self, rest: dict[str, Any], inputs: Mapping[str, Any], outputs: Sequence[str], stack: ExitStack, may_stream: bool) -> dict[str, Any]:
         if kept := [name for name in ("data_dir", "store", "reset", "restored") if rest.get(name)]:
             raise InvalidError(f"`{kept[0]}` has no effect on a run with `inputs` or `outputs`, which keeps no progress", "argument", "leave it out")
         folder = self._files.folder
         paths = {name: folder / f"input-{id(frame)}.arrow" for name, frame in inputs.items()}
+        # One subtask keeps the order of the rows.
+        rest = {"parallelism": 1, **rest}
+        candidates = [name for name, path in paths.items() if list(paths.values()).count(path) == 1 and can_stream(inputs[name])]
+        if may_stream and candidates and rest["parallelism"] == 1:
+            rest["frame_rows"], name = max((len(inputs[name]), name) for name in candidates)
+            self._stream = Stream(name, inputs[name])
+            stack.enter_context(self._stream.stdin)
+            # `--frame-rows` refers to the last input.
+            inputs, paths[name] = {**inputs, name: self._stream.empty}, paths.pop(name)
         # A stream that is given twice can be read only once.
         for path, name in {path: name for name, path in paths.items()}.items():
             stack.callback(path.unlink, missing_ok=True)
             schema = _frames.write(name, inputs[name], path)
             self._files.zones |= {field.name: field.type.tz for field in schema if getattr(field.type, "tz", None)}
         self._files.outputs = {name: folder / f"output-{number}" for number, name in enumerate(outputs)}
-        # One subtask keeps the order of the rows.
-        return {"parallelism": 1, **rest, "frame_in": paths, "frame_out": self._files.outputs, "data_dir": folder / "data", "store": folder / "store"}
+        return {**rest, "frame_in": paths, "frame_out": self._files.outputs, "data_dir": folder / "data", "store": folder / "store"}
 
     def _read(self) -> None:
         try:
@@ -215,7 +226,7 @@ class Run(FlightPipeline):
         self._wait_for(self._ended, timeout)
         result, summaries = Result(self._events, self._files), self._events.of("summary")
         if self._process.returncode:
-            error = self._events.error(self._process.returncode)
+            error = (self._stream and self._stream.error) or self._events.error(self._process.returncode)
         elif not (self._is_draining or self._may_idle or all(one["finished"] for one in summaries)):
             error = RunError("a signal has drained the run before the end of its input", "stopped", "run it again")
         else:

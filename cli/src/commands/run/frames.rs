@@ -1,12 +1,18 @@
 //! A run with data frames in place of sources or sinks. Its progress is discarded, so its sources are only read, as in a dry run.
 
+mod stream;
+
+use std::sync::Arc;
+
 use arrow::ipc::writer::StreamWriter;
 use conveyor_compile::manifests::{choose, compile_in, refuse_disabled};
 use conveyor_model::connector::Registry;
-use conveyor_model::plan::NodeInput;
+use conveyor_model::plan::{Node, NodeInput};
 use conveyor_model::text::hex;
 use conveyor_model::{Error, Result};
 use conveyor_planner::Objects;
+use conveyor_planner::pipeline_tests::GIVEN_CONNECTOR;
+use conveyor_sandbox::dry_run::with_read_only_sources;
 use serde_json::json;
 
 use crate::args::RunArgs;
@@ -51,4 +57,23 @@ pub(super) async fn load(args: &RunArgs, frames: &FrameArgs, registry: &Registry
         }
     }
     Ok(loaded)
+}
+
+/// The connectors of the run. A frame on standard input is first saved, unless one subtask of a source reads it.
+pub(super) fn connectors(frames: &FrameArgs, loaded: &Loaded, registry: &Registry) -> Result<Registry> {
+    let mut connectors = with_read_only_sources(registry);
+    let Some((rows, (name, path))) = frames.frame_rows.zip(frames.frame_in.last()) else {
+        return Ok(connectors);
+    };
+    let reads = |node: &&Node| matches!(&node.input, NodeInput::Source(source) if source.name == *name);
+    let nodes = loaded.compiled.iter().flat_map(|compiled| &compiled.plan.nodes);
+    if nodes.filter(reads).map(|node| node.parallelism).eq([1]) {
+        let files = connectors.sources[GIVEN_CONNECTOR].clone();
+        connectors
+            .sources
+            .insert(GIVEN_CONNECTOR, Arc::new(stream::Streamed { files, name: name.clone(), rows }));
+    } else {
+        stream::save(rows, path)?;
+    }
+    Ok(connectors)
 }

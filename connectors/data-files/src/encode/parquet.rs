@@ -72,6 +72,8 @@ struct Columns {
 
 enum ColumnWriter {
     Flat(Box<FlatWriter>),
+    /// Structs and lists, with a writer for each leaf.
+    Nested(FieldRef, Vec<FlatWriter>),
     /// The library's writer of each leaf, and the memory that they use without rows, mainly for dictionary tables.
     Leaves(FieldRef, Vec<ArrowColumnWriter>, usize),
 }
@@ -85,27 +87,37 @@ impl Columns {
     ) -> impl Iterator<Item = Result<ColumnWriter, ParquetError>> {
         self.fields.iter().enumerate().map(move |(at, (field, stored))| {
             let mut parts = held.iter().map(|(rows, _)| rows.column(at));
-            let mut writer = self.writer(field, stored, dictionary::pays(parts.clone(), rows))?;
+            let mut writer = self.writer(field, stored, parts.clone(), rows)?;
             parts.try_for_each(|part| writer.write(part))?;
             Ok(writer)
         })
     }
 
-    fn writer(
+    fn writer<'a>(
         &self,
         field: &FieldRef,
         stored: &TypePtr,
-        has_dictionary: bool,
+        parts: impl Iterator<Item = &'a ArrayRef> + Clone,
+        rows: usize,
     ) -> Result<ColumnWriter, ParquetError> {
         // The library only creates writers for all columns of a file, so each column poses as a file.
         let alone = Arc::new(Type::group_type_builder("column").with_fields(vec![stored.clone()]).build()?);
-        if let Some(flat) = FlatWriter::new(
-            field.data_type(),
-            SchemaDescriptor::new(alone.clone()).column(0),
-            self.codec,
-            has_dictionary,
-        ) {
+        let stored = SchemaDescriptor::new(alone.clone());
+        let has_dictionary = dictionary::pays(parts.clone(), rows);
+        if let Some(flat) = FlatWriter::new(field.data_type(), stored.column(0), self.codec, has_dictionary) {
             return Ok(ColumnWriter::Flat(Box::new(flat)));
+        }
+        if matches!(field.data_type(), DataType::Struct(_) | DataType::List(_)) {
+            let samples = parts
+                .map(|part| flat::leaves(field, &part.slice(0, part.len().min(dictionary::SAMPLE_ROWS))));
+            let samples: Vec<_> = samples.collect::<Result<_, _>>()?;
+            let writers = samples[0].iter().enumerate().map(|(at, leaf)| {
+                let has_dictionary = dictionary::pays(samples.iter().map(|leaves| &leaves[at].values), rows);
+                FlatWriter::new(leaf.values.data_type(), stored.column(at), self.codec, has_dictionary)
+            });
+            if let Some(writers) = writers.collect() {
+                return Ok(ColumnWriter::Nested(field.clone(), writers));
+            }
         }
         let properties = if has_dictionary { &self.with_dictionary } else { &self.plain };
         let alone = SerializedFileWriter::new(std::io::sink(), alone, properties.clone())?;
@@ -120,6 +132,10 @@ impl ColumnWriter {
     fn write(&mut self, values: &ArrayRef) -> Result<(), ParquetError> {
         match self {
             Self::Flat(flat) => flat.write(values),
+            Self::Nested(field, writers) => (0..values.len()).step_by(flat::STEP).try_for_each(|from| {
+                let leaves = flat::leaves(field, &values.slice(from, flat::STEP.min(values.len() - from)))?;
+                writers.iter_mut().zip(leaves).try_for_each(|(writer, leaf)| writer.write_leaf(leaf))
+            }),
             Self::Leaves(field, leaves, _) => leaves
                 .iter_mut()
                 .zip(&compute_leaves(field, values)?)
@@ -130,6 +146,7 @@ impl ColumnWriter {
     fn memory(&self) -> usize {
         match self {
             Self::Flat(flat) => flat.memory(),
+            Self::Nested(_, writers) => writers.iter().map(FlatWriter::memory).sum(),
             Self::Leaves(_, leaves, empty) => {
                 leaves.iter().map(ArrowColumnWriter::memory_size).sum::<usize>().saturating_sub(*empty)
             }
@@ -140,6 +157,7 @@ impl ColumnWriter {
     fn bytes(&self) -> usize {
         match self {
             Self::Flat(flat) => flat.bytes(),
+            Self::Nested(_, writers) => writers.iter().map(FlatWriter::bytes).sum(),
             Self::Leaves(_, leaves, _) => {
                 leaves.iter().map(ArrowColumnWriter::get_estimated_total_bytes).sum()
             }
@@ -149,6 +167,9 @@ impl ColumnWriter {
     fn close(self, group: &mut SerializedRowGroupWriter<'_, Blocks>) -> Result<(), ParquetError> {
         match self {
             Self::Flat(flat) => flat.close().and_then(|(bytes, column)| group.append_column(&bytes, column)),
+            Self::Nested(_, writers) => {
+                writers.into_iter().try_for_each(|leaf| Self::Flat(Box::new(leaf)).close(group))
+            }
             Self::Leaves(_, leaves, _) => {
                 leaves.into_iter().try_for_each(|leaf| leaf.close()?.append_to_row_group(group))
             }

@@ -1,6 +1,7 @@
-//! The fast path of the encoder: writes a column of plain numbers or text with the library's encodings and statistics.
+//! The fast path of the encoder: writes a column or a leaf of plain numbers or text with the library's encodings and statistics.
 
 mod dictionary;
+mod levels;
 mod pages;
 mod statistics;
 #[cfg(test)]
@@ -22,11 +23,13 @@ use parquet::file::properties::{
 use parquet::schema::types::ColumnDescPtr;
 
 use self::dictionary::Dictionary;
+pub(super) use self::levels::leaves;
+use self::levels::{Leaf, Levels};
 use self::pages::Pages;
 use self::statistics::Bounds;
 
 /// Values that are taken at once, between two checks of the sizes of page and dictionary.
-const STEP: usize = 4096;
+pub(super) const STEP: usize = 4096;
 
 /// Writes one column of a row group.
 pub(super) struct FlatWriter {
@@ -36,6 +39,8 @@ pub(super) struct FlatWriter {
     uses_dictionary: bool,
     /// The open page. Its values are either codes or plain.
     valid: NullBufferBuilder,
+    /// Only for a leaf, whose `valid` then just counts values and other entries.
+    levels: Levels,
     codes: Vec<u16>,
     plain: Vec<u8>,
     /// The least and the greatest text in `plain`.
@@ -59,7 +64,7 @@ impl FlatWriter {
                 | (Float64, Type::DOUBLE)
                 | (Utf8View, Type::BYTE_ARRAY)
         );
-        let (dictionary, codes, plain, extremes) = Default::default();
+        let (dictionary, levels, codes, plain, extremes) = Default::default();
         let (pages, valid) = (Pages::new(column, codec), NullBufferBuilder::new(0));
         is_known.then_some(Self {
             physical,
@@ -67,6 +72,7 @@ impl FlatWriter {
             dictionary,
             uses_dictionary,
             valid,
+            levels,
             codes,
             plain,
             extremes,
@@ -86,11 +92,7 @@ impl FlatWriter {
                 .step_by(fit)
                 .try_for_each(|from| self.write(&values.slice(from, fit.min(rows - from))));
         }
-        let is_full = self.uses_dictionary && self.dictionary.is_full(rows);
-        if is_full || self.valid.len() + rows > PAGE_ROWS.next_multiple_of(STEP) {
-            self.close_page()?;
-            self.uses_dictionary &= !is_full;
-        }
+        self.make_room(rows)?;
         match values.nulls().filter(|nulls| nulls.null_count() > 0) {
             Some(nulls) => {
                 self.valid.append_buffer(nulls);
@@ -102,6 +104,27 @@ impl FlatWriter {
             }
         }
         if self.plain.len() >= PAGE_BYTES { self.close_page() } else { Ok(()) }
+    }
+
+    /// A page ends only between two calls, and so between rows.
+    pub(super) fn write_leaf(&mut self, Leaf { values, levels }: Leaf) -> Result<()> {
+        self.make_room(levels.definition.len())?;
+        self.valid.append_n_non_nulls(values.len());
+        self.valid.append_n_nulls(levels.definition.len() - values.len());
+        self.levels.repetition.extend(levels.repetition);
+        self.levels.definition.extend(levels.definition);
+        self.append(&values);
+        if self.plain.len() >= PAGE_BYTES { self.close_page() } else { Ok(()) }
+    }
+
+    /// Closes the page or the dictionary if it cannot take so many more values.
+    fn make_room(&mut self, values: usize) -> Result<()> {
+        let is_full = self.uses_dictionary && self.dictionary.is_full(values);
+        if is_full || self.valid.len() + values > PAGE_ROWS.next_multiple_of(STEP) {
+            self.close_page()?;
+            self.uses_dictionary &= !is_full;
+        }
+        Ok(())
     }
 
     /// Takes values without nulls.
@@ -158,6 +181,7 @@ impl FlatWriter {
         }
         let (bounds, text_bytes) = if self.uses_dictionary {
             let uses = self.dictionary.uses(&self.codes, self.physical);
+            self.plain.push(pages::code_bits(self.dictionary.len()) as u8);
             pages::put_codes(&self.codes, self.dictionary.len(), &mut self.plain);
             let mut bytes = 0;
             let values = uses.inspect(|(value, uses)| bytes += value.len() * uses).map(|(value, _)| value);
@@ -171,7 +195,8 @@ impl FlatWriter {
         } else {
             (Bounds::of(self.physical, self.plain.chunks_exact(width(self.physical))), 0)
         };
-        self.pages.add((rows, nulls), (&self.plain, self.uses_dictionary), bounds, text_bytes)?;
+        let levels = std::mem::take(&mut self.levels);
+        self.pages.add((rows, nulls), &levels, (&self.plain, self.uses_dictionary), bounds, text_bytes)?;
         self.codes.clear();
         self.plain.clear();
         self.plain.shrink_to(2 * PAGE_BYTES);
@@ -187,7 +212,8 @@ impl FlatWriter {
     }
 
     pub(super) fn memory(&self) -> usize {
-        self.pages.bytes + self.dictionary.memory() + self.plain.capacity() + 2 * self.codes.capacity()
+        let page = self.plain.capacity() + 2 * self.codes.capacity() + 4 * self.levels.definition.capacity();
+        self.pages.bytes + self.dictionary.memory() + page
     }
 
     pub(super) fn close(mut self) -> Result<(Bytes, ColumnCloseResult)> {

@@ -16,6 +16,7 @@ use parquet::file::writer::{SerializedPageWriter, TrackedWrite};
 use parquet::schema::types::ColumnDescPtr;
 
 use super::dictionary::Dictionary;
+use super::levels::Levels;
 use super::statistics::{self, Bounds};
 
 /// Values in a run of the hybrid of run-length encoding and bit packing: the most that other writers pack.
@@ -32,6 +33,8 @@ pub(super) struct Pages {
 
 struct Summary {
     rows: i64,
+    /// Values and nulls. A row with a list may have several.
+    entries: i64,
     nulls: i64,
     bounds: Option<Bounds>,
     text_bytes: Option<i64>,
@@ -45,14 +48,23 @@ impl Pages {
     /// Adds a page of encoded values.
     pub(super) fn add(
         &mut self,
-        (rows, nulls): (usize, Option<NullBuffer>),
+        (entries, nulls): (usize, Option<NullBuffer>),
+        Levels { repetition, definition }: &Levels,
         (values, are_codes): (&[u8], bool),
         bounds: Option<Bounds>,
         text_bytes: usize,
     ) -> Result<()> {
-        let mut body = Vec::with_capacity(values.len() + rows / 7 + 16);
-        if self.column.max_def_level() > 0 {
-            put_levels(rows, nulls.as_ref(), &mut body);
+        let mut body = Vec::with_capacity(values.len() + entries / 7 + definition.len() + 16);
+        let both = [(repetition, self.column.max_rep_level()), (definition, self.column.max_def_level())];
+        for (levels, greatest) in both.into_iter().filter(|(_, greatest)| *greatest > 0) {
+            body.extend([0; 4]);
+            let start = body.len();
+            match levels.is_empty() {
+                true => put_validity(entries, nulls.as_ref(), &mut body),
+                false => put_codes(levels, greatest as usize + 1, &mut body),
+            }
+            let length = (body.len() - start) as u32;
+            body[start - 4..start].copy_from_slice(&length.to_le_bytes());
         }
         body.extend_from_slice(values);
         let buf = self.compress(&body)?;
@@ -61,7 +73,7 @@ impl Pages {
             (if are_codes { Encoding::RLE_DICTIONARY } else { Encoding::PLAIN }, Encoding::RLE);
         let page = Page::DataPage {
             buf,
-            num_values: rows as u32,
+            num_values: entries as u32,
             encoding,
             def_level_encoding: levels,
             rep_level_encoding: levels,
@@ -70,7 +82,8 @@ impl Pages {
         self.pages.push(CompressedPage::new(page, body.len()));
         let text_bytes = (self.column.physical_type() == Type::BYTE_ARRAY).then_some(text_bytes as i64);
         self.summaries.push(Summary {
-            rows: rows as i64,
+            rows: (entries - repetition.iter().filter(|level| **level > 0).count()) as i64,
+            entries: entries as i64,
             nulls: nulls.map_or(0, |nulls| nulls.null_count() as i64),
             bounds,
             text_bytes,
@@ -130,7 +143,7 @@ impl Pages {
             offsets.append_unencoded_byte_array_data_bytes(page.text_bytes);
         }
         let (rows, nulls) =
-            (pages().map(|page| page.rows).sum(), pages().map(|page| page.nulls as u64).sum());
+            (pages().map(|page| page.rows).sum::<i64>(), pages().map(|page| page.nulls as u64).sum());
         let bounds = pages().filter_map(|page| page.bounds.clone()).reduce(Bounds::union);
         let metadata = ColumnChunkMetaData::builder(self.column.clone())
             .set_compression(self.codec)
@@ -138,7 +151,7 @@ impl Pages {
             .set_page_encoding_stats(counts)
             .set_total_compressed_size(bytes.len() as i64)
             .set_total_uncompressed_size(uncompressed)
-            .set_num_values(rows)
+            .set_num_values(pages().map(|page| page.entries).sum())
             .set_dictionary_page_offset(has_dictionary.then_some(0))
             .set_data_page_offset(first.unwrap_or(0))
             .set_statistics(statistics::of_column(self.column.physical_type(), bounds, nulls))
@@ -162,10 +175,10 @@ impl Pages {
     /// `None` if a page has only NaN, which has no place in the order.
     fn index(&self) -> Result<Option<ColumnIndexMetaData>> {
         let mut index = ColumnIndexBuilder::new(self.column.physical_type());
-        for Summary { rows, nulls, bounds, .. } in &self.summaries {
+        for Summary { entries, nulls, bounds, .. } in &self.summaries {
             match bounds {
                 Some(Bounds(min, max)) => index.append(false, min.bytes(), max.bytes(), *nulls),
-                None if rows == nulls => index.append(true, Vec::new(), Vec::new(), *nulls),
+                None if entries == nulls => index.append(true, Vec::new(), Vec::new(), *nulls),
                 None => return Ok(None),
             }
         }
@@ -192,9 +205,8 @@ fn put_repeats(count: usize, out: &mut Vec<u8>) {
     out.push(header as u8);
 }
 
-/// Begins a page with its definition levels. Packed, they are Arrow's validity bits.
-fn put_levels(rows: usize, nulls: Option<&NullBuffer>, out: &mut Vec<u8>) {
-    out.extend([0; 4]);
+/// The definition levels of a flat column. Packed, they are Arrow's validity bits.
+fn put_validity(rows: usize, nulls: Option<&NullBuffer>, out: &mut Vec<u8>) {
     match nulls {
         Some(nulls) => nulls.inner().sliced()[..rows.div_ceil(8)].chunks(RUN / 8).for_each(|run| {
             out.push((run.len() << 1 | 1) as u8);
@@ -205,18 +217,15 @@ fn put_levels(rows: usize, nulls: Option<&NullBuffer>, out: &mut Vec<u8>) {
             out.push(1);
         }
     }
-    let length = out.len() as u32 - 4;
-    out[..4].copy_from_slice(&length.to_le_bytes());
 }
 
 pub(super) fn code_bits(distinct: usize) -> usize {
     distinct.max(2).next_power_of_two().ilog2() as usize
 }
 
-/// Encodes the codes of a dictionary with so many values.
+/// Encodes levels or the codes of a dictionary, which are below `distinct`.
 pub(super) fn put_codes(codes: &[u16], distinct: usize, out: &mut Vec<u8>) {
     let bits = code_bits(distinct);
-    out.push(bits as u8);
     let mut rest = codes;
     while let Some(first) = rest.first() {
         let repeats = rest.iter().take_while(|code| *code == first).count();

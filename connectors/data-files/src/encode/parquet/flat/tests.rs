@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Float64Array, Int64Array, RecordBatch};
+use arrow::array::{Float64Array, Int64Array, ListArray, RecordBatch, StructArray};
+use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::compute::{cast, concat_batches};
-use arrow::datatypes::TimeUnit;
+use arrow::datatypes::{Field, TimeUnit};
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
 use parquet::file::metadata::PageIndexPolicy;
@@ -55,6 +56,33 @@ fn column(numbers: &Int64Array, of: &DataType) -> ArrayRef {
     }
 }
 
+/// Puts values into a struct, or into lists of up to `longest` items. Every `gap`th of those is null, and still has its values.
+fn wrap(values: ArrayRef, (longest, gap): (usize, Option<usize>)) -> ArrayRef {
+    let field = |name| Arc::new(Field::new(name, values.data_type().clone(), values.nulls().is_some()));
+    let nulls = |rows: usize| gap.map(|gap| NullBuffer::from_iter((1..=rows).map(|row| row % gap != 0)));
+    if longest == 0 {
+        return Arc::new(StructArray::new(
+            [field("a"), field("b")].into(),
+            vec![values.clone(); 2],
+            nulls(values.len()),
+        ));
+    }
+    let starts = (0..).scan(0, |end, row| Some(std::mem::replace(end, *end + row * 69_997 % (longest + 1))));
+    let offsets = starts.take_while(|start| *start < values.len()).chain([values.len()]);
+    let offsets = OffsetBuffer::new(offsets.map(|offset| offset as i32).collect());
+    Arc::new(ListArray::new(field("item"), offsets.clone(), values.clone(), nulls(offsets.len() - 1)))
+}
+
+fn by_encoder(rows: &RecordBatch, batch: usize, codec: Codec) -> ParquetRecordBatchReaderBuilder<Bytes> {
+    let (mut encoder, mut file) =
+        (ParquetEncoder::open(&rows.schema(), codec, 1 << 20, 1 << 30).unwrap(), Vec::new());
+    for from in (0..rows.num_rows()).step_by(batch) {
+        encoder.encode(&rows.slice(from, batch.min(rows.num_rows() - from)), &mut file).unwrap();
+    }
+    encoder.finish(&mut file).unwrap();
+    open(file, rows)
+}
+
 fn open(file: Vec<u8>, rows: &RecordBatch) -> ParquetRecordBatchReaderBuilder<Bytes> {
     let options = ArrowReaderOptions::new()
         .with_schema(rows.schema())
@@ -92,11 +120,8 @@ proptest! {
         ]),
         (batch, codec) in (select(vec![97, 8192, 100_000]), select(vec![Codec::None, Codec::Snappy, Codec::Zstd])),
     ) {
-        let (rows, count, mut file) = (RecordBatch::try_from_iter([("c", column(&numbers, &of))]).unwrap(), numbers.len(), Vec::new());
-        let mut encoder = ParquetEncoder::open(&rows.schema(), codec, 1 << 20, 1 << 30).unwrap();
-        (0..count).step_by(batch).for_each(|from| _ = encoder.encode(&rows.slice(from, batch.min(count - from)), &mut file).unwrap());
-        encoder.finish(&mut file).unwrap();
-        let (reader, library) = (open(file, &rows), by_library(&rows));
+        let (rows, count) = (RecordBatch::try_from_iter([("c", column(&numbers, &of))]).unwrap(), numbers.len());
+        let (reader, library) = (by_encoder(&rows, batch, codec), by_library(&rows));
         let [ours, theirs] = [&reader, &library].map(|file| file.metadata().row_group(0).column(0));
         prop_assert_eq!(ours.statistics(), theirs.statistics());
         prop_assert_eq!(ours.unencoded_byte_array_data_bytes(), theirs.unencoded_byte_array_data_bytes());
@@ -112,5 +137,23 @@ proptest! {
         }
         let read = Vec::from_iter(reader.build().unwrap().map(Result::unwrap));
         prop_assert!(concat_batches(&rows.schema(), &read).unwrap() == rows);
+    }
+
+    #[test]
+    fn nested_values_and_statistics_are_those_of_the_library(
+        numbers in numbers(),
+        of in select(vec![DataType::Int32, DataType::Decimal128(18, 4), DataType::Float64, DataType::Utf8View, DataType::Boolean]),
+        layers in prop::collection::vec((select(vec![0, 0, 1, 5, 5, 70_000]), select(vec![None, None, Some(1), Some(2), Some(9), Some(5000)])), 1..4),
+        batch in select(vec![97, 8192, 100_000]),
+    ) {
+        let rows = RecordBatch::try_from_iter([("c", layers.into_iter().fold(column(&numbers, &of), wrap))]).unwrap();
+        let (reader, library) = (by_encoder(&rows, batch, Codec::None), by_library(&rows));
+        for (ours, theirs) in reader.metadata().row_group(0).columns().iter().zip(library.metadata().row_group(0).columns()) {
+            prop_assert_eq!((ours.num_values(), ours.statistics()), (theirs.num_values(), theirs.statistics()));
+        }
+        // With an offset, the reader skips pages by the row counts in the index.
+        let skipped = if batch == 97 { rows.num_rows() * 2 / 3 } else { 0 };
+        let [ours, theirs] = [reader, library].map(|file| Vec::from_iter(file.with_offset(skipped).build().unwrap().map(Result::unwrap)));
+        prop_assert!(!ours.is_empty() && ours == theirs);
     }
 }

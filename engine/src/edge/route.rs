@@ -61,11 +61,7 @@ impl Route {
                 encoder.hash_columns(&cast.collect::<Result<Vec<ArrayRef>, _>>().map_err(failed)?)?
             }
         };
-        let mut indices: Vec<Vec<u32>> =
-            (0..channels).map(|_| Vec::with_capacity(hashes.len() / channels * 5 / 4)).collect();
-        for (row, hash) in hashes.into_iter().enumerate() {
-            indices[subtask_of(hash, channels as u32) as usize].push(row as u32);
-        }
+        let indices = rows_by_channel(&hashes, channels);
         if let Some(to) = indices.iter().position(|rows| rows.len() == batch.num_rows()) {
             return Ok(vec![(to, batch)]);
         }
@@ -74,6 +70,40 @@ impl Route {
     }
 }
 
+fn rows_by_channel(hashes: &[u64], channels: usize) -> Vec<Vec<u32>> {
+    let (rows, targets) =
+        (hashes.len(), hashes.iter().map(|hash| subtask_of(*hash, channels as u32)).zip(0..));
+    // With few channels, each push would wait for the one before it. A pass for each channel counts in a register.
+    if channels <= 3 {
+        let rows_of = |channel| {
+            let (mut chosen, mut count) = (vec![0; rows], 0);
+            for (to, row) in targets.clone() {
+                chosen[count] = row;
+                count += usize::from(to == channel);
+            }
+            chosen.truncate(count);
+            chosen
+        };
+        return (0..channels as u32).map(rows_of).collect();
+    }
+    let mut all = Vec::from_iter((0..channels).map(|_| Vec::with_capacity(rows / channels * 5 / 4)));
+    targets.for_each(|(to, row)| all[to as usize].push(row));
+    all
+}
+
 fn failed(error: ArrowError) -> Error {
     Error::runtime(codes::PARTITION, "rows cannot be partitioned by key").because(error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn each_row_is_listed_for_its_channel(hashes in proptest::collection::vec(0_u64.., 0..50), channels in 1..6_u32) {
+            let rows_of = |to| Vec::from_iter((0..hashes.len() as u32).filter(|row| subtask_of(hashes[*row as usize], channels) == to));
+            assert_eq!(rows_by_channel(&hashes, channels as usize), Vec::from_iter((0..channels).map(rows_of)));
+        }
+    }
 }

@@ -131,6 +131,7 @@ impl WholeJoin {
     }
 
     fn store(&mut self, side: usize, rows: &RecordBatch) -> Result<()> {
+        self.state.prefer_slabs();
         self.state.extend(side, -self.earlier_runs(), HashRange::ALL, rows)?;
         self.state.account(0).map(drop)
     }

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use conveyor_model::{Result, credit};
 
 use super::disk::Folder;
@@ -18,6 +18,8 @@ use super::packed::pack;
 const FILE_BYTES: u64 = 1 << 20;
 /// Memory for the entries that list a packed chunk.
 const PACKED_OVERHEAD: usize = 256;
+/// The size of a slab. The allocator gives such a block huge pages, which saves most page faults.
+pub(super) const SLAB_BYTES: usize = 16 << 20;
 
 /// Names a chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -140,6 +142,8 @@ pub(super) struct Chunks {
     folder: Folder,
     /// The file being filled, and its length.
     filling: Option<(Arc<SpillFile>, u64)>,
+    /// The unused rest of each kind's slab; none if each packed chunk has its own allocation.
+    slabs: Vec<BytesMut>,
     /// Number of rows of each kind.
     pub(super) rows: Vec<u64>,
     pub(super) bytes: usize,
@@ -156,6 +160,7 @@ impl Chunks {
             removed,
             folder,
             filling: None,
+            slabs: Vec::new(),
             rows: vec![0; kinds],
             bytes: 0,
             memory: 0,
@@ -175,7 +180,24 @@ impl Chunks {
         self.all.range(first..first.max(ChunkId { kind, slot: *slots.end(), number: u64::MAX }))
     }
 
-    pub(super) fn insert(&mut self, id: ChunkId, chunk: Chunk) {
+    pub(super) fn use_slabs(&mut self, uses: bool) {
+        self.slabs.resize_with(if uses { self.rows.len() } else { 0 }, BytesMut::new);
+    }
+
+    /// Copies a packed chunk to where it is kept.
+    fn copy(&mut self, kind: usize, bytes: &[u8]) -> Bytes {
+        let Some(slab) = self.slabs.get_mut(kind) else { return Bytes::copy_from_slice(bytes) };
+        if slab.capacity() < bytes.len() {
+            *slab = BytesMut::with_capacity(SLAB_BYTES);
+        }
+        slab.extend_from_slice(bytes);
+        slab.split().freeze()
+    }
+
+    pub(super) fn insert(&mut self, id: ChunkId, mut chunk: Chunk) {
+        if let Content::Packed(bytes) = &mut chunk.content {
+            *bytes = self.copy(id.kind, bytes);
+        }
         let (bytes, count) = (chunk.bytes, chunk.rows);
         self.all.insert(id, chunk);
         self.resident.insert(id.number, id);
@@ -265,5 +287,20 @@ impl Chunks {
     pub(super) fn mark_clean(&mut self) {
         self.unsaved.clear();
         self.removed = Vec::new();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunks_keep_their_bytes_across_slabs() {
+        let mut chunks = Chunks::new(2, Folder(std::env::temp_dir()));
+        chunks.use_slabs(true);
+        let sizes = [1, 7, SLAB_BYTES - 1, SLAB_BYTES - 6, SLAB_BYTES + 1, 0, 3];
+        let given = Vec::from_iter(sizes.into_iter().zip(0_u8..).map(|(size, byte)| vec![byte; size]));
+        let kept = Vec::from_iter(given.iter().enumerate().map(|(at, bytes)| chunks.copy(at % 2, bytes)));
+        assert!(kept == given);
     }
 }

@@ -27,7 +27,7 @@ const REPEAT: u8 = 1;
 const PLAIN: u8 = 2;
 const CODES: u8 = 3;
 
-/// Packs rows; `size` is their cost.
+/// Packs rows into a buffer of about `size`, their cost. To keep them, copy them: shrinking it would fragment the heap.
 pub(super) fn pack(rows: &RecordBatch, size: usize) -> Result<Bytes> {
     let (mut out, mut others) = (Vec::with_capacity(size), Vec::new());
     out.push(TAG);
@@ -44,7 +44,7 @@ pub(super) fn pack(rows: &RecordBatch, size: usize) -> Result<Bytes> {
     if !others.is_empty() {
         out.extend_from_slice(&write_chunk(&trim(&rows.project(&others).map_err(kernel)?)?)?);
     }
-    Ok(out.into_boxed_slice().into())
+    Ok(out.into())
 }
 
 /// Returns whether the type can be packed.

@@ -14,7 +14,7 @@ use arrow::compute::{concat_batches, filter_record_batch, take_record_batch};
 use conveyor_model::{Error, Result, Watermark, credit, level};
 
 use super::budget::Reservation;
-use super::chunks::{Chunk, ChunkId, Chunks, Content, HashRange};
+use super::chunks::{Chunk, ChunkId, Chunks, Content, HashRange, SLAB_BYTES};
 use super::disk::Folder;
 use super::kind::{Codec, StateKind, split_rows, write_rows};
 use super::stored::OBJECT;
@@ -92,6 +92,12 @@ impl StepState {
     /// Holds chunks as they are, for a step that reads each many times.
     pub(crate) fn unpacked(self) -> Self {
         Self { packs: false, ..self }
+    }
+
+    /// Puts further chunks into slabs, if both the state and the budget are large. A slab is freed with its last chunk, so
+    /// this is for a step that removes the chunks of a kind in their order.
+    pub(crate) fn prefer_slabs(&mut self) {
+        self.chunks.use_slabs(self.chunks.memory >= SLAB_BYTES / 8 && self.share() >= 16 * SLAB_BYTES);
     }
 
     /// Adds one chunk.

@@ -14,12 +14,13 @@ use parquet::arrow::arrow_writer::{ArrowWriter, ArrowWriterOptions};
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::KeyValue;
-use parquet::file::properties::WriterProperties;
+use parquet::file::properties::{EnabledStatistics, WriterProperties};
 
 use super::compact::OriginalFile;
 use super::reader::DeadLetterFile;
 use super::schema::{
-    EPOCH, EVENT_TIME, FORMAT, FORMAT_KEY, LIFE_KEY, MESSAGE, PARTS_KEY, POSITION, RAW, ROW_JSON, schema,
+    EPOCH, EVENT_TIME, FORMAT, FORMAT_KEY, LIFE_KEY, MESSAGE, OPERATOR_ID, OPERATOR_NAME, PARTS_KEY,
+    PIPELINE_ID, POSITION, RAW, ROW_JSON, ROW_SCHEMA, SOURCE, SPLIT, schema,
 };
 use crate::codes;
 
@@ -119,6 +120,11 @@ fn options(life: &str, mut pairs: Vec<KeyValue>) -> ArrowWriterOptions {
     // Values that hardly repeat: a dictionary would be built and discarded.
     for column in [POSITION, MESSAGE, RAW, ROW_JSON, EVENT_TIME] {
         properties = properties.set_column_dictionary_enabled(column.into(), false);
+    }
+    // The bounds of these texts take long to find, and hardly let a reader skip anything.
+    for column in [PIPELINE_ID, OPERATOR_ID, OPERATOR_NAME, SOURCE, SPLIT, MESSAGE, RAW, ROW_JSON, ROW_SCHEMA]
+    {
+        properties = properties.set_column_statistics_enabled(column.into(), EnabledStatistics::None);
     }
     // Without Arrow's own schema in it the file has plain Parquet types, which every reader knows.
     ArrowWriterOptions::new().with_properties(properties.build()).with_skip_arrow_metadata(true)

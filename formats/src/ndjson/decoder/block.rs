@@ -50,6 +50,8 @@ struct Block<'a> {
     /// The lines that may become rows, and those that the predicate drops. The scalar path reads the others.
     kept: u64,
     pruned: u64,
+    /// Those of the others with a value that does not fit. They cannot become rows, so they need not be read in turn.
+    misfits: u64,
 }
 
 /// A mask of the first lines.
@@ -84,7 +86,7 @@ impl Decoder {
             let next = self.append(&block, line, offset);
             fast += next - std::mem::replace(&mut line, next);
             if line < block.lines && !self.records.full() {
-                self.record(text, block.starts[line] as usize, block.starts[line + 1] as usize - 1, offset);
+                self.record_of(&block, line, offset);
                 line += 1;
             }
         }
@@ -92,9 +94,15 @@ impl Decoder {
         block.starts[line] as usize
     }
 
+    /// Reads a line on the scalar path.
+    #[inline(never)]
+    fn record_of(&mut self, block: &Block, line: usize, offset: u64) {
+        self.record(block.text, block.starts[line] as usize, block.starts[line + 1] as usize - 1, offset);
+    }
+
     /// Appends the lines from `first` on, and returns the first that needs the scalar path or another batch.
     fn append(&mut self, block: &Block, first: usize, offset: u64) -> usize {
-        let mut end = (block.kept | block.pruned | before(first)).trailing_ones() as usize;
+        let mut end = (block.kept | block.pruned | block.misfits | before(first)).trailing_ones() as usize;
         let kept = block.kept & !before(first);
         if self.records.room() <= LINES
             && let Some(last) = Bits(kept).nth(self.records.room() - 1)
@@ -124,6 +132,9 @@ impl Decoder {
         self.records.unplanned.columns += rows.map(|line| u64::from(block.unplanned[line])).sum::<u64>();
         self.records
             .end_rows(rows.map(|line| offset + u64::from(block.starts[line])), pruned.count_ones() as usize);
+        for line in Bits(block.misfits & before(end) & !before(first)) {
+            self.record_of(block, line, offset);
+        }
         end
     }
 }
@@ -161,6 +172,7 @@ impl<'a> Block<'a> {
             unplanned: [0; LINES],
             kept: before(lines),
             pruned: 0,
+            misfits: 0,
         }
     }
 
@@ -293,16 +305,23 @@ impl<'a> Block<'a> {
         cells: &mut [Cell; LINES],
         usual: impl Fn(usize) -> Option<(Cell, usize)>,
     ) -> u64 {
-        let text = self.text;
-        self.advance(
+        let (text, mut misfits) = (self.text, 0);
+        let found = self.advance(
             step,
             #[inline(always)]
             |line, at| {
-                let Some((cell, end)) = usual(at) else { return any_value(slot, text, at, &mut cells[line]) };
+                let Some((cell, end)) = usual(at) else {
+                    let end = any_value(slot, text, at, &mut cells[line])?;
+                    misfits |= u64::from(matches!(cells[line], Cell::Bad(_))) << line;
+                    return Some(end);
+                };
                 cells[line] = cell;
                 Some(end)
             },
-        )
+        );
+        self.misfits |= misfits;
+        self.kept &= !misfits;
+        found & !misfits
     }
 
     /// Applies a slot's conditions, right after the values that were `found`.

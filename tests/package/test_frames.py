@@ -8,6 +8,7 @@ from pathlib import Path
 
 import conveyorctl as conveyor
 import duckdb
+import numpy as np
 import pandas as pd
 import polars as pl
 import pyarrow as pa
@@ -118,13 +119,26 @@ def test_a_large_frame_reaches_lookups_and_parallel_sources():
 
 
 def test_an_assignment_during_the_run_does_not_reach_its_input():
-    frame = pd.DataFrame({"id": range(3_000_000)})
+    ids = np.arange(3_000_000)
 
     def overwrite(rows):
-        frame.iloc[-1, 0] = -1
+        ids[-1] = -1
         return rows
 
-    assert through(frame, START.python(overwrite))["id"][-1].as_py() == 2_999_999 and frame.iloc[-1, 0] == -1
+    assert through(pa.table({"id": ids}), START.python(overwrite))["id"][-1].as_py() == 2_999_999 and ids[-1] == -1
+
+
+def test_nested_columns_of_only_nulls(monkeypatch):
+    monkeypatch.setattr("conveyorctl._frames.SLICE_BYTES", 1)
+    frame = pl.DataFrame({"x": [[{"b": None, "g": "a"}, {"b": None, "g": "b"}], None] * 2, "y": [None, {"a": [None, None], "s": "x"}] * 2})
+    frame = frame.with_columns(z=pl.col("x").list.to_array(2))
+    assert through(frame).to_pylist() == frame.to_dicts()
+
+
+def test_rows_that_dedupe_cannot_check_give_a_warning():
+    table = pa.table({"k": [*range(9000)] * 3, "at": pa.array([*range(9000)] * 3, pa.timestamp("s", "UTC"))})
+    with pytest.warns(conveyor.ConveyorWarning, match="may be duplicates"):
+        through(table, conveyor.Pipeline("p").source("in", eventTime={"column": "at"}).dedupe(key="k", within="1s"))
 
 
 def test_a_stream_that_ends_early_fails_the_run(monkeypatch):
@@ -152,6 +166,8 @@ def failing_stream():
         (pd.DataFrame({"k": ["a"]}).groupby("k").agg({"k": "count"}), "own name"),
         (pd.DataFrame({"odd": [{"at": [pd.Timestamp(1001)]}]}), "would change"),
         (pd.DataFrame({"odd": [1.5, True]}), "would change"),
+        (pd.DataFrame({"odd": pd.Categorical([date(2020, 1, 1), datetime(2021, 1, 1, 5)])}), "would change"),
+        (pl.DataFrame({"odd": [1]}, {"odd": pl.Int128}), "`odd`"),
         (pl.DataFrame({"odd": [object()]}), "`odd`"),
         (pa.RecordBatchReader.from_batches(pa.schema({"id": "int64"}), failing_stream()), "connection is lost"),
     ],

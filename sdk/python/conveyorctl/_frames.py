@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from . import _pandas
 from ._errors import ConveyorError, InvalidError, RunError
@@ -26,9 +27,10 @@ def batches(name: str, frame: Frame) -> Iterator[pa.RecordBatch]:
             reader = _pandas.reader(frame)
         elif hasattr(frame, "__arrow_c_stream__"):
             if isinstance(frame, getattr(sys.modules.get("polars"), "DataFrame", ())):
-                # Polars would export their addresses.
-                if objects := [label for label, kind in getattr(frame, "schema").items() if kind == sys.modules["polars"].Object]:
-                    raise TypeError(f"the column `{objects[0]}` holds Python objects")
+                # Polars would export the addresses of objects.
+                for label, kind in getattr(frame, "schema").items():
+                    if str(kind) in ("Object", "Int128", "UInt128"):
+                        raise TypeError(f"the column `{label}` has the type {kind}")
             reader = pa.RecordBatchReader.from_stream(frame)
         else:
             advice = "give a frame of pandas or Polars (after `collect()`), a DuckDB relation or a pyarrow table"
@@ -92,6 +94,19 @@ def _plain(kind: pa.DataType) -> pa.DataType:
 def _convert(array: pa.Array, kind: pa.DataType) -> pa.Array:
     if array.type == kind:
         return array
+    if not len(array):
+        return pa.nulls(0, kind)
+    # pyarrow's cast gives a nested column of the null type a wrong length, so containers are built here.
+    if pa.types.is_struct(array.type):
+        members = [_convert(array.field(at), field.type) for at, field in enumerate(kind)]
+        return pa.StructArray.from_arrays(members, fields=list(kind), mask=array.is_null())
+    if pa.types.is_fixed_size_list(array.type) and kind.list_size:
+        items = array.values.slice(array.offset * kind.list_size, len(array) * kind.list_size)
+        return pa.FixedSizeListArray.from_arrays(_convert(items, kind.value_type), type=kind, mask=array.is_null())
+    if pa.types.is_list(array.type) or pa.types.is_large_list(array.type):
+        first, end = array.offsets[0], array.offsets[-1]
+        items, offsets = array.values[first.as_py() : end.as_py()], pc.subtract(array.offsets, first)
+        return array.from_arrays(offsets, _convert(items, kind.value_type), type=kind, mask=array.is_null())
     # pyarrow cannot decode a dictionary of views in one step.
     encoded = _map_leaves(array.type, lambda k: pa.dictionary(k.index_type, _plain(k)) if pa.types.is_dictionary(k) else _plain(k))
     return array.cast(encoded).cast(kind)

@@ -38,7 +38,8 @@ class Servers:
 
     def __init__(self, stack: ExitStack) -> None:
         self._stack = stack
-        self.variables = {_TOKEN: secrets.token_hex(32)}
+        self.variables: dict[str, str] = {}
+        """Empty until a function is served."""
 
     def serve(self, function: Callable[..., Any], identity: str) -> Json:
         """Returns the settings of a `grpc` connector."""
@@ -51,8 +52,11 @@ class Servers:
         try:
             with _CHOOSING_PORT:
                 socket.create_server(("127.0.0.1", port)).close()
-                server = Server(service, port=port, token=self.variables[_TOKEN])
+                server = Server(service, port=port, token=self._token())
         except (OSError, pa.ArrowException):
-            server = Server(service, token=self.variables[_TOKEN])
+            server = Server(service, token=self._token())
         self._stack.callback(server.drain, 2)
         return {"endpoint": f"127.0.0.1:{server.port}", "protocol": "flight", "token": {"secret": {"env": _TOKEN}}}
+
+    def _token(self) -> str:
+        return self.variables.setdefault(_TOKEN, secrets.token_hex(32))

@@ -28,6 +28,10 @@ class _Column:
     def __init__(self, label: object, values: Any) -> None:
         self.name, self._has_objects = str(label), values.dtype == object
         self._values = values.to_numpy() if isinstance(values.dtype, sys.modules["numpy"].dtype) else values.array
+        if values.dtype == "category":
+            categories = _Column(label, values.dtype.categories)
+            for start in range(0, len(categories._values), ROWS):
+                categories.slice(start, "category")
         with self._named():
             self.type = pa.infer_type(self._values, from_pandas=True) if self._has_objects else pa.array(self._values[:0]).type
 
@@ -38,7 +42,7 @@ class _Column:
         except (ValueError, TypeError, OverflowError, NotImplementedError) as error:
             raise TypeError(f"the column `{self.name}`: {error}") from error
 
-    def slice(self, start: int) -> Any:
+    def slice(self, start: int, unit: str = "row") -> Any:
         values = self._values[start : start + ROWS]
         with self._named():
             array = pa.array(values, self.type if self._has_objects else None, from_pandas=True)
@@ -46,7 +50,7 @@ class _Column:
             if self._has_objects and sys.modules["pandas"].api.types.infer_dtype(values) not in _EXACT:
                 for row, (given, converted) in enumerate(zip(values, array.to_pylist()), start):
                     if not _is_same(given, converted):
-                        raise ValueError(f"its value in row {row} would change as {self.type}")
+                        raise ValueError(f"its value in {unit} {row} would change as {self.type}")
             return array
 
 

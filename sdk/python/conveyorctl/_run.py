@@ -23,7 +23,12 @@ from ._stream import Stream, can_stream
 PROGRESS_SECONDS = 0.25
 EXIT_DRAIN_SECONDS = 10
 
-_LOSSES = {"deadLetters": "rows became dead letters: see `result.dead_letters()`", "late": "rows were late", "droppedValues": "values were dropped"}
+_LOSSES = {
+    "deadLetters": "rows became dead letters: see `result.dead_letters()`",
+    "late": "rows were late",
+    "droppedValues": "values were dropped",
+    "unchecked": "rows reached `dedupe` behind the watermark, and may be duplicates: raise `allowedLateness`, or remove `within`",
+}
 _SAME_TARGET = (
     "a run with `inputs` or `outputs` keeps no progress, so it cannot continue the output of another run. Name the sink in `outputs`, "
     "or declare a parameter with `identifies: true` and give each load its own value, as in `values={'batch': '2026-03-01'}`"
@@ -95,7 +100,9 @@ class Run(FlightPipeline):
         with ExitStack() as stack:
             files, own = prepare(manifests, self._files.folder, stack, [*inputs, *outputs])
             if self._has_frames:
-                rest = self._with_frames(rest, dict(inputs), outputs, stack, may_stream=not is_background)
+                # Code in this process could change a frame while it is streamed. A function that is served here adds a variable.
+                runs_code = is_background or bool(self._on_progress or own.keys() - {"PYTHONPATH"})
+                rest = self._with_frames(rest, dict(inputs), outputs, stack, may_stream=not runs_code)
             place = {name: rest.pop(name, None) for name in ("store", "store_settings")}
             self._files.data_flags = flags(data_dir=data_dir(rest.pop("data_dir", None)), **place)
             self._files.variables = variables

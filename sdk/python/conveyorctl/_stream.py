@@ -15,12 +15,11 @@ LEAST_ROWS = 100_000
 
 
 def can_stream(frame: _frames.Frame) -> bool:
-    """Only if no row can fail to convert after a sink has earlier ones, and later assignments cannot reach the rows."""
+    """Only if no row can fail to convert after a sink has earlier ones."""
     pandas = sys.modules.get("pandas")
     if pandas and isinstance(frame, pandas.DataFrame):
-        copies_on_write = int(pandas.__version__.split(".")[0]) >= 3
         kinds = [*frame.dtypes, *(level.dtype for level in getattr(frame.index, "levels", [frame.index]))]
-        is_safe = copies_on_write and not any(map(pandas.api.types.is_object_dtype, kinds))
+        is_safe = not any(map(pandas.api.types.is_object_dtype, kinds))
     else:
         is_safe = isinstance(frame, (pa.Table, getattr(sys.modules.get("polars"), "DataFrame", pa.Table)))
     return is_safe and len(frame) >= LEAST_ROWS
@@ -28,8 +27,7 @@ def can_stream(frame: _frames.Frame) -> bool:
 
 class Stream:
     def __init__(self, name: str, frame: _frames.Frame) -> None:
-        is_pandas = isinstance(frame, getattr(sys.modules.get("pandas"), "DataFrame", ()))
-        rest = _frames.batches(name, frame.copy(deep=False) if is_pandas else frame)
+        rest = _frames.batches(name, frame)
         first = next(rest)
         self.empty: pa.RecordBatch = first[:0]
         self.error: InvalidError | None = None

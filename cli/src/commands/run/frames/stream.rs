@@ -153,10 +153,6 @@ impl Source for Reader {
         true
     }
 
-    fn set_batch_rows(&mut self, rows: usize) {
-        self.batch_rows = rows;
-    }
-
     fn drain(&mut self) {
         self.is_over = true;
     }

@@ -168,6 +168,7 @@ def failing_stream():
         (pd.DataFrame({"odd": [1.5, True]}), "would change"),
         (pd.DataFrame({"odd": pd.Categorical([date(2020, 1, 1), datetime(2021, 1, 1, 5)])}), "would change"),
         (pl.DataFrame({"odd": [1]}, {"odd": pl.Int128}), "`odd`"),
+        (pa.table(duckdb.sql("SELECT [1::BIGNUM] AS odd")), "`odd`.*BIGNUM"),
         (pl.DataFrame({"odd": [object()]}), "`odd`"),
         (pa.RecordBatchReader.from_batches(pa.schema({"id": "int64"}), failing_stream()), "connection is lost"),
     ],
@@ -175,6 +176,21 @@ def failing_stream():
 def test_bad_frames_name_their_cause(frame, cause):
     with pytest.raises(conveyor.InvalidError, match=cause):
         through(frame)
+
+
+@pytest.mark.parametrize(
+    "returned",
+    [
+        pl.DataFrame({"odd": [object()]}),
+        {"odd": pl.Series([object()])},
+        pd.DataFrame({"odd": pd.period_range("2020", periods=1)}),
+        pa.table(duckdb.sql("SELECT 1::BIGNUM AS odd")),
+    ],
+)
+def test_a_function_cannot_return_addresses_or_private_encodings(returned):
+    with pytest.raises(conveyor.ConveyorError) as failed:
+        through(pa.table({"id": [1]}), START.python(lambda rows: returned))
+    assert "`odd`" in str(failed.value.result.dead_letters()["message"].to_pylist() if failed.value.result else failed.value)
 
 
 def test_real_progress_is_left_alone():

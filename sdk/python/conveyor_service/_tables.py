@@ -24,6 +24,30 @@ def is_pandas(result: Any) -> bool:
 
 def to_table(result: Any, expected: pa.Schema) -> pa.Table:
     """Takes Arrow data, a frame, a dict of columns, or a list of rows or of these. `expected` says which values are maps."""
+    is_polars = isinstance(result, getattr(sys.modules.get("polars"), "DataFrame", ()))
+    if is_polars or isinstance(result, Mapping):
+        for name in expected.names:
+            # Polars would export their addresses.
+            if name in result and str(getattr(result[name], "dtype", "")) == "Object":
+                raise ValueError(f"the column `{name}` holds Python objects: return them as text, or as a pyarrow array")
+    table = _to_table(result, expected)
+    for field in table.schema:
+        if _is_encoded(field.type) and field.name in expected.names:
+            raise ValueError(f"the column `{field.name}` has the type {field.type}, which only its library can read: return it as text")
+    return table
+
+
+def _is_encoded(kind: pa.DataType) -> bool:
+    if getattr(kind, "extension_name", "") == "pandas.period" or getattr(kind, "type_name", "") in ("bignum", "varint"):
+        return True
+    return any(map(_is_encoded, _inner_types(kind)))
+
+
+def _inner_types(kind: pa.DataType) -> list[pa.DataType]:
+    return [kind.value_type] if pa.types.is_dictionary(kind) else [kind.field(at).type for at in range(kind.num_fields)]
+
+
+def _to_table(result: Any, expected: pa.Schema) -> pa.Table:
     if isinstance(result, pa.RecordBatch):
         result = pa.Table.from_batches([result])
     if isinstance(result, pa.Table):
@@ -99,13 +123,13 @@ def _array(values: Any, kind: pa.DataType, from_pandas: bool) -> Any:
     except OverflowError:
         return pa.array(values, kind if pa.types.is_decimal(kind) else pa.uint64(), from_pandas=from_pandas or None)
     # pyarrow takes the type of the first time, and cuts the others to it.
-    if _has_times(array.type) and str(getattr(values, "dtype", "object")) == "object" and not all(map(_keeps_times, values, array.to_pylist())):
+    if _has_times(array.type) and str(getattr(values, "dtype", "object")) in ("object", "category") and not all(map(_keeps_times, values, array.to_pylist())):
         raise pa.ArrowInvalid(f"as {array.type}, some of its values would lose their time of day, zone or nanoseconds; return a pyarrow array of one type")
     return array
 
 
 def _has_times(kind: pa.DataType) -> bool:
-    return pa.types.is_temporal(kind) or any(_has_times(kind.field(at).type) for at in range(kind.num_fields))
+    return pa.types.is_temporal(kind) or any(map(_has_times, _inner_types(kind)))
 
 
 def _keeps_times(given: Any, read: Any) -> bool:

@@ -86,6 +86,8 @@ def _plain(kind: pa.DataType) -> pa.DataType:
     """A slice of a view or dictionary keeps all its data, and many functions of pyarrow take no views."""
     if getattr(kind, "extension_name", "") in ("pandas.period", "pandas.interval"):
         raise TypeError(f"only pandas knows the type {kind.extension_name}")
+    if getattr(kind, "type_name", "") in ("bignum", "varint"):
+        raise TypeError("only DuckDB knows the type BIGNUM")
     if pa.types.is_dictionary(kind):
         return _map_leaves(kind.value_type, _plain)
     return pa.string() if pa.types.is_string_view(kind) else pa.binary() if pa.types.is_binary_view(kind) else kind

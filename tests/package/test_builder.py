@@ -4,15 +4,18 @@ import importlib
 import json
 import subprocess
 from contextlib import ExitStack
-from datetime import date, datetime
+from datetime import date, datetime, time
 from pathlib import Path
 
 import conveyorctl as conveyor
 import generate
+import pandas as pd
+import polars as pl
 import pyarrow as pa
 import pytest
 import yaml
-from conveyor_service._tables import to_table
+from conveyor_service import Chunk, source
+from conveyor_service._tables import conform, to_table
 from conveyorctl._functions import Servers
 from pyarrow import flight
 from support import ROOT, START, through, written
@@ -113,3 +116,39 @@ def test_the_times_that_a_function_returns_are_not_cut():
             to_table({"x": values}, pa.schema([]))
     for values in [day, None], [naive, None], [[zoned], None], [{"a": naive}]:
         assert to_table({"x": values}, pa.schema([]))["x"].to_pylist() == values
+
+
+def test_a_column_of_a_result_is_a_list_of_its_values():
+    for values in {0: 10}, "hello", [pd.Timedelta(1001)], [time.fromisoformat("05:00+02:00")]:
+        with pytest.raises(ValueError, match="`x`"):
+            to_table({"x": values}, pa.schema([]))
+    times = pa.table({"x": pa.array([1001], pa.timestamp("ns"))})
+    assert to_table(pl.DataFrame(times).to_dict(), times.schema).equals(times)
+    assert to_table({"x": iter([{"a": 1}])}, pa.schema({"x": pa.map_("string", "int64")}))["x"].to_pylist() == [[("a", 1)]]
+
+
+def test_a_source_keeps_decimal_places_and_the_time_of_day():
+    cents = pa.schema({"x": pa.decimal128(20, 2)})
+    assert conform(pa.table({"x": [0.1 + 0.2, 1e12 + 0.01, None]}), cents)["x"].cast("string").to_pylist() == ["0.30", "1000000000000.01", None]
+    with pytest.raises(ValueError, match="decimal places"):
+        conform(pa.table({"x": [1.239]}), cents)
+    dates = pa.schema({"x": pa.date32()})
+    assert conform(pa.table({"x": [datetime(1960, 1, 1), None]}), dates)["x"].to_pylist() == [date(1960, 1, 1), None]
+    with pytest.raises(ValueError, match="time of day"):
+        conform(pa.table({"x": [datetime(1960, 1, 1, 5)]}), dates)
+
+
+@pytest.mark.parametrize("copies", [False, True])
+def test_a_position_with_integer_keys_repeats_no_row(copies):
+    @source(schema=pa.schema({"id": "int64"}))
+    def numbers(read):
+        offsets = dict(read.position or {}) if copies else read.position or {}
+        new, offsets[0] = ids[offsets.get(0, 0) :], len(ids)
+        yield Chunk({"id": new}, offsets)
+
+    ids, pipeline = [1, 2], conveyor.Pipeline("p", mode="job").source("in", numbers).sink("out", file={"path": "out"})
+    pipeline.run()
+    ids.append(3)
+    with pytest.raises(conveyor.ConveyorError, match="as a number and as text") if copies else ExitStack():
+        pipeline.run()
+    assert written() == ([1, 2] if copies else ids)

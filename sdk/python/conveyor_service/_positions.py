@@ -19,13 +19,39 @@ _PARSERS: dict[str, Callable[[str], Any]] = {
 }
 
 
+class _Members(dict[str, Any]):
+    """JSON stores an integer key as text, so the integer finds that too. Otherwise a source would not find its offsets, and start over."""
+
+    def __getitem__(self, key: Any) -> Any:
+        return super().__getitem__(_name(key))
+
+    def __setitem__(self, key: Any, value: Any) -> None:
+        super().__setitem__(_name(key), value)
+
+    def __contains__(self, key: Any) -> bool:
+        return super().__contains__(_name(key))
+
+    def get(self, key: Any, default: Any = None) -> Any:
+        return super().get(_name(key), default)
+
+
+def _name(key: Any) -> Any:
+    return str(int(key)) if isinstance(key, numbers.Integral) else key
+
+
+def _distinct(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    if len(members := dict(pairs)) < len(pairs):
+        raise ValueError("the position has a key both as a number and as text; stored keys are text, so use `str(key)`")
+    return members
+
+
 def to_json(position: Any) -> Any:
     """Raises TypeError or ValueError if the position cannot be stored."""
     text = json.dumps(position, default=_tagged, allow_nan=False)
     # Also finds what could not be read back, such as pandas' NaT.
     if json.loads(text, object_hook=_untagged) is None:
         raise ValueError("a chunk needs a position other than None")
-    return json.loads(text)
+    return json.loads(text, object_pairs_hook=_distinct)
 
 
 def from_json(position: Any) -> Any:
@@ -44,4 +70,6 @@ def _tagged(value: Any) -> Any:
 
 
 def _untagged(members: dict[str, Any]) -> Any:
+    if any(name.lstrip("-").isdecimal() for name in members):
+        return _Members(members)
     return next((_PARSERS[tag](text) for tag, text in members.items() if tag in _PARSERS), members)

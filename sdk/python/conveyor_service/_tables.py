@@ -5,7 +5,7 @@ import itertools
 import math
 import sys
 from collections.abc import Iterator, Mapping, Sized
-from datetime import datetime, time
+from datetime import datetime, time, timedelta
 from typing import Any
 
 import pyarrow as pa
@@ -107,6 +107,13 @@ def _array(values: Any, kind: pa.DataType, from_pandas: bool) -> Any:
     """The values decide the type: given one, `pa.array` would cut 1.5 to 1."""
     if isinstance(values, (pa.Array, pa.ChunkedArray)):
         return values
+    if isinstance(values, Mapping) or isinstance(values, str) and len(values) != 1:
+        raise pa.ArrowInvalid(f"it is a {type(values).__name__}, not a list of values; for pandas, return the frame or `to_dict('list')`")
+    # Polars makes Python objects without nanoseconds.
+    if hasattr(values, "to_arrow") and "time_unit='ns'" in str(getattr(values, "dtype", "")):
+        return values.to_arrow()
+    if isinstance(values, Iterator):
+        values = list(values)
     if pa.types.is_map(kind) and all(value is None or isinstance(value, (Mapping, list)) for value in values):
         maps = [list(value.items()) if isinstance(value, Mapping) else value or [] for value in values]
         pairs = [pair for entries in maps for pair in entries]
@@ -137,6 +144,10 @@ def _keeps_times(given: Any, read: Any) -> bool:
         return all(_keeps_times(given.get(key), item) for key, item in read.items())
     if isinstance(read, list):
         return all(map(_keeps_times, given, read))
+    if isinstance(given, timedelta):
+        return bool(given == read)
+    if isinstance(given, time):
+        return not given.utcoffset()
     if read is None or not isinstance(given, datetime):
         return True
     if not isinstance(read, datetime):
@@ -160,6 +171,15 @@ def with_columns(result: Any, schema: pa.Schema) -> pa.Table:
 def conform(table: pa.Table, schema: pa.Schema) -> pa.Table:
     """The schema's columns, converted by Arrow's safe cast where their type differs."""
     table = table.select(schema.names)
+    for field, column in zip(schema, table.columns):
+        for leaf, wanted in _leaves(column.combine_chunks(), field.type) if column.type != field.type else ():
+            if pa.types.is_timestamp(leaf.type) and pa.types.is_date(wanted) and pc.max(leaf.cast(pa.time64("ns")).cast(pa.int64())).as_py():
+                raise ValueError(f"the column `{field.name}` is declared as a date, but has a time of day")
+            if leaf.type == pa.float64() and pa.types.is_decimal(wanted):
+                # The last digits of a float are noise.
+                error = pc.abs(pc.subtract(leaf, pc.round(leaf, wanted.scale)))
+                if pc.any(pc.greater(error, pc.max_element_wise(pc.multiply(pc.abs(leaf), 1e-14), 10.0 ** (-wanted.scale - 4)))).as_py():
+                    raise ValueError(f"the column `{field.name}` has more decimal places than {wanted}: round it")
     return table if table.schema.equals(schema) else _untyped_nulls(table).cast(schema)
 
 

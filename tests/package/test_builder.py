@@ -124,6 +124,7 @@ def test_a_column_of_a_result_is_a_list_of_its_values():
             to_table({"x": values}, pa.schema([]))
     times = pa.table({"x": pa.array([1001], pa.timestamp("ns"))})
     assert to_table(pl.DataFrame(times).to_dict(), times.schema).equals(times)
+    assert to_table(times.to_pylist(), times.schema).equals(times)
     assert to_table({"x": iter([{"a": 1}])}, pa.schema({"x": pa.map_("string", "int64")}))["x"].to_pylist() == [[("a", 1)]]
 
 
@@ -152,3 +153,13 @@ def test_a_position_with_integer_keys_repeats_no_row(copies):
     with pytest.raises(conveyor.ConveyorError, match="as a number and as text") if copies else ExitStack():
         pipeline.run()
     assert written() == ([1, 2] if copies else ids)
+
+
+@pytest.mark.parametrize("parts", [lambda rows: rows.to_pylist(), lambda rows: [rows.to_pandas()]])
+def test_a_step_can_change_and_yield_the_same_object(parts):
+    def twice(rows):
+        for part in parts(rows):
+            for part["k"] in 1, 2:
+                yield part
+
+    assert through(pa.table({"id": [1]}), START.python(twice))["k"].to_pylist() == [1, 2]

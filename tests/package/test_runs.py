@@ -106,6 +106,14 @@ def test_a_stream_is_fed_tapped_and_drained():
         run.wait()
 
 
+def test_rows_can_be_fed_right_after_the_start():
+    pipeline = conveyor.Pipeline("p").source("in", flight={}, schema={"id": "int64"}).sink("out", file={"path": "out"})
+    for number in range(3):
+        with pipeline.start() as run:
+            run.feed("in", pa.table({"id": [number]}))
+    assert written() == [0, 1, 2]
+
+
 def test_a_store_is_resumed_after_failures_before_the_first_commit():
     Path("in.csv").write_text("id\n1\n")
     Path("names.csv").write_text("id,name\n2,b\n")

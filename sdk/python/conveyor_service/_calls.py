@@ -1,6 +1,7 @@
 """Runs what a function returns to its end: coroutines, futures and generators."""
 
 import asyncio
+import copy
 import functools
 import inspect
 import threading
@@ -48,10 +49,22 @@ def completed(result: Any) -> Any:
     if inspect.isgenerator(result):
         result = _with_returned(result)
     if inspect.isgenerator(result) or inspect.isasyncgen(result) or isinstance(result, (map, filter)):
-        return Yielded(item if type(item) is dict else completed(item) for item in items(result))
+        return Yielded(snapshot(item if type(item) is dict else completed(item)) for item in items(result))
     if isinstance(result, (list, tuple)):
         return [item if type(item) is dict else awaited(item) for item in result]
     return result
+
+
+def snapshot(value: Any) -> Any:
+    """Copies containers, since a generator may change what it has yielded, and yield it again."""
+    if value is None or isinstance(value, (str, int, float)):
+        return value
+    if isinstance(value, dict):
+        return {key: snapshot(item) for key, item in value.items()}
+    if type(value) is list:
+        return [snapshot(item) for item in value]
+    # Data of pandas, Polars and numpy.
+    return copy.deepcopy(value) if hasattr(value, "__array__") and hasattr(value, "__setitem__") else value
 
 
 def _with_returned(generator: Any) -> Iterator[Any]:

@@ -129,6 +129,10 @@ def _array(values: Any, kind: pa.DataType, from_pandas: bool) -> Any:
         array = pa.array(values, from_pandas=from_pandas or None)
     except OverflowError:
         return pa.array(values, kind if pa.types.is_decimal(kind) else pa.uint64(), from_pandas=from_pandas or None)
+    # pyarrow infers microseconds, also from pandas' times.
+    if getattr(kind, "unit", "") == "ns" and array.type.id == kind.id and isinstance(values, list):
+        if any(getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0) for value in values):
+            array = pa.array(values, pa.timestamp("ns", array.type.tz) if pa.types.is_timestamp(kind) else kind, from_pandas=True)
     # pyarrow takes the type of the first time, and cuts the others to it.
     if _has_times(array.type) and str(getattr(values, "dtype", "object")) in ("object", "category") and not all(map(_keeps_times, values, array.to_pylist())):
         raise pa.ArrowInvalid(f"as {array.type}, some of its values would lose their time of day, zone or nanoseconds; return a pyarrow array of one type")

@@ -112,12 +112,14 @@ def _made(resource: Callable[[], Any]) -> Any:
 
 
 def _records(made: Any) -> Iterator[Any]:
+    from conveyor_service._calls import snapshot
+
     for item in made:
         if hasattr(item, "__arrow_c_stream__"):
             for batch in batches(made.name, item):
                 yield from batch.to_pylist()
         else:
-            yield item.model_dump() if hasattr(item, "model_dump") else item
+            yield item.model_dump() if hasattr(item, "model_dump") else snapshot(item)
 
 
 def _extract(resource: Callable[[], Any], state: Json, into: Converted, stopping: Callable[[], bool]) -> list[Any]:

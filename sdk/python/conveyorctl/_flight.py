@@ -8,6 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
+from itertools import chain, islice
 from typing import Any, Self, TypeVar
 
 import pyarrow as pa
@@ -105,7 +106,7 @@ class _Feed:
                 (last,) = client.do_action(("last-sequence", json.dumps(path).encode()), options)
                 self._sequence = json.loads(last.body.to_pybytes())["sequence"]
             writer, reader = client.do_put(_library().FlightDescriptor.for_path(*path), self.pending[0].schema, options)
-            self.has_sent = True
+            self.has_sent, is_single = True, len(self.pending) == 1
             try:
                 with writer:
                     self._send(writer, reader)
@@ -114,7 +115,8 @@ class _Feed:
             except (pa.ArrowException, ConveyorError) as failure:
                 if self.pending:
                     error = _typed(failure)
-                    error.retryable &= bool(self._producer)
+                    # This code, which Flight has only in the text, says that one batch was not taken. Earlier ones may have been.
+                    error.retryable &= bool(self._producer) or is_single and "[source-elsewhere]" in str(failure)
                     raise error from None
 
     def _send(self, writer: Any, reader: Any) -> None:
@@ -205,7 +207,9 @@ class FlightPipeline(ABC):
         """
         feed = _Feed(self._access, source, producer, timeout)
         try:
-            for feed.pending in _groups(_frames.batches(source, frame)):
+            # Without a producer the first batch goes alone, so that it can be repeated while the source is starting.
+            batches = _frames.batches(source, frame)
+            for feed.pending in chain(_groups(islice(batches, 0 if producer else 1)), _groups(batches)):
                 _retried(timeout, feed.put)
         except ConveyorError as error:
             if feed.has_sent:

@@ -15,6 +15,7 @@ import pyarrow as pa
 import pytest
 import yaml
 from conveyor_service import Chunk, source
+from conveyor_service._positions import from_json, to_json
 from conveyor_service._tables import conform, to_table
 from conveyorctl._functions import Servers
 from pyarrow import flight
@@ -163,3 +164,9 @@ def test_a_step_can_change_and_yield_the_same_object(parts):
                 yield part
 
     assert through(pa.table({"id": [1]}), START.python(twice))["k"].to_pylist() == [1, 2]
+
+
+def test_a_stored_position_equals_its_tuples():
+    position = {"done": [("f", 1), ("g", (date(2026, 3, 1),))]}
+    stored = from_json(to_json(position))
+    assert stored == position and ("f", 1) in stored["done"] and ["f", 1] in stored["done"] and ("f", 2) != stored["done"][0]

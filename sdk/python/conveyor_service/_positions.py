@@ -35,6 +35,16 @@ class _Members(dict[str, Any]):
         return super().get(_name(key), default)
 
 
+class _Items(list[Any]):
+    """JSON stores a tuple as a list, so that still equals the tuple."""
+
+    def __eq__(self, other: object) -> bool:
+        return super().__eq__(list(other) if isinstance(other, tuple) else other)
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+
 def _name(key: Any) -> Any:
     return str(int(key)) if isinstance(key, numbers.Integral) else key
 
@@ -55,7 +65,9 @@ def to_json(position: Any) -> Any:
 
 
 def from_json(position: Any) -> Any:
-    return json.loads(json.dumps(position), object_hook=_untagged)
+    if isinstance(position, list):
+        return _Items(map(from_json, position))
+    return _untagged({name: from_json(value) for name, value in position.items()}) if isinstance(position, dict) else position
 
 
 def _tagged(value: Any) -> Any:

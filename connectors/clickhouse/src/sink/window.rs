@@ -1,6 +1,7 @@
 //! How long a table remembers the tokens of inserts.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use conveyor_model::Result;
@@ -16,6 +17,8 @@ use crate::table::{Table, unfit};
 const PLAIN: &str = "non_replicated_deduplication_window";
 /// The server samples its machine's uptime once a second.
 const BOOT_TIME_JITTER: u64 = 3;
+/// The server's start is computed from whole seconds, so a mark from an earlier uptime could seem to precede it.
+const LEAST_UPTIME: u64 = 2;
 
 /// The state of a table before an insert.
 #[derive(Clone, Serialize, Deserialize)]
@@ -164,11 +167,16 @@ impl Window {
     /// The current mark, and the time of the newest part.
     pub(super) async fn mark(&self, client: &Client) -> Result<(Mark, u64)> {
         let query = format!(
-            "SELECT {0}(block), sum(live), toUInt32(now()), toUInt32(max(time)), countIf(live > 0), (SELECT count() FROM system.detached_parts WHERE {1} AND reason = ''), (SELECT sum(CRC32(mutation_id)) FROM system.mutations WHERE {1}) FROM (SELECT max(max_block_number) + 1 AS block, sumIf(rows, active) AS live, max(modification_time) AS time FROM system.parts WHERE {1} GROUP BY partition_id)",
+            "SELECT {0}(block), sum(live), toUInt32(now()), toUInt32(max(time)), countIf(live > 0), (SELECT count() FROM system.detached_parts WHERE {1} AND reason = ''), (SELECT sum(CRC32(mutation_id)) FROM system.mutations WHERE {1}), uptime() FROM (SELECT max(max_block_number) + 1 AS block, sumIf(rows, active) AS live, max(modification_time) AS time FROM system.parts WHERE {1} GROUP BY partition_id)",
             if self.seconds.is_some() { "sum" } else { "max" },
             self.table.condition("table")
         );
-        let (blocks, rows, time, newest, partitions, detached, mutations) = client.row(&query).await?;
+        let mut found: (_, _, _, _, _, _, _, u64) = client.row(&query).await?;
+        if let (.., uptime @ ..LEAST_UPTIME) = found {
+            tokio::time::sleep(Duration::from_secs(LEAST_UPTIME - uptime)).await;
+            found = client.row(&query).await?;
+        }
+        let (blocks, rows, time, newest, partitions, detached, mutations, _) = found;
         Ok((
             Mark {
                 uuid: self.uuid.clone(),

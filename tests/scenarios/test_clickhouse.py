@@ -42,6 +42,13 @@ def test_an_insert_without_a_clear_answer_arrives_once(ch, job):
     assert not left and ch.numbers() == list(range(100))
 
 
+def test_another_writer_does_not_prevent_a_repeat(ch, job):
+    left = intercept(ch, "deduplication_token", lambda send: send() and ch("INSERT INTO t (n) VALUES (-1)") or None)
+    job.add(numbered(0, 5))
+    job.define(sink=ch.at(), parallelism=1).run()
+    assert not left and ch.numbers() == list(range(-1, 5))
+
+
 def test_equal_inserts_both_arrive(ch, job):
     job.define({"file": {"path": "in/*.ndjson"}}, ch.at(), steps=[{"select": ["n"]}])
     for run in 1, 2:
@@ -189,7 +196,7 @@ def test_equal_rows_of_another_writer_hide_no_loss_in_a_crash(arrives, ch, job):
         ("DELETE WHERE n >= 0 SETTINGS mutations_sync = 2", "were deleted", 1),
         ("DETACH PARTITION ALL", "were detached", 0),
         ("DETACH PARTITION ALL, ATTACH PARTITION ALL", "been replaced", 6),
-        ("DETACH PART 'all_2_2_0', ATTACH PART 'all_2_2_0'", "more of its rows", 11),
+        ("DETACH PART 'all_2_2_0', ATTACH PART 'all_2_2_0'", "been attached", 6),
     ],
 )
 def test_removed_rows_stop_the_sink(changes, why, rows, ch, job):

@@ -48,7 +48,8 @@ const INSERT_SETTINGS: [(&str, &str); 11] = [
 
 const CRASHED: &str =
     "the server has restarted since. It knows the token, but a crash can keep a token without its rows";
-const SURPLUS: &str = "after a repeat, the table has more of its rows than were sent: from another writer, or from a part that was attached";
+const ATTACHED: &str =
+    "new parts have some of its rows. They may have been attached since, which drops their token";
 
 pub(super) struct Publisher {
     config: Config,
@@ -161,6 +162,9 @@ impl Publisher {
         let (Some(marks), Some(own)) = (earlier, windows.first()) else {
             return self.insert(name, &sent, versions, ids).await;
         };
+        if own.may_be_attached(&self.client, &table, &marks, &sent).await? {
+            return Err(in_doubt(&current, rows, &windows, ATTACHED));
+        }
         let dropped = Dropped::read(&self.client).await?;
         self.insert(name, &sent, versions, ids).await?;
         let is_written = dropped.is_unchanged(&self.client).await?;
@@ -168,9 +172,6 @@ impl Publisher {
             if !is_written && window.may_have_crashed(&self.client, &marks).await? {
                 return Err(in_doubt(&current, rows, &windows, CRASHED));
             }
-        }
-        if own.has_surplus(&self.client, &table, &marks, &sent).await? {
-            return Err(in_doubt(&current, rows, &windows, SURPLUS));
         }
         Ok(())
     }

@@ -42,6 +42,9 @@ pub(super) struct Mark {
     /// A hash of its mutations. Deleted rows keep their token.
     #[serde(default)]
     mutations: u64,
+    /// Grows with each statement on the server that is neither a SELECT nor an INSERT.
+    #[serde(default)]
+    statements: u64,
 }
 
 /// How many blocks the server has dropped as repeats, in any table, and when it started.
@@ -167,16 +170,16 @@ impl Window {
     /// The current mark, and the time of the newest part.
     pub(super) async fn mark(&self, client: &Client) -> Result<(Mark, u64)> {
         let query = format!(
-            "SELECT {0}(block), sum(live), toUInt32(now()), toUInt32(max(time)), countIf(live > 0), (SELECT count() FROM system.detached_parts WHERE {1} AND reason = ''), (SELECT sum(CRC32(mutation_id)) FROM system.mutations WHERE {1}), uptime() FROM (SELECT max(max_block_number) + 1 AS block, sumIf(rows, active) AS live, max(modification_time) AS time FROM system.parts WHERE {1} GROUP BY partition_id)",
+            "SELECT {0}(block), sum(live), toUInt32(now()), toUInt32(max(time)), countIf(live > 0), (SELECT count() FROM system.detached_parts WHERE {1} AND reason = ''), (SELECT sum(CRC32(mutation_id)) FROM system.mutations WHERE {1}), (SELECT sum(value) FROM system.events WHERE event IN ('OtherQueryTimeMicroseconds', 'FailedQuery')), uptime() FROM (SELECT max(max_block_number) + 1 AS block, sumIf(rows, active) AS live, max(modification_time) AS time FROM system.parts WHERE {1} GROUP BY partition_id)",
             if self.seconds.is_some() { "sum" } else { "max" },
             self.table.condition("table")
         );
-        let mut found: (_, _, _, _, _, _, _, u64) = client.row(&query).await?;
+        let mut found: (_, _, _, _, _, _, _, _, u64) = client.row(&query).await?;
         if let (.., uptime @ ..LEAST_UPTIME) = found {
             tokio::time::sleep(Duration::from_secs(LEAST_UPTIME - uptime)).await;
             found = client.row(&query).await?;
         }
-        let (blocks, rows, time, newest, partitions, detached, mutations, _) = found;
+        let (blocks, rows, time, newest, partitions, detached, mutations, statements, _) = found;
         Ok((
             Mark {
                 uuid: self.uuid.clone(),
@@ -188,6 +191,7 @@ impl Window {
                 detached,
                 partitions,
                 mutations,
+                statements,
             },
             newest,
         ))
@@ -218,20 +222,27 @@ impl Window {
         }
     }
 
-    /// Whether the parts since a mark have more of these rows than one insert adds.
-    pub(super) async fn has_surplus(
+    /// Whether some of these rows may be in a part that was detached and attached again, which drops its token. That
+    /// takes a statement and a further block number.
+    pub(super) async fn may_be_attached(
         &self,
         client: &Client,
         table: &Table,
         marks: &[Mark],
         rows: &RecordBatch,
     ) -> Result<bool> {
-        let (Some(then), sent) = (self.own(marks), rows.num_rows() as u64) else { return Ok(false) };
+        let (Some(then), (now, _)) = (self.own(marks), self.mark(client).await?) else { return Ok(false) };
+        let had_statement = self.seconds.is_some()
+            || now.statements != then.statements
+            || then.precedes_restart(client).await?;
+        if !had_statement || !self.parts_since(client, then, &now).await?.1 {
+            return Ok(false);
+        }
         let columns = || rows.schema_ref().fields().iter().filter_map(|field| table.column(field.name()));
         let structure = list(columns().map(|column| format!("{} {}", quoted(&column.name), column.kind)));
         let names = list(columns().filter(|column| column.is_readable).map(|column| quoted(&column.name)));
-        if names.is_empty() || self.mark(client).await?.0.rows == then.rows + sent {
-            return Ok(false);
+        if names.is_empty() {
+            return Ok(true);
         }
         let is_new = match self.seconds {
             Some(_) => format!(
@@ -244,15 +255,15 @@ impl Window {
         };
         let hash = format!("sipHash128(formatRow('TSV', {names}))");
         let query = format!(
-            "SELECT count() FROM {} WHERE {is_new} AND {hash} IN (SELECT {hash} FROM conveyor_rows) HAVING count() > {sent}",
+            "SELECT count() FROM {} WHERE {is_new} AND {hash} IN (SELECT {hash} FROM conveyor_rows) HAVING count() > 0",
             self.table
         );
-        let surplus = client.text(client.post_with(&query, &structure, rows)?).await?;
-        exception(&surplus).map_or(Ok(!surplus.is_empty()), Err)
+        let found = client.text(client.post_with(&query, &structure, rows)?).await?;
+        exception(&found).map_or(Ok(!found.is_empty()), Err)
     }
 
-    /// Whether the numbers of blocks leave it open that parts were replaced by others, which have no tokens.
-    async fn may_be_replaced(&self, client: &Client, then: &Mark, now: &Mark) -> Result<bool> {
+    /// Whether a partition has lost all its parts from before a mark, and whether there are more new blocks than of one insert.
+    async fn parts_since(&self, client: &Client, then: &Mark, now: &Mark) -> Result<(bool, bool)> {
         let is_plain = self.seconds.is_none();
         let is_new = if is_plain {
             format!("max_block_number >= {}", then.blocks)
@@ -267,8 +278,7 @@ impl Window {
         let (older, grown): (u64, u64) = client.row(&query).await?;
         // An insert takes one number for each partition. Those of a plain table start at 1.
         let has_others = now.blocks.saturating_sub(then.blocks.max(is_plain.into())) > grown;
-        Ok((is_plain && older < then.partitions.min(now.partitions))
-            || (has_others && (self.is_view_target || self.aggregates)))
+        Ok((is_plain && older < then.partitions.min(now.partitions), has_others))
     }
 
     /// Why it might not recognize a repeat of these rows, which were first sent after one of the marks.
@@ -301,7 +311,9 @@ impl Window {
         } else if is_old || now.blocks.saturating_sub(then.blocks) > self.blocks / 2 {
             Some("other inserts have used half of its deduplication window")
         } else {
-            self.may_be_replaced(client, then, &now).await?.then_some("parts may have been replaced")
+            let (is_renewed, has_others) = self.parts_since(client, then, &now).await?;
+            (is_renewed || (has_others && (self.is_view_target || self.aggregates)))
+                .then_some("parts may have been replaced")
         })
     }
 }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Node, NodeOutput, Port};
+use conveyor_model::relational::is_script;
 use conveyor_model::runs::{FULL_RESULT, LaterRuns, Role, Roles, WriteMode};
 use conveyor_model::step::Step;
 use conveyor_model::{Error, NodeId, Result, level};
@@ -19,7 +20,7 @@ pub(crate) use self::written::STATE as WRITTEN;
 use crate::codes;
 use crate::member::Portion;
 use crate::operator::{BuildContext, Operator, StepInfo};
-use crate::operators::{Upserts, may_repeat};
+use crate::operators::{Upserts, check_lookups, may_repeat};
 
 /// The step holds all that this input has had since its state began.
 const KEPT: [&str; 2] = ["#kept-left", "#kept-right"];
@@ -98,6 +99,7 @@ impl Continuation {
         let Some(manifest) = manifest else { return Ok(all) };
         let is_restored = |step: &Step| {
             step.folds_rows()
+                && step.op.incremental().is_none()
                 && !(manifest.plan_version < part.plan_version && plan.forget.steps.contains(&step.id))
         };
         let nodes = plan.nodes.iter().filter(|node| node.steps.first().is_some_and(is_restored));
@@ -152,6 +154,7 @@ impl Continuation {
         (part, registry): (&Portion, &Registry),
         context: &BuildContext<'_>,
     ) -> Result<Vec<&'static str>> {
+        check_lookups(&part.plan, node, context)?;
         if let Some((_, first)) = operators.first_mut() {
             first.set_upserts(Upserts::of(&part.plan, node, registry, context)?);
         }
@@ -164,6 +167,21 @@ impl Continuation {
                 operators.extend(written::build((node, sink), part, registry, context)?);
             }
             return Ok(vec![FULL_RESULT]);
+        }
+        if past.has_released && is_script(&part.plan) {
+            let (info, inner) = operators.remove(0);
+            let grown = || {
+                Some(
+                    Error::bad_input(
+                        codes::LATER_RUN_REFUSED,
+                        "the input has grown since the script was interrupted",
+                    )
+                    .help("run it with `--reset`"),
+                )
+            };
+            operators
+                .insert(0, (info, Box::new(Kept::new(inner, AtEnd::Nothing, [grown(), grown()], false))));
+            return Ok(Vec::new());
         }
         if !node.steps.first().is_some_and(Step::folds_rows)
             || (self.refusal.is_none() && role.keeps == [false; 2])

@@ -5,9 +5,10 @@ use std::ops::Range;
 
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{Edge, Node, NodeInput, NodeOutput, Partition, Plan, Port};
+use conveyor_model::relational::TABLE;
 use conveyor_model::replica::applies_changes;
-use conveyor_model::step::Op;
-use conveyor_model::windows::{Aggregate, Grouping, Join, Top};
+use conveyor_model::step::{Op, Step};
+use conveyor_model::windows::{Grouping, Join};
 use conveyor_model::{NodeId, TaskId};
 use serde::de::DeserializeOwned;
 
@@ -24,9 +25,7 @@ pub(crate) fn settings<T: DeserializeOwned>(node: &Node, keyword: &str) -> Optio
 /// Whether the watermark closes windows of a node and makes its rows late.
 pub(crate) fn has_windows(node: &Node) -> bool {
     let closes = |grouping: Grouping| grouping.window.is_some() && grouping.retention.by_watermark;
-    settings(node, Aggregate::KEYWORD).is_some_and(|step: Aggregate| closes(step.grouping))
-        || settings(node, Top::KEYWORD).is_some_and(|step: Top| closes(step.grouping))
-        || joins_by_time(node)
+    node.steps.first().and_then(Step::grouping).is_some_and(closes) || joins_by_time(node)
 }
 
 /// As [`has_windows`], for joins only.
@@ -49,8 +48,11 @@ pub(crate) fn reaches(plan: &Plan, from: NodeId, wanted: impl Fn(&Node) -> bool)
 }
 
 /// The key columns of the sinks that apply a node's changes to tables. `None` without such a sink, or with a step that would count them.
-/// Empty if a sink does not name its key, or a step may compute it.
+/// Empty if a sink does not name its key, a step may compute it, or a `table` step applies them.
 pub(crate) fn applied_by(plan: &Plan, from: NodeId, registry: &Registry) -> Option<Vec<String>> {
+    if reaches(plan, from, |node| node.steps.iter().any(|step| step.op.keyword() == TABLE)) {
+        return Some(Vec::new());
+    }
     let keys = Vec::from_iter(plan.nodes.iter().filter_map(|node| match &node.output {
         NodeOutput::Sink(sink)
             if applies_changes(node, registry) && reaches(plan, from, |other| other.id == node.id) =>

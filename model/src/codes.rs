@@ -222,3 +222,7 @@ pub const WRITE_STOPPED: &str = "write-stopped";
 pub const WINDOWS_OPEN: &str = "windows-open";
 /// A dry run cannot read this source. Use `conveyorctl test` with sample rows. (input)
 pub const NO_DRY_RUN: &str = "no-dry-run";
+/// Several rows of a result that follows changes can have one key of its sink. Extend the key. (input)
+pub const KEY_NOT_UNIQUE: &str = "key-not-unique";
+/// This step, sink or replay cannot take rows that may be retracted. (input)
+pub const NOT_ON_CHANGES: &str = "not-on-changes";

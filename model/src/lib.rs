@@ -46,6 +46,7 @@ pub mod position;
 pub mod predicate;
 pub mod progress;
 pub mod redact;
+pub mod relational;
 pub mod replica;
 pub mod retry;
 pub mod runs;

@@ -32,6 +32,11 @@ pub trait ReplicaSource: Send + Sync {
         false
     }
 
+    /// Whether its changes of a table arrive in one order, even if they come from several splits.
+    fn has_one_log(&self) -> bool {
+        false
+    }
+
     /// Whether it fills [`unchanged_columns`] if the plan has that column.
     fn omits_unchanged_values(&self, _config: &Value) -> bool {
         false
@@ -69,6 +74,11 @@ pub trait ReplicaSink: Send + Sync {
     /// Whether it keeps the stored values of [`unchanged_columns`].
     fn keeps_unchanged_values(&self, _config: &Value) -> bool {
         false
+    }
+
+    /// The boolean column that makes it delete a row's key, if it does not go by `_change`.
+    fn deletion_column(&self, _config: &Value) -> Option<String> {
+        None
     }
 
     /// The digest of the source that the last cutover has recorded. A `new` one replaces it first.

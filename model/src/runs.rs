@@ -178,7 +178,11 @@ fn role(node: &Node, inputs: &[Content; 2], reach: Reach) -> Role {
 }
 
 fn join(node: &Node) -> Option<Join> {
-    let Op::Extension(extension) = &node.steps.first().filter(|step| step.is_join())?.op else { return None };
+    let Op::Extension(extension) =
+        &node.steps.first().filter(|step| step.is_join() && step.op.incremental().is_none())?.op
+    else {
+        return None;
+    };
     extension.settings().ok()
 }
 

@@ -7,6 +7,7 @@ use arrow_schema::{DataType, FieldRef, SchemaRef};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::relational::{Incremental, Only};
 use crate::secret::SecretRef;
 use crate::{Error, Result, codes};
 
@@ -278,8 +279,10 @@ impl Extension {
     pub fn settings<T: DeserializeOwned>(&self) -> Result<T> {
         let mut settings = self.settings.clone();
         if let Some(all) = settings.as_object_mut() {
-            // It belongs to the pipeline.
-            all.remove(crate::runs::SETTING);
+            // They are read on their own.
+            all.retain(|key, _| {
+                ![crate::runs::SETTING, Only::SETTING, Incremental::SETTING].contains(&key.as_str())
+            });
         }
         T::deserialize(settings).map_err(|error| {
             Error::runtime(codes::PLAN_MISMATCH, format!("the settings of `{}` cannot be read", self.keyword))

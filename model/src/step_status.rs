@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::Watermark;
-use crate::step::{Op, Step};
+use crate::relational::{CONSOLIDATE, OVER, SORT, TABLE};
+use crate::step::Step;
 use crate::windows::{Aggregate, Grouping, Join, Top, Window};
 
 /// The state of a step, or of one of its subtasks, at one moment.
@@ -42,9 +43,10 @@ impl StepStatus {
 }
 
 impl Step {
-    /// Whether it is an `aggregate`, a `top` or a `join`, whose output comes from its state.
+    /// Whether its output comes from its state, as that of `aggregate`, `top` and `join` does.
     pub fn folds_rows(&self) -> bool {
-        self.is_join() || [Aggregate::KEYWORD, Top::KEYWORD].contains(&self.op.keyword())
+        self.is_join()
+            || [Aggregate::KEYWORD, Top::KEYWORD, SORT, OVER, TABLE, CONSOLIDATE].contains(&self.op.keyword())
     }
 
     /// Whether it is a `join`.
@@ -52,14 +54,9 @@ impl Step {
         self.op.keyword() == Join::KEYWORD
     }
 
-    /// The groups of an `aggregate` or a `top`.
+    /// The groups of a step that [folds rows](Self::folds_rows), unless it is a `join`.
     pub fn grouping(&self) -> Option<Grouping> {
-        let Op::Extension(extension) = &self.op else { return None };
-        match self.op.keyword() {
-            Aggregate::KEYWORD => extension.settings().ok().map(|step: Aggregate| step.grouping),
-            Top::KEYWORD => extension.settings().ok().map(|step: Top| step.grouping),
-            _ => None,
-        }
+        self.op.setting("grouping").filter(|_| self.folds_rows())
     }
 
     /// Whether its windows are sessions.

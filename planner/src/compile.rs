@@ -6,6 +6,7 @@ mod data_warnings;
 pub(crate) mod dlq_sink;
 pub(crate) mod emit;
 pub(crate) mod flow;
+mod incremental;
 pub(crate) mod needs;
 mod omitted;
 pub(crate) mod optimize;
@@ -14,6 +15,7 @@ mod results;
 pub(crate) mod services;
 pub(crate) mod typing;
 pub(crate) mod union;
+mod unique_key;
 
 use std::collections::BTreeMap;
 

@@ -193,18 +193,40 @@ impl Files {
         Some(whole.trim().to_owned())
     }
 
-    /// The location of `length` bytes at byte `offset` of a scalar's text, if the scalar appears verbatim on
-    /// its line.
+    /// Whether a place is in an SQL script.
+    pub(crate) fn is_script(&self, at: &At) -> bool {
+        self.0.get(at.file).is_some_and(Document::is_script)
+    }
+
+    /// The location of the word at byte `offset` of a scalar's text, if the scalar is written like that apart from white space.
     pub(crate) fn within(&self, at: &At, text: &str, offset: usize) -> At {
-        let Some(line) = self.line(at) else { return at.clone() };
-        let start: String = line.chars().skip(at.column.saturating_sub(1)).collect();
-        let quote = usize::from(start.starts_with(['"', '\'']));
-        if !start.get(quote..).is_some_and(|s| s.starts_with(text)) || !text.is_char_boundary(offset) {
-            return at.clone();
-        }
-        let before = text[..offset].chars().count();
-        let word = text[offset..].chars().take_while(|c| c.is_alphanumeric() || *c == '_').count();
-        At { column: at.column + quote + before, length: word.max(1), ..at.clone() }
+        let found = || {
+            let (before, rest) = text.split_at_checked(offset)?;
+            let length = rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').count().max(1);
+            // The text of a script's step starts where the file does.
+            if self.is_script(at) {
+                let (line, column) =
+                    (before.split('\n').count(), before.rsplit('\n').next()?.chars().count() + 1);
+                return Some(At { line, column, length, ..at.clone() }).filter(|found| {
+                    self.line(found).is_some_and(|of| of.contains(rest.lines().next().unwrap_or_default()))
+                });
+            }
+            let lines = self.0.get(at.file)?.text.lines().zip(1..).skip(at.line.checked_sub(1)?);
+            let all = lines
+                .flat_map(|(text, line)| text.chars().zip(1..).map(move |(c, column)| (c, line, column)));
+            let mut written =
+                all.skip(at.column.checked_sub(1)?).filter(|(c, ..)| !c.is_whitespace()).peekable();
+            written.next_if(|(c, ..)| "\"'".contains(*c));
+            let mut matches = |text: &str| {
+                text.chars()
+                    .filter(|c| !c.is_whitespace())
+                    .map(|c| written.next().filter(|of| of.0 == c))
+                    .collect::<Option<Vec<_>>>()
+            };
+            let &(_, line, column) = matches(before).and_then(|_| matches(rest))?.first()?;
+            Some(At { line, column, length, ..at.clone() })
+        };
+        found().unwrap_or_else(|| at.clone())
     }
 }
 
@@ -363,6 +385,13 @@ pub struct Document {
     pub name: String,
     /// The YAML.
     pub text: String,
+}
+
+impl Document {
+    /// Whether it is an SQL script instead of YAML.
+    pub(crate) fn is_script(&self) -> bool {
+        self.name.to_ascii_lowercase().ends_with(".sql")
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Compares two plans: what changes per object, and whether each piece of state survives.
 
+pub(crate) mod incremental;
 pub(crate) mod window_edits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -263,6 +264,9 @@ fn objects(plan: &Plan) -> BTreeMap<(ObjectKind, String), Json> {
             if let Some(Json::Object(settings)) = shown.get_mut(RemoteStep::KEYWORD) {
                 settings.retain(|name, _| name != "output");
             }
+            if step.op.incremental().is_some() {
+                shown[step.op.keyword()][conveyor_model::relational::Incremental::SETTING] = true.into();
+            }
             if let Some(Windowed::Join(join)) = Windowed::of(&step.op) {
                 shown[step.op.keyword()]["right"] = types(&join.right);
             }
@@ -384,6 +388,7 @@ fn states(old: &Plan, new: &Plan, registry: &Registry) -> Vec<StateChange> {
         crate::diff::window_edits::compare_inputs(&mut state, old, new);
         all.push(state);
     }
+    incremental::judge(&mut all, old, new);
     let new_sinks = sinks(new);
     for (name, (_, before)) in sinks(old) {
         let parts = parts_of(before, old.mode, registry);

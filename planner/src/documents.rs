@@ -48,7 +48,7 @@ impl Objects {
 
     /// The document that defines each object, including Schemas.
     pub fn texts(&self) -> BTreeMap<ObjectId, ManifestText> {
-        let files: Vec<Vec<(usize, &str)>> = self.files.0.iter().map(|file| cut(&file.text)).collect();
+        let files: Vec<Vec<(usize, &str)>> = self.files.0.iter().map(documents).collect();
         let text = |(id, at): (ObjectId, &At)| {
             let (line, text) = *files[at.file].iter().rfind(|(line, _)| *line <= at.line)?;
             Some((id, ManifestText { name: self.files.0[at.file].name.clone(), line, text: text.to_owned() }))
@@ -62,7 +62,7 @@ impl Objects {
 
     /// For each pipeline, the documents that define it and all objects it references, in manifest order.
     pub fn parts(&self) -> BTreeMap<PipelineId, Vec<ManifestText>> {
-        let files: Vec<Vec<(usize, &str)>> = self.files.0.iter().map(|file| cut(&file.text)).collect();
+        let files: Vec<Vec<(usize, &str)>> = self.files.0.iter().map(documents).collect();
         let place = |at: &At| {
             let nth = files[at.file].iter().rposition(|(line, _)| *line <= at.line)?;
             Some((at.file, nth))
@@ -82,6 +82,10 @@ impl Objects {
         };
         self.graphs.iter().map(of).collect()
     }
+}
+
+fn documents(file: &crate::diagnostic::Document) -> Vec<(usize, &str)> {
+    if file.is_script() { vec![(1, &file.text)] } else { cut(&file.text) }
 }
 
 /// Splits a text into documents, without separators, each with its first line number. A line starting with

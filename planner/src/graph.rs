@@ -6,6 +6,7 @@ mod order;
 mod otherwise;
 mod references;
 pub(crate) mod schemas;
+pub(crate) mod tables;
 mod transforms;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,11 +78,14 @@ pub(crate) struct GraphStep {
     pub(crate) body: Arc<dyn Definition>,
     /// Name in the plan of the lookup table that it reads.
     pub(crate) table: Option<String>,
+    /// What a query reads.
+    pub(crate) tables: tables::Tables,
+    pub(crate) changes_are_rows: bool,
 }
 
 impl GraphStep {
     pub(crate) fn all_inputs(&self) -> impl Iterator<Item = &Input> {
-        self.inputs.iter().chain(&self.right)
+        self.inputs.iter().chain(&self.right).chain(self.tables.rows.iter().flat_map(|(_, inputs)| inputs))
     }
 }
 
@@ -284,6 +288,8 @@ impl Resolver<'_> {
             kind: MERGE,
             body: Arc::new(merge.value),
             table: None,
+            tables: tables::Tables::default(),
+            changes_are_rows: false,
         };
         self.pending.push(Pending { step, refs: all });
         vec![to(From::Step(self.pending.len() - 1))]
@@ -298,7 +304,7 @@ impl Resolver<'_> {
                 false => def.from.iter().map(|n| Ref::Name(n.clone(), scope.to_owned())).collect(),
             };
             if refs.is_empty()
-                && !matches!(def.body.link(), Link::Unknown)
+                && !matches!(def.body.link(), Link::Unknown | Link::Query(_))
                 && self.pending.last().is_some_and(is_split)
             {
                 let help = "add `from:` with the name of a branch".to_owned();
@@ -314,7 +320,8 @@ impl Resolver<'_> {
         current
     }
 
-    fn step(&mut self, def: &StepDef, scope: &str, refs: Vec<Ref>) -> Vec<Ref> {
+    fn step(&mut self, def: &StepDef, scope: &str, mut refs: Vec<Ref>) -> Vec<Ref> {
+        let tables = self.tables(def, scope, &mut refs);
         let table = match def.body.link() {
             Link::Transform(name) => return self.transform(def, name, scope, refs),
             Link::Table(table) => Some(self.lookup(table)),
@@ -329,7 +336,7 @@ impl Resolver<'_> {
                 );
                 None
             }
-            Link::None | Link::Right(_) | Link::Branches(_) | Link::Unknown => None,
+            Link::None | Link::Query(_) | Link::Right(_) | Link::Branches(_) | Link::Unknown => None,
         };
         let index = self.pending.len();
         let step = GraphStep {
@@ -344,6 +351,8 @@ impl Resolver<'_> {
             kind: def.kind,
             body: def.body.clone(),
             table,
+            tables,
+            changes_are_rows: def.changes_are_rows,
         };
         self.pending.push(Pending { step, refs });
         if let Link::Branches(branches) = def.body.link() {

@@ -17,6 +17,28 @@ pub fn is_name(text: &str) -> bool {
         && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
+/// A name made from the last part of a path that has letters or digits before its extension.
+pub(crate) fn name_of_path(path: &str) -> String {
+    let name = |part: &str| {
+        let stem = part.rsplit_once('.').map_or(part, |(stem, _)| stem).to_ascii_lowercase();
+        let mut name =
+            Vec::from_iter(stem.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()))
+                .join("-");
+        name.truncate(48);
+        name.trim_end_matches('-').to_owned()
+    };
+    path.rsplit(['/', '\\']).map(name).find(|name| !name.is_empty()).unwrap_or_else(|| "files".to_owned())
+}
+
+/// The name of the source that reads these files for a script.
+pub(crate) fn source_name(paths: &[String], format: Option<&str>) -> String {
+    format!(
+        "{}-{}",
+        name_of_path(&paths[0]),
+        short_hash(&Vec::from_iter(paths.iter().map(String::as_str).chain(format)))
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

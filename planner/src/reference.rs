@@ -98,6 +98,9 @@ const DETAILS: &[(&str, &str)] = &[
     ("aggregate", include_str!("reference/aggregate.txt")),
     ("top", include_str!("reference/top.txt")),
     ("join", include_str!("reference/join.txt")),
+    ("sort", include_str!("reference/sort.txt")),
+    ("over", include_str!("reference/over.txt")),
+    ("table", include_str!("reference/table.txt")),
     ("sql", include_str!("reference/sql.txt")),
 ];
 

@@ -15,7 +15,10 @@ impl PlanDiff {
         for state in self.states.iter_mut().filter(|s| {
             s.of == ObjectKind::Step && matches!(s.verdict, StateVerdict::Drop | StateVerdict::Rebuild)
         }) {
-            if is_empty(&state.name) && !changes_kind(&state.name, old, new) {
+            let follows_changes = [old, new]
+                .into_iter()
+                .any(|plan| crate::diff::incremental::find(plan, &state.name).is_some());
+            if !follows_changes && is_empty(&state.name) && !changes_kind(&state.name, old, new) {
                 (state.verdict, state.reason) = (StateVerdict::Migrate, "the step holds nothing".to_owned());
             }
         }

@@ -13,6 +13,7 @@ pub(crate) mod join;
 pub(crate) mod lookup;
 mod mask;
 pub(crate) mod merge;
+mod ordered;
 mod parse;
 mod prelude;
 mod rate_limit;
@@ -20,7 +21,8 @@ pub(crate) mod remote;
 mod rename;
 mod select;
 mod split;
-mod sql;
+pub(crate) mod sql;
+pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 mod top;
@@ -31,6 +33,7 @@ pub(crate) mod windowed;
 use std::fmt::Debug;
 
 use conveyor_model::mask::Masks;
+use conveyor_model::relational::CONSOLIDATE;
 use conveyor_model::step::Extension;
 use conveyor_model::transform::RemoteStep;
 use serde::de::DeserializeOwned;
@@ -57,6 +60,9 @@ pub(crate) const KINDS: &[StepKind] = &[
     aggregate::KIND,
     top::KIND,
     join::KIND,
+    ordered::SORT_KIND,
+    ordered::OVER_KIND,
+    table::KIND,
     rate_limit::KIND,
     sql::KIND,
     transform::KIND,
@@ -110,6 +116,8 @@ pub(crate) enum Link<'a> {
     Table(&'a Named<LookupDef>),
     /// It has a second input.
     Right(&'a Located<String>),
+    /// It is SQL that names its own tables.
+    Query(&'a sql::Query),
     /// It expands to the steps of a Transform.
     Transform(&'a Located<String>),
     /// It defines branches: `(name, condition)`.
@@ -200,6 +208,16 @@ pub(crate) fn operation(op: &Op) -> Box<dyn Operation + '_> {
         Op::Extension(extension) => {
             if let Ok(Some(remote)) = RemoteStep::of(op) {
                 return Box::new(remote);
+            }
+            if let Some(only) = op.only()
+                && let Ok(settings) = extension.settings()
+            {
+                return Box::new(join::Filtering(settings, only));
+            }
+            if extension.keyword == CONSOLIDATE
+                && let Ok(settings) = extension.settings::<table::Consolidate>()
+            {
+                return Box::new(settings);
             }
             let kind = KINDS.iter().find(|kind| kind.key.name == extension.keyword);
             match kind.and_then(|kind| (kind.load)(extension)) {

@@ -3,6 +3,7 @@
 
 mod commas;
 mod fixes;
+mod script;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 use std::sync::Arc;
@@ -44,6 +45,21 @@ pub(crate) struct Entry {
 }
 
 impl Node {
+    /// Settings that the planner has made of the text at one place. Null entries are left out.
+    pub(crate) fn of(json: &serde_json::Value, at: &At) -> Self {
+        use serde_json::Value as Json;
+        let entry = |(key, value): (&String, &Json)| {
+            (!value.is_null()).then(|| Entry { key: key.clone(), at: at.clone(), node: Self::of(value, at) })
+        };
+        let value = match json {
+            Json::String(text) => Value::Text(text.clone()),
+            Json::Array(items) => Value::List(items.iter().map(|item| Self::of(item, at)).collect()),
+            Json::Object(entries) => Value::Map(entries.iter().filter_map(entry).collect()),
+            scalar => plain(&scalar.to_string()),
+        };
+        Self { at: at.clone(), value }
+    }
+
     /// The value of a key, if this is a mapping that has it and the value is not null.
     pub(crate) fn get(&self, key: &str) -> Option<&Node> {
         self.entries()
@@ -399,7 +415,10 @@ pub(crate) fn read_roots(documents: &[Document]) -> (Vec<Node>, Diagnostics) {
     let files = Files(Arc::new(documents.clone()));
     let (mut roots, mut diags) = (Vec::new(), Diagnostics::new(files));
     for (file, document) in documents.iter().enumerate() {
-        roots.extend(parse(file, &document.text, &mut diags));
+        match document.is_script() && document.text.len() <= MAX_BYTES {
+            true => roots.extend(script::job(file, document, &mut diags)),
+            false => roots.extend(parse(file, &document.text, &mut diags)),
+        }
     }
     (roots, diags)
 }

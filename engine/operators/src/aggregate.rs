@@ -3,8 +3,10 @@
 //! A [`Table`] holds the groups and their accumulators. The step fills one for each pane ([`fold`]) or for each batch
 //! ([`sessions`]); the [`Combiner`] fills them before the shuffle.
 
-mod accumulator;
-mod arguments;
+pub(crate) mod accumulator;
+pub(crate) mod arguments;
+mod bag;
+pub(crate) mod changes;
 mod codec;
 mod combiner;
 mod distinct;
@@ -12,6 +14,8 @@ mod extreme;
 mod float_sum;
 mod fold;
 mod fragments;
+pub(crate) mod functions;
+mod moments;
 mod results;
 mod sessions;
 mod sketch;
@@ -22,7 +26,6 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
-use arrow_row::Rows;
 use conveyor_expr::Aggregates;
 use conveyor_model::Result;
 use conveyor_model::step::{Extension, Step};
@@ -36,6 +39,7 @@ use super::window::panes::Panes;
 use super::{compile_error, plan_error};
 use crate::operator::{BuildContext, Operator};
 use crate::partition::KeyEncoder;
+use crate::row_codec::Encoded as EncodedKeys;
 
 /// The kind and version of the stored state.
 const FORM: &str = "aggregate/1";
@@ -97,7 +101,7 @@ impl Compiled {
 
     /// An empty table whose key is the step's, followed by columns of the types `more`.
     fn table(&self, more: &[DataType]) -> Result<Table> {
-        Table::new([&types(&self.key_fields), more].concat(), self.aggregates.calls())
+        Table::new([&types(&self.key_fields), more].concat(), &self.aggregates)
     }
 
     /// The key columns of input rows.
@@ -114,15 +118,6 @@ impl Compiled {
     /// The key's fields as state stores them.
     fn stored_key(&self) -> impl Iterator<Item = Field> {
         self.key_fields.iter().map(|field| Field::new(field.name(), field.data_type().clone(), true))
-    }
-}
-
-/// Keys as they are partitioned. Without key columns each is empty.
-struct EncodedKeys(Option<Rows>);
-
-impl EncodedKeys {
-    fn get(&self, row: usize) -> &[u8] {
-        self.0.as_ref().map_or(&[], |rows| rows.row(row).data())
     }
 }
 

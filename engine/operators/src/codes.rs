@@ -2,6 +2,8 @@
 
 pub(crate) use conveyor_model::codes::*;
 
+/// A `table` step cannot tell which rows a change means. Check its `key`, `_change` and `_table`. (input)
+pub(crate) const CHANGE_UNCLEAR: &str = "change-unclear";
 /// The delimiter must be one ASCII character other than a quote or line break. (input)
 pub(crate) const CSV_DELIMITER: &str = "csv-delimiter";
 /// `dedupe` holds too many keys. Raise `maxKeys`, or expire them sooner with `within`. (exhausted)

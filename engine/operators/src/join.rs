@@ -8,6 +8,7 @@
 //! Work that would read much from disk for few new rows waits for more rows, or under a watermark for the barrier.
 
 mod as_of;
+pub(crate) mod changes;
 mod chunk;
 mod input;
 pub(crate) mod later_runs;
@@ -262,7 +263,7 @@ impl Join {
         entry.find_oldest_open(&chunk);
         let has_more = entry.is_due(horizon);
         rows.retain(|&row| self.mode == Mode::AsOf || !self.output.earlier.has_written(&chunk, row));
-        if !rows.is_empty() {
+        if !rows.is_empty() && !self.output.is_semi() {
             let batch = match self.mode {
                 Mode::AsOf => as_of::join(&chunk, &rows, &self.sides, &mut self.store, &self.output)?,
                 Mode::Interval | Mode::Whole => self.output.unmatched(side, &self.sides, &chunk, &rows)?,
@@ -303,7 +304,7 @@ impl Operator for Join {
             // A later run may have to write them again.
             if self.keeping.is_on() {
                 self.add(side, rows)?;
-            } else {
+            } else if !self.output.is_semi() {
                 out.produced(rows.len() as u64);
                 out.emit(self.output.unmatched(side, &self.sides, &rows, &Vec::from_iter(0..rows.len()))?);
             }

@@ -3,6 +3,8 @@
 
 mod aggregate;
 mod cast;
+mod changes;
+mod codec;
 pub mod codes;
 mod compute;
 mod dedupe;
@@ -20,11 +22,13 @@ pub mod lookups;
 mod mask;
 mod merge_by_time;
 pub mod operator;
+mod ordered;
 mod origin_rows;
 mod parse;
 pub mod partition;
 mod project;
 mod rate_limit;
+mod row_codec;
 mod selected;
 pub mod service_call;
 pub mod service_wait;
@@ -43,11 +47,13 @@ mod window;
 use arrow::datatypes::SchemaRef;
 use conveyor_expr::{ExprError, Select, with_released_zones};
 use conveyor_model::mask::Masks;
+use conveyor_model::relational::{CONSOLIDATE, TABLE};
 use conveyor_model::step::{Extension, Flatten, Op, Step};
 use conveyor_model::transform::RemoteStep;
 use conveyor_model::{Error, Result};
 
 pub use crate::aggregate::Combiner;
+pub use crate::changes::check_lookups;
 pub use crate::join::later_runs::may_repeat;
 pub use crate::layout::kernel;
 use crate::operator::{BuildContext, Operator, StepInfo};
@@ -65,9 +71,20 @@ const EXTENSIONS: &[(&str, Build)] = &[
         Ok(Box::new(lookup::Lookup::new(step, &all.settings()?, true, context)?))
     }),
     ("mask", |step, masks, context| Ok(Box::new(mask::Mask::new(step, masks.settings()?, context)?))),
+    ("over", ordered::build),
+    ("sort", ordered::build),
     ("top", top::build),
     #[cfg(any(test, feature = "testing"))]
     ("example", testing::example::build),
+];
+
+/// The same for steps that follow changes.
+const INCREMENTAL: &[(&str, Build)] = &[
+    ("aggregate", aggregate::changes::build),
+    (CONSOLIDATE, changes::consolidate::build),
+    ("join", join::changes::build),
+    (TABLE, changes::table::build),
+    ("top", changes::top::build),
 ];
 
 /// Builds the operator of a step.
@@ -101,7 +118,8 @@ pub fn build(step: &Step, context: &BuildContext<'_>) -> Result<Box<dyn Operator
         }
         Op::Extension(extension) => {
             let keyword = &extension.keyword;
-            let Some((_, build)) = EXTENSIONS.iter().find(|(known, _)| known == keyword) else {
+            let all = if step.op.incremental().is_some() { INCREMENTAL } else { EXTENSIONS };
+            let Some((_, build)) = all.iter().find(|(known, _)| known == keyword) else {
                 return Err(plan_error(step, format!("this program has no operator for `{keyword}`")));
             };
             build(step, extension, context)?

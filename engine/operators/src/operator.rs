@@ -6,9 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use arrow::array::BooleanArray;
 use bytes::Bytes;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::plan::Port;
+use conveyor_model::relational::RETRACTION;
 use conveyor_model::runs::{LaterRuns, Role};
 use conveyor_model::secret::Secrets;
 use conveyor_model::step_status::StepStatus;
@@ -223,8 +225,19 @@ impl Emitter {
     ///
     /// # Panics
     /// If the lengths differ, which is a bug in the operator.
-    pub fn fail(&mut self, rows: Batch, errors: Vec<RowError>) {
+    pub fn fail(&mut self, mut rows: Batch, mut errors: Vec<RowError>) {
         assert_eq!(rows.num_rows(), errors.len(), "every failing row needs one error");
+        // The row that a retraction takes back has failed in the same way.
+        if let Some(marks) = rows.origin().marks().filter(|marks| marks.contains(&RETRACTION)) {
+            let is_added = BooleanArray::new(marks.iter().map(|mark| *mark != RETRACTION).collect(), None);
+            errors = errors
+                .into_iter()
+                .zip(is_added.values())
+                .filter_map(|(error, kept)| kept.then_some(error))
+                .collect();
+            self.filtered(is_added.false_count() as u64);
+            rows = rows.filter(&is_added).expect("each row has a mark");
+        }
         if !errors.is_empty() {
             self.failed.push(Failed { rows, errors });
         }

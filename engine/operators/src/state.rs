@@ -162,21 +162,12 @@ impl KeyedState {
 
     /// Visits all records, including tombstones, in no particular order.
     pub fn each(&self, take: &mut dyn FnMut(&[u8], &[u8])) -> Result<()> {
-        for Shard { table, runs } in &self.shards {
-            for record in table.newest() {
-                if let Some(value) = record.value {
-                    take(record.key, value);
-                }
-            }
-            let mut rest = Merge::new(readers(runs)?);
-            while let Some((key, value)) = rest.current() {
-                if let Some(value) = value.filter(|_| table.get(hash_key(key), key).is_none()) {
-                    take(key, value);
-                }
-                rest.advance()?;
-            }
-        }
-        Ok(())
+        self.shards.iter().try_for_each(|shard| {
+            shard.each(&mut |key, value| {
+                take(key, value);
+                Ok(())
+            })
+        })
     }
 
     /// Marks the whole state as saved.
@@ -219,7 +210,25 @@ fn readers(runs: &[OnDisk]) -> Result<Vec<Box<dyn Sorted>>> {
     runs.iter().map(|r| Ok(Box::new(disk::Reader::new(r.run.clone())?) as Box<dyn Sorted>)).collect()
 }
 
+/// Takes a key and its value.
+pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<()>;
+
 impl Shard {
+    /// Visits the keys that have a value.
+    fn each(&self, visit: Visit<'_>) -> Result<()> {
+        self.table
+            .newest()
+            .try_for_each(|record| record.value.map_or(Ok(()), |value| visit(record.key, value)))?;
+        let mut rest = Merge::new(readers(&self.runs)?);
+        while let Some((key, value)) = rest.current() {
+            if let Some(value) = value.filter(|_| self.table.get(hash_key(key), key).is_none()) {
+                visit(key, value)?;
+            }
+            rest.advance()?;
+        }
+        Ok(())
+    }
+
     /// Looks up a key: `None` if unknown, `Some(None)` for a tombstone.
     fn get(&self, hash: u64, key: &[u8]) -> Result<Option<Option<Cow<'_, [u8]>>>> {
         if let Some(record) = self.table.get(hash, key) {

@@ -7,6 +7,7 @@ use conveyor_model::dropped::{Omitted, Required};
 use conveyor_model::log::{Phase, PipelineState, What};
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{Forget, NodeInput, Plan};
+use conveyor_model::relational::is_script;
 use conveyor_model::text::hex;
 use conveyor_model::{Error, Result};
 use conveyor_planner::PlanDiff;
@@ -24,6 +25,30 @@ pub struct Accept {
     pub reset: bool,
 }
 
+impl Accept {
+    /// Adds a reset for an SQL script, which computes its results anew unless it resumes an interrupted run of the same plan.
+    ///
+    /// # Errors
+    /// The store's errors.
+    pub async fn for_plan(
+        self,
+        store: &Store,
+        state: &PipelineState,
+        old: Option<&Plan>,
+        new: &Plan,
+    ) -> Result<Self> {
+        let Some((old, committed)) = old
+            .zip(state.committed.as_ref())
+            .filter(|(old, _)| !self.reset && is_script(old) && is_script(new))
+        else {
+            return Ok(self);
+        };
+        let reset = without_forget(old)? != without_forget(new)?
+            || store.read(&new.pipeline, &committed.manifest).await?.finished;
+        Ok(Self { reset, ..self })
+    }
+}
+
 #[doc(hidden)]
 pub use self::migrate as succeed;
 
@@ -39,7 +64,9 @@ pub async fn diff(
     new: &Plan,
 ) -> Result<PlanDiff> {
     let mut diff = diff_from(store, registry, state, old, new).await?;
-    if let Some(lossless) = from_checkpoint(store, registry, state, new).await? {
+    if Accept::default().for_plan(store, state, old, new).await?.reset {
+        diff.states.clear();
+    } else if let Some(lossless) = from_checkpoint(store, registry, state, new).await? {
         diff.states = lossless.states;
     }
     Ok(diff)

@@ -1,6 +1,7 @@
 //! SQL over groups of rows, split into aggregate calls and the row expressions around them.
 
 mod call;
+pub(crate) mod extended;
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -8,11 +9,12 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, FieldRef, Schema, SchemaRef};
 use conveyor_model::step::NamedExpr;
-use conveyor_sql::walk::{self, Walk};
-use datafusion_sql::sqlparser::ast::{self, VisitorMut};
+use conveyor_sql::walk;
+use datafusion_sql::sqlparser::ast;
 
 pub(crate) use call::is_aggregate;
 pub use call::{AggregateCall, AggregateFunction};
+pub use extended::Extended;
 
 use crate::compile::logical;
 use crate::error::{ExprError, nearest, unknown_column};
@@ -28,6 +30,7 @@ pub const PARTIAL_ROWS: &str = "#rows";
 #[derive(Clone)]
 pub struct Aggregates {
     calls: Vec<AggregateCall>,
+    extended: Vec<Option<Extended>>,
     values: SchemaRef,
     results: Vec<Expr>,
     fields: Vec<FieldRef>,
@@ -47,7 +50,13 @@ impl Aggregates {
         let mut current = 0;
         let compiled = parse::planning(|| {
             let values = Arc::new(Schema::new(group));
-            let mut all = Self { calls: Vec::new(), values, results: Vec::new(), fields: Vec::new() };
+            let mut all = Self {
+                calls: Vec::new(),
+                extended: Vec::new(),
+                values,
+                results: Vec::new(),
+                fields: Vec::new(),
+            };
             for entry in compute {
                 all.add(entry, input, group)?;
                 current += 1;
@@ -61,10 +70,20 @@ impl Aggregates {
     fn add(&mut self, entry: &NamedExpr, input: &SchemaRef, group: &[FieldRef]) -> Result<(), ExprError> {
         let sql = entry.expr.as_str();
         let mut tree = parse::expression(sql)?;
-        let mut split = Split { sql, input, calls: &mut self.calls };
-        if let ControlFlow::Break(error) = tree.rewrite(&mut split) {
-            return Err(error);
-        }
+        walk::try_change(&mut tree, |node| {
+            if let ast::Expr::Function(function) = node
+                && is_aggregate(function)
+            {
+                let (call, extended) = extended::plan(function, sql, input)?;
+                let index = self.calls.iter().position(|known| known.id == call.id).unwrap_or_else(|| {
+                    self.calls.push(call);
+                    self.extended.push(extended);
+                    self.calls.len() - 1
+                });
+                *node = ast::Expr::Identifier(ast::Ident::with_quote('"', value_name(index)));
+            }
+            Ok(())
+        })?;
         let calls = self.calls.iter().enumerate();
         let calls = calls.map(|(index, call)| Field::new(value_name(index), call.data_type.clone(), true));
         self.values =
@@ -80,6 +99,11 @@ impl Aggregates {
     /// The different calls, in order of appearance.
     pub fn calls(&self) -> &[AggregateCall] {
         &self.calls
+    }
+
+    /// For each call, what it computes in place of its function.
+    pub fn extended(&self) -> &[Option<Extended>] {
+        &self.extended
     }
 
     /// The schema that [`Aggregates::results`] are evaluated on: the group's columns, then the value of each call.
@@ -135,6 +159,12 @@ impl Aggregates {
     }
 }
 
+/// Whether SQL calls an aggregate that plans before format 4 cannot have under this name.
+pub fn has_new_aggregate(sql: &str) -> bool {
+    let is_new = |node: &ast::Expr| matches!(node, ast::Expr::Function(call) if is_aggregate(call) && !call::is_basic(call));
+    parse::planning(|| Ok(conveyor_sql::tree::any(&parse::expression(sql)?, is_new))).unwrap_or(false)
+}
+
 fn value_name(call: usize) -> String {
     format!("#aggregate {call}")
 }
@@ -166,32 +196,6 @@ fn explain(error: ExprError, tree: &ast::Expr, sql: &str, input: &Schema, group:
 
 fn offset(sql: &str, name: &ast::Ident) -> Option<usize> {
     parse::offset_of(sql, name.span.start.line, name.span.start.column)
-}
-
-/// Replaces each call by the column with its value.
-struct Split<'a> {
-    sql: &'a str,
-    input: &'a SchemaRef,
-    calls: &'a mut Vec<AggregateCall>,
-}
-
-impl VisitorMut for Split<'_> {
-    type Break = ExprError;
-
-    fn pre_visit_expr(&mut self, node: &mut ast::Expr) -> ControlFlow<ExprError> {
-        if let ast::Expr::Function(function) = node
-            && is_aggregate(function)
-        {
-            let call = AggregateCall::plan(function, self.sql, self.input);
-            let call = call.map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
-            let index = self.calls.iter().position(|known| known.id == call.id).unwrap_or_else(|| {
-                self.calls.push(call);
-                self.calls.len() - 1
-            });
-            *node = ast::Expr::Identifier(ast::Ident::with_quote('"', value_name(index)));
-        }
-        ControlFlow::Continue(())
-    }
 }
 
 #[cfg(test)]

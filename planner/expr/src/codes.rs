@@ -33,4 +33,4 @@ pub(crate) const TOO_MANY_ROWS: &str = "too-many-rows";
 /// `UNNEST` cannot be used in a row expression. Use a `flatten` step. (input)
 pub(crate) const UNNEST: &str = "unnest";
 /// An expression would produce a value that exceeds the size limit. (input, row)
-pub(crate) const VALUE_TOO_LARGE: &str = "value-too-large";
+pub const VALUE_TOO_LARGE: &str = "value-too-large";

@@ -41,6 +41,7 @@ mod maps;
 mod narrow;
 mod numbers;
 mod order;
+pub mod over;
 mod pattern;
 mod pushdown;
 #[cfg(feature = "query")]
@@ -56,10 +57,12 @@ mod zones;
 
 use conveyor_sql::{error, parse, restricted};
 
-pub use aggregates::{AggregateCall, AggregateFunction, Aggregates, PARTIAL_PANE, PARTIAL_ROWS};
+pub use aggregates::{
+    AggregateCall, AggregateFunction, Aggregates, Extended, PARTIAL_PANE, PARTIAL_ROWS, has_new_aggregate,
+};
 pub use bounded::TooMuch;
 pub use cast::{can_cast, cast};
-pub use codes::{MEMORY_EXHAUSTED, OVERFLOW, QUERY_FAILED};
+pub use codes::{MEMORY_EXHAUSTED, OVERFLOW, QUERY_FAILED, VALUE_TOO_LARGE};
 pub use conveyor_sql::assignments::{assignments, is_same_expression};
 pub use error::{ExprError, nearest};
 pub use expr::{Evaluated, Expr};
@@ -70,4 +73,5 @@ pub use lints::number_as_time;
 pub use query::{query, restricted_query};
 pub use restricted::{check_restricted, queried_table};
 pub use select::{GroupedSelect, Groups, Select, Selected};
+pub use size::value_sizes;
 pub use zones::with_released_zones;

@@ -38,6 +38,12 @@ impl Sizes {
     }
 }
 
+/// Gives the bytes of each value of a column.
+pub fn value_sizes(column: &ArrayRef) -> impl Fn(usize) -> u64 {
+    let sizes = sizes(column);
+    move |row| sizes.at(row)
+}
+
 /// Bytes of each value of an array.
 pub(crate) fn sizes(array: &ArrayRef) -> Sizes {
     let rows = array.len();

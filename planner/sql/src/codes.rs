@@ -1,11 +1,11 @@
 //! The error codes of this crate. They are stable: scripts rely on them.
 
-pub(crate) use conveyor_model::codes::*;
+pub use conveyor_model::codes::*;
 
 /// An aggregate is misplaced or called wrongly, or a column is neither grouped nor aggregated. (input)
 pub const AGGREGATE: &str = "aggregate";
 /// A column name in the SQL does not identify exactly one column. (input)
-pub(crate) const AMBIGUOUS_COLUMN: &str = "ambiguous-column";
+pub const AMBIGUOUS_COLUMN: &str = "ambiguous-column";
 /// The SQL planner failed internally on an expression. Rephrase it. (input)
 pub const INTERNAL: &str = "internal";
 /// A constant in the expression does not fit its type. (input)

@@ -39,7 +39,9 @@ pub static OVER_ROWS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let windows = functions_window::all_default_window_functions();
     let aggregates = aggregates.iter().flat_map(|f| f.aliases().iter().cloned().chain([f.name().to_owned()]));
     let windows = windows.iter().flat_map(|f| f.aliases().iter().cloned().chain([f.name().to_owned()]));
-    aggregates.chain(windows).collect()
+    let others = "any_value approx_count_distinct approx_quantile arg_max arg_min argmax argmin count_if countif every first \
+        group_concat last list listagg max_by min_by mode percentile_disc quantile quantile_disc variance";
+    aggregates.chain(windows).chain(others.split(' ').map(str::to_owned)).collect()
 });
 
 /// The options of planning and evaluation.

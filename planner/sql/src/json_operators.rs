@@ -46,6 +46,7 @@ pub(crate) fn restored<T: Walk>(mut tree: T) -> T {
         if let Some(operator) = operator(node) {
             *node = operator;
         }
+        crate::tree::correct_precedence(node);
     });
     tree
 }

@@ -9,4 +9,8 @@ mod hints;
 mod json_operators;
 pub mod parse;
 pub mod restricted;
+pub mod script;
+pub mod tree;
 pub mod walk;
+
+pub use datafusion_sql::sqlparser::ast;

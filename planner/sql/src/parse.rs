@@ -7,6 +7,7 @@ use datafusion_sql::parser::{DFParserBuilder, Statement};
 use datafusion_sql::sqlparser::ast;
 use datafusion_sql::sqlparser::dialect::GenericDialect;
 use datafusion_sql::sqlparser::keywords::Keyword;
+use datafusion_sql::sqlparser::parser::{Parser, ParserError};
 use datafusion_sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
 use crate::codes;
@@ -100,8 +101,38 @@ pub fn select(sql: &str) -> Result<Box<ast::Query>, ExprError> {
     }
 }
 
-/// Splits the text into tokens and checks the limits.
+/// Parses one term of ORDER BY and nothing after it.
+pub fn order_term(sql: &str) -> Result<ast::OrderByExpr, ExprError> {
+    let mut parser = parser(tokens(sql)?);
+    let term = parser.parse_order_by_expr().and_then(|term| parser.expect_token(&Token::EOF).map(|_| term));
+    term.map(|term| ast::OrderByExpr { expr: operators::restored(term.expr), ..term })
+        .map_err(|e| syntax(e, sql))
+}
+
+/// Parses an expression that is not in the user's text, so its parts have no places.
+pub(crate) fn generated(sql: &str) -> Result<ast::Expr, ExprError> {
+    let tokens = tokens(sql)?.into_iter().map(|token| TokenWithSpan::wrap(token.token));
+    parser(tokens.collect()).parse_expr().map_err(|e| syntax(e, sql))
+}
+
+pub(crate) fn parser(tokens: Vec<TokenWithSpan>) -> Parser<'static> {
+    Parser::new(&GenericDialect {}).with_recursion_limit(PARSER_LEVELS).with_tokens_with_locations(tokens)
+}
+
+pub(crate) fn syntax(error: ParserError, sql: &str) -> ExprError {
+    ExprError::planning(
+        &datafusion_common::DataFusionError::SQL(Box::new(error), None),
+        sql,
+        &Schema::empty(),
+    )
+}
+
 fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>, ExprError> {
+    tokens_within(sql, MAX_OPERATORS)
+}
+
+/// Splits the text into tokens and checks the limits. That of operators applies to each statement.
+pub(crate) fn tokens_within(sql: &str, max_operators: usize) -> Result<Vec<TokenWithSpan>, ExprError> {
     if sql.len() > MAX_TEXT {
         return Err(ExprError::new(
             codes::TOO_LONG,
@@ -147,13 +178,14 @@ fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>, ExprError> {
             before = ways(token);
         }
         match &token.token {
+            Token::SemiColon => operators = 0,
             Token::LParen => open += 1,
             Token::RParen => open = open.saturating_sub(1),
             _ if is_operator(token) => operators += 1,
             _ => {}
         }
-        if operators > MAX_OPERATORS {
-            let why = format!("more than {MAX_OPERATORS} operators");
+        if operators > max_operators {
+            let why = format!("more than {max_operators} operators");
             return Err(ExprError::new(codes::TOO_MANY_OPERATORS, why)
                 .at(offset(sql, token))
                 .help("use IN (…) for many alternatives, or split the step"));
@@ -216,7 +248,7 @@ fn ways(token: &TokenWithSpan) -> u64 {
     }
 }
 
-fn is_keyword(token: &TokenWithSpan, keywords: &[Keyword]) -> bool {
+pub(crate) fn is_keyword(token: &TokenWithSpan, keywords: &[Keyword]) -> bool {
     matches!(&token.token, Token::Word(w) if w.quote_style.is_none() && keywords.contains(&w.keyword))
 }
 

@@ -68,3 +68,37 @@ pub fn change_each(tree: &mut impl Walk, change: impl FnMut(&mut Expr)) {
     }
     _ = tree.rewrite(&mut Change(change));
 }
+
+/// Changes each expression, the outer ones first, until one fails.
+pub fn try_change(
+    tree: &mut Expr,
+    change: impl FnMut(&mut Expr) -> Result<(), ExprError>,
+) -> Result<(), ExprError> {
+    struct Change<F>(F);
+
+    impl<F: FnMut(&mut Expr) -> Result<(), ExprError>> VisitorMut for Change<F> {
+        type Break = ExprError;
+
+        fn pre_visit_expr(&mut self, node: &mut Expr) -> ControlFlow<ExprError> {
+            self.0(node).map_or_else(ControlFlow::Break, ControlFlow::Continue)
+        }
+    }
+    tree.rewrite(&mut Change(change)).break_value().map_or(Ok(()), Err)
+}
+
+/// The tables and table functions that a query names, at any depth.
+pub fn tables(query: &ast::Query) -> Vec<ast::TableFactor> {
+    struct Tables(Vec<ast::TableFactor>);
+
+    impl ast::Visitor for Tables {
+        type Break = ();
+
+        fn pre_visit_table_factor(&mut self, table: &ast::TableFactor) -> ControlFlow<()> {
+            self.0.extend(matches!(table, ast::TableFactor::Table { .. }).then(|| table.clone()));
+            ControlFlow::Continue(())
+        }
+    }
+    let mut found = Tables(Vec::new());
+    _ = ast::Visit::visit(query, &mut found);
+    found.0
+}

@@ -13,7 +13,7 @@ use conveyor_model::step::{OnFail, Op, Rule};
 use conveyor_model::windows::TimeCondition;
 
 use super::Catalog;
-use super::flow::{Kind, Port, Vertex};
+use super::flow::{Kind, OnEvents, Port, Vertex};
 use super::needs::before;
 use crate::graph::Graph;
 use crate::steps::windowed::Windowed;
@@ -87,6 +87,8 @@ fn counted(flow: &[Vertex]) -> Vec<BTreeSet<Tables>> {
                     .any(|of| used.contains(of.name()) && EVENT_COLUMNS.contains(&of.name().as_str()))
             };
             let (paths, filter) = match (&vertex.kind, vertex.windowed()) {
+                (_, Some(_)) if vertex.on_events == OnEvents::Count => continue,
+                (_, Some(Windowed::Other(_))) => continue,
                 (_, Some(Windowed::Join(join))) if port.right => {
                     let are_versions =
                         join.times.is_some_and(|of| matches!(of.condition, TimeCondition::AsOf { .. }));
@@ -153,7 +155,9 @@ pub(super) fn pass_unchanged(plan: &mut Plan, catalog: &Catalog) {
         let fields: Vec<_> = schema.fields().iter().chain([&column]).cloned().collect();
         *schema = Arc::new(Schema::new_with_metadata(fields, schema.metadata().clone()));
     };
-    let is_applied = plan.nodes.iter().any(applies);
+    let has_table =
+        |node: &Node| node.steps.iter().any(|step| step.op.keyword() == conveyor_model::relational::TABLE);
+    let is_applied = plan.nodes.iter().any(|node| applies(node) || has_table(node));
     for at in (0..plan.nodes.len()).filter(|_| is_applied) {
         let id = plan.nodes[at].id;
         let leaves = |edge: &Edge| edge.from == id && !edge.carries_dead_letters();

@@ -25,7 +25,7 @@ use crate::graph::Graph;
 use crate::plan_format;
 use crate::steps::context::output::{TypeError, output};
 use crate::steps::windowed::Windowed;
-use crate::steps::{aggregate, join, operation};
+use crate::steps::{Link, aggregate, join, operation};
 
 pub(crate) fn emit(
     optimized: Optimized,
@@ -41,7 +41,9 @@ pub(crate) fn emit(
     for (v, needed) in needed.iter().enumerate().filter(|_| !graph.dlq.whole_rows) {
         if let Some(Windowed::Join(wide)) = flow[v].windowed() {
             let narrow = join::narrowed(wide, needed, &flow[flow[v].inputs[0].from].schema);
-            flow[v].kind = Kind::Op(join::planned(&narrow));
+            if let Kind::Op(op) = &mut flow[v].kind {
+                join::set_right(op, &narrow);
+            }
         }
     }
     let mut e = Emitter {
@@ -85,6 +87,7 @@ pub(crate) fn emit(
         schemas: graph.schemas.numbers(),
     };
     super::capacity::apply(&mut plan, &flow, notes);
+    super::incremental::store(&mut plan, &flow, graph, catalog);
     crate::later_runs::store(&mut plan, &graph.later_runs);
     crate::later_runs::store_code(&mut plan, &catalog.registry);
     super::changes::pass_unchanged(&mut plan, catalog);
@@ -257,6 +260,7 @@ impl Emitter<'_> {
             input = edge.schema.clone();
             self.edges.push(edge.clone());
             if let Some(Windowed::Aggregate(step)) = &windowed
+                && !vertex.is_incremental()
                 && let Some(schema) = aggregate::partial_schema(step, &input)
             {
                 let name = format!("{}{PARTIAL}", edge.name);
@@ -289,8 +293,15 @@ impl Emitter<'_> {
             0 => String::new(),
             same => format!("#{}", same + 1),
         };
+        let suffix = match (&vertex.kind, self.graph.steps.first().map(|step| step.body.link())) {
+            _ if port.right => RIGHT,
+            (Kind::Sink(_), Some(Link::Query(query))) if query.is_script => {
+                conveyor_model::relational::SCRIPT
+            }
+            _ => "",
+        };
         Edge {
-            name: format!("{}->{}{number}{}", from.name, vertex.id, if port.right { RIGHT } else { "" }),
+            name: format!("{}->{}{number}{suffix}", from.name, vertex.id),
             from: from.id,
             to,
             partition: match keys {

@@ -21,13 +21,39 @@ pub(crate) struct Vertex {
     /// A step's own `parallelism`.
     pub(crate) asked: Option<Located<u32>>,
     pub(crate) capacity: Option<Capacity>,
+    /// Its rows can be retracted.
+    pub(crate) has_changes: bool,
+    pub(crate) on_events: OnEvents,
+}
+
+/// What a stateful step does with a table's changes that no `table` step has applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnEvents {
+    /// It takes inserts, and anything else stops the run.
+    Guard,
+    /// It says `changes: rows`.
+    Count,
+    Refuse,
 }
 
 impl Vertex {
+    pub(crate) fn op(&self) -> Option<&Op> {
+        if let Kind::Op(op) = &self.kind { Some(op) } else { None }
+    }
+
+    /// Whether it is a step with this keyword.
+    pub(crate) fn is(&self, keyword: &str) -> bool {
+        self.op().is_some_and(|op| op.keyword() == keyword)
+    }
+
+    /// Whether it is a stateful step that follows changes.
+    pub(crate) fn is_incremental(&self) -> bool {
+        self.op().is_some_and(|op| op.incremental().is_some())
+    }
+
     /// Its settings, if it is an `aggregate`, `top` or `join`.
     pub(crate) fn windowed(&self) -> Option<Windowed> {
-        let Kind::Op(op) = &self.kind else { return None };
-        Windowed::of(op)
+        Windowed::of(self.op()?)
     }
 }
 
@@ -74,4 +100,17 @@ pub(crate) fn consumers(flow: &[Vertex]) -> Vec<usize> {
         count[port.from] += 1;
     }
     count
+}
+
+/// The vertices that feed these ports, directly or through those that `passes` accepts.
+pub(crate) fn upstream(flow: &[Vertex], ports: &[Port], passes: impl Fn(&Vertex) -> bool) -> Vec<usize> {
+    let (mut open, mut found) =
+        (std::collections::BTreeSet::from_iter(ports.iter().map(|port| port.from)), Vec::new());
+    while let Some(v) = open.pop_last() {
+        found.push(v);
+        if passes(&flow[v]) {
+            open.extend(flow[v].inputs.iter().map(|port| port.from));
+        }
+    }
+    found
 }

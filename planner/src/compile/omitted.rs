@@ -125,7 +125,8 @@ impl Probing<'_> {
             (op, Some(Windowed::Join(mut join))) if is_right => {
                 join.select.extend(passed());
                 join.right = input.clone();
-                (*op, left) = (join::planned(&join), &self.flow[vertex.inputs[0].from].schema);
+                join::set_right(op, &join);
+                left = &self.flow[vertex.inputs[0].from].schema;
             }
             _ => {}
         }

@@ -1,6 +1,7 @@
 //! Preserves per-key source order for sinks whose target identifies rows by key.
 
 use conveyor_model::plan::Mode;
+use conveyor_model::relational::TABLE;
 use conveyor_model::step::Partitioning;
 
 use super::Catalog;
@@ -88,7 +89,7 @@ pub(crate) fn preserve(flow: &mut [Vertex], graph: &Graph, catalog: &Catalog) {
         }
         // The results of these steps do not depend on the order of their input, and those of a key leave one subtask.
         ordered[v] &= flow[v].windowed().is_none();
-        if ordered[v] {
+        if ordered[v] || flow[v].is(TABLE) {
             flow[v].inputs.iter().for_each(|port| ordered[port.from] = true);
         }
     }
@@ -117,7 +118,7 @@ pub(crate) fn warn_of_overruled(flow: &[Vertex], diags: &mut Diagnostics) {
         let Some(asked) = vertex.asked.as_ref().filter(|asked| asked.value != vertex.parallelism) else {
             continue;
         };
-        if vertex.windowed().is_some() {
+        if vertex.windowed().is_some() && !vertex.is(TABLE) {
             let message = format!("the step `{}` has no key, so it gets one subtask", vertex.id);
             diags.warning(codes::PARALLELISM_IGNORED, &asked.at, message, "remove `parallelism`".to_owned());
             continue;

@@ -1,10 +1,11 @@
-//! Checks what comes before and after `aggregate`, `top` and `join`, whose results are never retracted.
+//! Checks what comes before and after `aggregate`, `top` and `join`, unless they follow changes.
 
 use conveyor_expr::Select;
+use conveyor_model::relational::TABLE;
 use conveyor_model::step::{OnFail, OnMiss, Op};
 use conveyor_model::windows::Emit;
 
-use super::flow::{Kind, Vertex};
+use super::flow::{Kind, OnEvents, Vertex};
 use super::{Catalog, order};
 use crate::codes;
 use crate::diagnostic::Diagnostics;
@@ -45,7 +46,8 @@ pub(super) fn check(
                         .into_iter()
                         .for_each(|source| warn_of_changes(source, vertex, diags));
                     let emit = step.grouping().map(|grouping| grouping.emit);
-                    content.updates = (emit == Some(Emit::Updates)).then_some(&vertex.id);
+                    content.updates =
+                        (emit == Some(Emit::Updates) && !vertex.is_incremental()).then_some(&vertex.id);
                 }
             }
             // A connector is only asked about settings that it has accepted.
@@ -65,10 +67,20 @@ pub(super) fn check(
 }
 
 fn warn_of_changes(source: &str, step: &Vertex, diags: &mut Diagnostics) {
+    if step.on_events == OnEvents::Count || step.is(TABLE) {
+        return;
+    }
+    if step.on_events == OnEvents::Refuse {
+        let message = format!(
+            "`{source}` reads a table's changes, and this would take each update and delete for a new row"
+        );
+        let help = "put `table: {key: [id]}` after the source; to compute over the changes themselves, add `changes: rows` to this step";
+        return diags.error_help(codes::CHANGES_AS_ROWS, &step.at, message, help.to_owned());
+    }
     let message = format!(
         "`{source}` reads a table's changes: an update or delete stops the run, unless the steps use `_change`"
     );
-    let help = "for results over the table's current rows, read it with a `query` in a job; this does not matter if the \
+    let help = "for results over the table's current rows, put `table: {key: [id]}` after the source; this does not matter if the \
                 table only gets inserts";
     diags.warning(codes::CHANGES_AS_ROWS, &step.at, message, help.to_owned());
 }
@@ -84,11 +96,7 @@ fn after_updates(step: &str, vertex: &Vertex, flow: &[Vertex], diags: &mut Diagn
                 format!("give `{step}` a `window` and `emit: final`, or do this step in the sink's database");
             return diags.error_help(codes::STATE_AFTER_UPDATES, &vertex.at, message, help);
         }
-        Kind::Op(Op::Filter { .. }) => true,
-        Kind::Op(Op::Validate { on_fail, .. }) => *on_fail != OnFail::Fail,
-        Kind::Op(Op::Sql { query }) => Select::compile(query, &flow[vertex.inputs[0].from].schema)
-            .is_ok_and(|select| select.condition().is_some()),
-        Kind::Op(op) => op.lookup().is_some_and(|lookup| lookup.on_miss == OnMiss::Drop),
+        Kind::Op(op) => drops_rows(op, &flow[vertex.inputs[0].from].schema),
         _ => false,
     };
     if drops_rows || vertex.inputs.iter().any(|port| port.when.is_some()) {
@@ -97,5 +105,15 @@ fn after_updates(step: &str, vertex: &Vertex, flow: &[Vertex], diags: &mut Diagn
         );
         let help = format!("filter before `{step}`, or when the sink's target is read");
         diags.warning(codes::FILTERED_UPDATES, &vertex.at, message, help);
+    }
+}
+
+/// Whether a stateless step may drop a row.
+pub(super) fn drops_rows(op: &Op, input: &arrow_schema::SchemaRef) -> bool {
+    match op {
+        Op::Filter { .. } => true,
+        Op::Validate { on_fail, .. } => *on_fail != OnFail::Fail,
+        Op::Sql { query } => Select::compile(query, input).is_ok_and(|select| select.condition().is_some()),
+        _ => op.lookup().is_some_and(|lookup| lookup.on_miss == OnMiss::Drop),
     }
 }

@@ -1,7 +1,9 @@
 //! Type checking, from the sources through every step to the sinks. All errors are reported, and the
 //! resulting flow is used only if there are none.
 
+mod changes;
 mod event_time;
+mod query;
 mod services;
 mod steps;
 
@@ -12,7 +14,7 @@ use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::Product;
 use conveyor_model::{Error, PipelineId, nested};
 
-use super::flow::{Kind, Port, Vertex, both};
+use super::flow::{Kind, OnEvents, Port, Vertex, both};
 use super::union::{Origin, unite};
 use super::{Catalog, Options, data_warnings, dlq_sink, results};
 use crate::codes;
@@ -84,10 +86,12 @@ pub(crate) fn build(
     t.check_event_times();
     data_warnings::report(graph, catalog, &t.flow, t.diags);
     results::check(&t.flow, graph, catalog, t.diags, t.notes);
+    super::incremental::check(&t.flow, graph, catalog, t.diags);
     (t.flow, t.open)
 }
 
 /// A source or step that has been typed.
+#[derive(Clone)]
 struct Typed {
     vertex: usize,
     rows: Rows,
@@ -125,6 +129,14 @@ struct Union {
     ordered: bool,
 }
 
+impl Union {
+    /// Of the output of one vertex.
+    fn typed(self) -> Typed {
+        let Self { ports, rows, event_times, time, ordered } = self;
+        Typed { vertex: ports[0].from, rows, event_times, time, ordered }
+    }
+}
+
 impl Typing<'_> {
     fn unique(&mut self, wanted: String) -> String {
         let mut id = wanted.clone();
@@ -145,6 +157,8 @@ impl Typing<'_> {
         parallelism: u32,
     ) -> usize {
         self.flow.push(Vertex {
+            has_changes: inputs.iter().any(|port| self.flow[port.from].has_changes),
+            on_events: OnEvents::Guard,
             id,
             at: at.clone(),
             kind,
@@ -299,6 +313,7 @@ impl Typing<'_> {
                 port.when = both(port.when.as_deref(), Some(&when.value));
             }
         }
+        let rows = self.consolidate(i, rows, &mut ports);
         if let Some(connector) = &def.connector
             && let Some(found) = self.catalog.registry.sinks.get(connector.name.as_str())
         {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use conveyor_model::manifest::Manifest;
-use conveyor_model::plan::{Mode, Node, NodeInput, Plan, Port};
+use conveyor_model::plan::{Edge, Mode, Node, NodeInput, Plan, Port};
 use conveyor_model::step::{Op, Step};
 use conveyor_model::windows::Emit;
 
@@ -103,7 +103,9 @@ fn add_note(state: &mut StateChange, note: &str) {
 }
 
 pub(crate) fn windowed(plan: &Plan) -> impl Iterator<Item = (&Node, &Step)> {
-    plan.nodes.iter().filter_map(|node| Some((node, node.steps.first().filter(|step| step.folds_rows())?)))
+    plan.nodes.iter().filter_map(|node| {
+        Some((node, node.steps.first().filter(|step| step.folds_rows() && step.op.incremental().is_none())?))
+    })
 }
 
 pub(crate) fn find<'p>(plan: &'p Plan, id: &str) -> Option<(&'p Node, &'p Step)> {
@@ -127,8 +129,11 @@ pub(crate) struct Upstream<'p> {
 
 impl<'p> Upstream<'p> {
     pub(crate) fn of(plan: &'p Plan, node: &Node, port: Port) -> Self {
+        Self::of_edges(plan, plan.inputs(node.id).filter(|edge| edge.port() == port).collect())
+    }
+
+    pub(super) fn of_edges(plan: &'p Plan, mut edges: Vec<&'p Edge>) -> Self {
         let (mut all, mut seen) = (Self::default(), BTreeSet::new());
-        let mut edges: Vec<_> = plan.inputs(node.id).filter(|edge| edge.port() == port).collect();
         while let Some(edge) = edges.pop() {
             all.conditions.extend(edge.when.clone());
             if seen.insert(edge.from) {

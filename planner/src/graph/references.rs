@@ -26,7 +26,7 @@ impl Resolver<'_> {
         self.inputs(vec![Ref::Name(name.clone(), scope.unwrap_or_default().to_owned())], 0)
     }
 
-    fn inputs(&mut self, refs: Vec<Ref>, depth: usize) -> Vec<Input> {
+    pub(super) fn inputs(&mut self, refs: Vec<Ref>, depth: usize) -> Vec<Input> {
         let mut inputs: Vec<Input> = Vec::new();
         for r in refs {
             let found = match r {

@@ -46,6 +46,7 @@ impl Resolver<'_> {
         let mut steps = transform.steps.clone();
         for step in steps.iter_mut().filter(|step| !matches!(step.body.link(), Link::Branches(_))) {
             step.parallelism = step.parallelism.take().or_else(|| parallelism.cloned());
+            step.changes_are_rows |= def.changes_are_rows;
             step.capacity = step.capacity.or(def.capacity);
         }
         let out = if transform.is_remote {

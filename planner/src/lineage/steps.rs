@@ -60,7 +60,8 @@ pub(super) fn step(step: &Step, plan: &Plan, before: &Rows, right: &Rows) -> Res
         Op::Extension(_) => match Windowed::of(&step.op) {
             Some(Windowed::Aggregate(aggregate)) => change.aggregate(&aggregate),
             Some(Windowed::Top(top)) => change.top(&top),
-            Some(Windowed::Join(join)) => change.join(&join, right, &step.output),
+            Some(Windowed::Join(join)) => change.join(&join, right),
+            Some(Windowed::Other(grouping)) => change.ordered(&grouping, step),
             None => change.opaque(step),
         },
     }?;

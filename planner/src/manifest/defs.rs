@@ -103,6 +103,8 @@ pub(crate) struct PipelineDef {
 
 #[derive(Debug, Clone)]
 pub(crate) struct StepDef {
+    /// It says `changes: rows`.
+    pub(crate) changes_are_rows: bool,
     pub(crate) capacity: Option<Capacity>,
     pub(crate) name: Option<Located<String>>,
     pub(crate) from: Vec<Located<String>>,

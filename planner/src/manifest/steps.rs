@@ -95,6 +95,7 @@ fn unreadable(at: &At) -> StepDef {
         from: Vec::new(),
         parallelism: None,
         capacity: None,
+        changes_are_rows: false,
         at: at.clone(),
         kind: "step",
         body,
@@ -131,6 +132,8 @@ fn step(cx: &mut Checker<'_>, node: &Node) -> StepDef {
         cx.diags.error_help(codes::TWO_STEPS, &other.at, message, "make it a separate step".to_owned());
     }
     def.at = entry.at.clone();
+    def.changes_are_rows =
+        [node, &entry.node].into_iter().any(|of| super::read::word(of, "changes") == "rows");
     let def = match kind(entry) {
         Some(kind) => read(cx, kind, &entry.node, def),
         None => remote(cx, node, entry, def),

@@ -316,7 +316,7 @@ pub(crate) const PICK: Shape = Shape::Either(Forms {
 });
 
 /// Keys of a step besides its kind.
-const STEP_COMMON: [Key; 4] = [
+const STEP_COMMON: [Key; 5] = [
     key("name", Shape::Name, "Name, used in `from` and to keep the step's state across edits."),
     key(
         "from",
@@ -329,6 +329,7 @@ const STEP_COMMON: [Key; 4] = [
         Shape::Size,
         "Limit of the step's input queue: a number of rows, or a size with its unit.",
     ),
+    steps::windowed::CHANGES,
 ];
 pub(crate) static STEP: Table = Table { connector: Some(Role::Transform), fields: &STEP_KEYS };
 static STEP_KEYS: [Key; STEP_COMMON.len() + steps::KINDS.len()] = {
@@ -336,6 +337,7 @@ static STEP_KEYS: [Key; STEP_COMMON.len() + steps::KINDS.len()] = {
     keys[1] = STEP_COMMON[1];
     keys[2] = STEP_COMMON[2];
     keys[3] = STEP_COMMON[3];
+    keys[4] = STEP_COMMON[4];
     let mut i = 0;
     while i < steps::KINDS.len() {
         keys[STEP_COMMON.len() + i] = steps::KINDS[i].key;

@@ -51,9 +51,16 @@ pub(super) fn unsupported(plan: &Plan, registry: &Registry) -> Vec<Newer> {
     found
 }
 
-/// What is new in an `aggregate` or `top`.
+/// What is new in a step whose output comes from its state.
 fn of_groups(step: &Step) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut found = Vec::from_iter(match Windowed::of(&step.op) {
+        Some(Windowed::Other(_)) => Some(step.op.keyword().to_owned()),
+        _ if step.op.incremental().is_some() => Some("following changes".to_owned()),
+        Some(Windowed::Aggregate(of)) => {
+            of.compute.into_iter().map(|made| made.expr).find(|sql| conveyor_expr::has_new_aggregate(sql))
+        }
+        _ => step.op.only().map(|_| "a semi or anti join".to_owned()),
+    });
     if let Some((Window::Fixed { size_us: ..0, .. }, _)) = step.grouping().and_then(|groups| groups.window) {
         found.push("a window of months".to_owned());
     }

@@ -10,7 +10,7 @@ use super::windowed::edit::{Edit, Holds};
 use super::windowed::grouping::{
     self, EMIT, EVENT_TIME, KEY, WINDOW, WrittenGrouping, bounds, group_columns,
 };
-use super::windowed::{MAX_BYTES, ON_LATE, properties, schema_of};
+use super::windowed::{CHANGES, MAX_BYTES, ON_LATE, properties, schema_of};
 use crate::codes;
 
 pub(super) const KIND: StepKind = StepKind::extension::<Written, Aggregate>(key(
@@ -33,6 +33,7 @@ static SETTINGS: Table = Table {
         EVENT_TIME,
         ON_LATE,
         MAX_BYTES,
+        CHANGES,
     ],
 };
 

@@ -4,15 +4,17 @@ use arrow_schema::Schema;
 use conveyor_expr::keys::{filled_type, join_type};
 use conveyor_model::advice::yaml;
 use conveyor_model::plan::Mode;
+use conveyor_model::relational::Only;
 use conveyor_model::step::LookupResult;
 use conveyor_model::windows::{Emit, Join, JoinTimes, JoinType, Retention, TimeColumn, TimeCondition};
 
 use super::lookup::{self, AS, MATCH, ON, RESULT, TRUE, prefixed};
 use super::prelude::*;
 use super::windowed::edit::{Edit, Holds};
+use super::windowed::grouping::own_time;
 use super::windowed::{
-    MAX_BYTES, ON_LATE, describe_closing, is_comparable, micros, properties, retention, schema_of,
-    show_micros,
+    CHANGES, MAX_BYTES, ON_LATE, describe_closing, is_comparable, micros, properties, refuse_on_changes,
+    retention, schema_of, show_micros,
 };
 use crate::codes;
 use crate::steps::context::timeline::NoTime;
@@ -38,8 +40,8 @@ static SETTINGS: Table = Table {
         TRUE,
         key(
             "type",
-            Shape::OneOf(&["inner", "left", "full"]),
-            "Which rows without a match are kept; `inner` (none) by default.",
+            Shape::OneOf(&["inner", "left", "full", "semi", "anti"]),
+            "Which rows without a match are kept; `inner` (none) by default. `semi` and `anti` keep each left row with or without a match once, and add no columns.",
         ),
         key(
             "within",
@@ -51,6 +53,11 @@ static SETTINGS: Table = Table {
             "How far the right row's event time may be from the left row's.",
         ),
         key("asOf", Shape::Bool, "Takes only the newest right row at or before the left one."),
+        key(
+            "eventTime",
+            ON,
+            "In a job: the timestamps for `within` and `asOf`, as `{left column: right column}`; the event times by default.",
+        ),
         key("where", Shape::Sql, "A further condition of the match, over the output's columns."),
         key(
             "select",
@@ -61,6 +68,7 @@ static SETTINGS: Table = Table {
         AS,
         ON_LATE,
         MAX_BYTES,
+        CHANGES,
     ],
 };
 
@@ -81,6 +89,8 @@ struct Written {
     select: Option<Vec<(Located<String>, Located<String>)>>,
     result: LookupResult,
     join_type: JoinType,
+    only: Option<Only>,
+    event_time: Option<(Located<String>, Located<String>)>,
     filter: Option<Located<String>>,
     /// From `within` and `asOf`.
     condition: Option<TimeCondition>,
@@ -101,13 +111,37 @@ impl Definition for Written {
         } else {
             within.map(|[before_us, after_us]| TimeCondition::Interval { before_us, after_us })
         };
+        let only = match word(node, "type") {
+            "semi" => Some(Only::Matched),
+            "anti" => Some(Only::Unmatched),
+            _ => None,
+        };
+        if only.is_some()
+            && (matches!(condition, Some(TimeCondition::AsOf { .. }))
+                || matches!(result, Some(LookupResult::Nest(_))))
+        {
+            let message = "a semi or anti join adds no columns, so it cannot have `asOf` or nest them";
+            cx.diags.error_help(
+                codes::CONFLICTING_KEYS,
+                &node.at,
+                message,
+                "write `type: left`, and filter after it".to_owned(),
+            );
+        }
         Some(Self {
+            only,
+            event_time: node.get("eventTime").and_then(|times| {
+                if times.scalar().is_some() { located(times).zip(located(times)) } else { picks(times).pop() }
+            }),
             with: text(node, "with")?,
             on: on?,
-            select: node.get("select").map(picks),
+            select: node
+                .get("select")
+                .map(picks)
+                .or_else(|| (only.is_some() && node.get("where").is_none()).then(Vec::new)),
             result: result?,
             join_type: match word(node, "type") {
-                "left" => JoinType::Left,
+                "left" | "semi" | "anti" => JoinType::Left,
                 "full" => JoinType::Full,
                 _ => JoinType::Inner,
             },
@@ -132,11 +166,14 @@ impl Definition for Written {
             cx.right.filter(|(right, _)| right.is_complete() && cx.rows.is_complete())?;
         let before = cx.diags.errors();
         let (on, select) = (self.keys(&right.schema, cx), self.selected(&right.schema, cx));
-        let times = self.times(right_time, cx);
+        let times = self.times((right, right_time), cx);
         if cx.diags.errors() > before {
             return None;
         }
-        cx.time.by_watermark &= times.is_some() && right_time.by_watermark;
+        cx.time.by_watermark &= right_time.by_watermark
+            && times
+                .as_ref()
+                .is_some_and(|of| cx.time.all().contains(&of.left) && right_time.all().contains(&of.right));
         let join = Join {
             right: right.schema.clone(),
             on,
@@ -154,7 +191,13 @@ impl Definition for Written {
             cx.time = Timeline::none("a join with `type: full` leaves none", "use `type: left` there");
         }
         cx.after.known = true;
-        Some(planned(&join))
+        let mut op = Op::extension(
+            Join::KEYWORD,
+            &join,
+            properties(join.on.iter().map(|(left, _)| left.clone()).collect()),
+        );
+        op.set(Only::SETTING, self.only);
+        Some(op)
     }
 
     fn link(&self) -> Link<'_> {
@@ -260,7 +303,18 @@ impl Written {
     }
 
     /// `None` for whole inputs, and after a mistake.
-    fn times(&self, right: &Timeline, cx: &mut Context<'_>) -> Option<JoinTimes> {
+    fn times(&self, (rows, right): (&Rows, &Timeline), cx: &mut Context<'_>) -> Option<JoinTimes> {
+        if cx.follows_changes {
+            if self.condition.is_some() {
+                refuse_on_changes(
+                    "a join by event time",
+                    "compare the times in `where`; for `asOf`, leave out the `table` step",
+                    cx.at,
+                    cx.diags,
+                );
+            }
+            return None;
+        }
         let Some(condition) = self.condition else {
             let end = |of: &Timeline, key: &Located<String>| {
                 of.find(&key.value).filter(|time| time.is_window_end).cloned()
@@ -270,10 +324,16 @@ impl Written {
                 let message = "a stream does not end, so this join would hold all rows for ever";
                 let help = "add `within: 1h` or `asOf: true`, or join two windowed results with `window_end` in `on`; \
                             for a table, use `lookup`";
+                let in_sql = "add `r.t BETWEEN l.t - INTERVAL '1 hour' AND l.t` on the event times, use ASOF JOIN or a lookup, or put `table` steps first";
+                let help = if cx.is_query { in_sql } else { help };
                 cx.diags.error_help(codes::NEVER_COMPLETE, cx.at, message, help.to_owned());
             }
             return ends.map(|(left, right)| JoinTimes { left, right, condition: TimeCondition::Window });
         };
+        if let Some((ours, theirs)) = &self.event_time {
+            let left = own_time(ours, (cx.rows, &cx.time.clone()), cx)?;
+            return Some(JoinTimes { left, right: own_time(theirs, (rows, right), cx)?, condition });
+        }
         let mut time = |side: &str, of: &Timeline, at: &At| -> Option<TimeColumn> {
             if let Err(NoTime { why, help }) = &of.columns {
                 let message = format!("the join needs an event time of its {side} input, and {why}");
@@ -286,12 +346,14 @@ impl Written {
     }
 }
 
-pub(crate) fn planned(join: &Join) -> Op {
-    Op::extension(Join::KEYWORD, join, properties(join.on.iter().map(|(left, _)| left.clone()).collect()))
+/// Gives a planned join the right columns of `join`.
+pub(crate) fn set_right(op: &mut Op, join: &Join) {
+    let settings = serde_json::json!(join);
+    ["right", "select"].into_iter().for_each(|key| op.set(key, &settings[key]));
 }
 
 /// The output schema.
-fn joined(join: &Join, left: &SchemaRef) -> Result<SchemaRef, TypeError> {
+pub(crate) fn joined(join: &Join, left: &SchemaRef) -> Result<SchemaRef, TypeError> {
     let right = |name: &str| join.right.field_with_name(name).ok();
     let filled = |field: &FieldRef| {
         let (_, key) =
@@ -383,7 +445,10 @@ impl Operation for Join {
                 |join: &Self| join.times.as_ref().map(|times| std::mem::discriminant(&times.condition));
             let times = |join: &Self| join.times.clone().map(|times| (times.left, times.right));
             edit.drops_if(self.on != new.on, "`on` changes");
-            edit.drops_if(self.join_type != new.join_type, "`type` changes");
+            edit.drops_if(
+                self.join_type != new.join_type || before.op.only() != after.op.only(),
+                "`type` changes",
+            );
             edit.drops_if(kind(self) != kind(&new), "it becomes another kind of join");
             edit.drops_if(times(self) != times(&new), "the event time changes");
             edit.columns(&before.input, &after.input, |_| true);
@@ -391,5 +456,30 @@ impl Operation for Join {
             let is_wider = reach(self).into_iter().zip(reach(&new)).any(|(old, new)| new > old);
             edit.migrates_if(is_wider, "rows that have expired under the smaller `within` match nothing");
         })
+    }
+}
+
+/// A semi or anti join.
+pub(super) struct Filtering(pub(super) Join, pub(super) Only);
+
+impl Operation for Filtering {
+    fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
+        Ok(input.schema.clone())
+    }
+
+    fn needs(&self, columns: &mut BTreeSet<String>, input: &SchemaRef) {
+        self.0.needs(columns, input);
+    }
+
+    fn describe(&self) -> String {
+        self.0.describe().replacen("left", if self.1 == Only::Matched { "semi" } else { "anti" }, 1)
+    }
+
+    fn state_name(&self) -> &'static str {
+        self.0.state_name()
+    }
+
+    fn state_after_edit(&self, before: &Step, after: Option<&Step>) -> (StateVerdict, String) {
+        self.0.state_after_edit(before, after)
     }
 }

@@ -1,19 +1,87 @@
-//! `sql`: a SELECT over the input. One that groups is planned as `aggregate`, with stateless steps around it.
+//! `sql`: a query. A single SELECT over the input is planned here, and keeps the ids that its stored state has; any other is a [`Query`].
 
 use arrow_schema::Schema;
 use conveyor_expr::{GroupedSelect, Select};
 use conveyor_model::step::NamedExpr;
+use conveyor_query::{Outline, TableName};
 
 use super::prelude::*;
 use super::windowed::grouping::WrittenGrouping;
 use super::{Part, aggregate, compute, filter};
 use crate::steps::context::output::normal;
 
-pub(super) const KIND: StepKind = StepKind::fixed::<Written>(key(
-    "sql",
-    Shape::Sql,
-    "A SELECT over the table `input`: projection, WHERE, UNNEST, GROUP BY, HAVING and DISTINCT.",
-));
+pub(super) const KIND: StepKind = StepKind {
+    read: |cx, node| match Query::read(cx, node) {
+        Some(query) => Some(Arc::new(query)),
+        None => Some(Arc::new(Written::read(cx, node)?)),
+    },
+    ..StepKind::fixed::<Written>(key(
+        "sql",
+        Shape::Sql,
+        "A query over the previous step (`input`), and over any source, lookup or earlier step by name.",
+    ))
+};
+
+/// A query that becomes a graph of steps.
+#[derive(Debug)]
+pub(crate) struct Query {
+    pub(crate) sql: Located<String>,
+    pub(crate) tables: Vec<TableName>,
+    pub(crate) is_script: bool,
+    has_wildcard: bool,
+}
+
+impl Definition for Query {
+    fn read(cx: &mut Checker<'_>, node: &Node) -> Option<Self> {
+        let (sql, is_script) = (located(node)?, cx.diags.files().is_script(&node.at));
+        let outline = match Outline::of(&sql.value) {
+            Ok(outline) if outline.is_simple => return None,
+            Ok(outline) => outline,
+            // `check` explains it with the names of the columns.
+            Err(error)
+                if Select::compile(&sql.value, &Schema::empty().into())
+                    .is_err_and(|same| same.message == error.message) =>
+            {
+                return None;
+            }
+            Err(_) => return Some(Self { sql, tables: Vec::new(), is_script, has_wildcard: false }),
+        };
+        let has_files = outline.tables.iter().any(|(table, _)| matches!(table, TableName::Files(..)));
+        if !is_script && (has_files || !matches!(&outline.outputs[..], [only] if only.path.is_none())) {
+            let help = "name sources in FROM, and let sinks write the result; or run the text as a script: `conveyorctl run report.sql`";
+            cx.diags.error_help(
+                crate::codes::CONFLICTING_KEYS,
+                &sql.at,
+                "a step has one query, without paths or COPY",
+                help.to_owned(),
+            );
+        }
+        Some(Self {
+            sql,
+            tables: outline.tables.into_iter().map(|(table, _)| table).collect(),
+            is_script,
+            has_wildcard: outline.has_wildcard,
+        })
+    }
+
+    fn identity(&self) -> Vec<&str> {
+        Vec::new()
+    }
+
+    /// Only after a mistake in it or before it.
+    fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
+        cx.after = Rows::unknown();
+        None
+    }
+
+    fn lists_columns(&self) -> bool {
+        !self.has_wildcard
+    }
+
+    fn link(&self) -> Link<'_> {
+        Link::Query(self)
+    }
+}
 
 #[derive(Debug)]
 struct Written(Located<String>);

@@ -4,6 +4,7 @@ pub(super) mod edit;
 pub(crate) mod grouping;
 pub(crate) mod period;
 
+use conveyor_model::relational::{CONSOLIDATE, OVER, SORT, TABLE};
 use conveyor_model::step::{Partitioning, Properties};
 use conveyor_model::units::{show_duration, size_bytes};
 use conveyor_model::windows::{Aggregate, Grouping, Join, OnLate, Retention, Top};
@@ -20,6 +21,12 @@ pub(super) const MAX_BYTES: Key = key(
     "Maximum state of a subtask, in memory and on disk; 16GiB by default. Beyond it the run stops with `state-full`.",
 );
 
+pub(crate) const CHANGES: Key = key(
+    "changes",
+    Shape::OneOf(&["rows"]),
+    "Counts each insert, update and delete of a table as a new row. For its current rows, put `table` first.",
+);
+
 pub(super) const DEFAULT_RETENTION: Retention =
     Retention { by_watermark: false, on_late: OnLate::Dlq, max_bytes: 16 << 30 };
 
@@ -27,11 +34,13 @@ pub(super) const DAY_US: i64 = 86_400_000_000;
 /// Keeps sums of times and durations far from overflow.
 const MAX_DAYS: i64 = 1_000_000;
 
-/// The settings of one of the three steps.
+/// The settings of a step whose output comes from its state.
 pub(crate) enum Windowed {
     Aggregate(Aggregate),
     Top(Top),
     Join(Join),
+    /// `sort`, `over`, `table` or `consolidate`.
+    Other(Grouping),
 }
 
 impl Windowed {
@@ -42,13 +51,16 @@ impl Windowed {
             Aggregate::KEYWORD => extension.settings().ok().map(Self::Aggregate),
             Top::KEYWORD => extension.settings().ok().map(Self::Top),
             Join::KEYWORD => extension.settings().ok().map(Self::Join),
+            SORT | OVER | TABLE | CONSOLIDATE => op.setting("grouping").map(Self::Other),
             _ => None,
         }
     }
 
     pub(crate) fn grouping(&self) -> Option<&Grouping> {
         match self {
-            Self::Aggregate(Aggregate { grouping, .. }) | Self::Top(Top { grouping, .. }) => Some(grouping),
+            Self::Aggregate(Aggregate { grouping, .. })
+            | Self::Top(Top { grouping, .. })
+            | Self::Other(grouping) => Some(grouping),
             Self::Join(_) => None,
         }
     }
@@ -126,4 +138,9 @@ pub(super) fn schema_of(columns: impl IntoIterator<Item = FieldRef>) -> Result<S
         }
     }
     fields.finish()
+}
+
+/// Reports what cannot take retractions.
+pub(crate) fn refuse_on_changes(what: &str, help: &str, at: &At, diags: &mut crate::diagnostic::Diagnostics) {
+    diags.error_help(codes::NOT_ON_CHANGES, at, format!("{what} cannot follow changes"), help.to_owned());
 }

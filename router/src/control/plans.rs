@@ -312,6 +312,7 @@ impl Control {
         if expect != current {
             return Err(stale(expect, current).in_pipeline(&id));
         }
+        let accept = accept.for_plan(&self.0.store, &state, old.as_ref(), &plan).await?;
         let plan =
             migration::migrate(&self.0.store, &self.0.registry, &state, old.as_ref(), plan, accept).await?;
         self.check_settings_supported(&plan).await?;

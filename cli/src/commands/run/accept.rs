@@ -50,6 +50,7 @@ impl Accepted {
         // Check before the plan is written next to another log's data.
         conveyor_epoch::check_holder(node.store.as_ref(), &id, &state).await?;
         let accept = Accept { state_loss: args.accept_state_loss, reset: args.reset };
+        let accept = accept.for_plan(&node.store, &state, old.as_ref(), &plan).await?;
         let plan = migration::migrate(&node.store, registry, &state, old.as_ref(), plan, accept).await;
         let plan = plan.map_err(crate::commands::with_flags)?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
@@ -57,7 +58,7 @@ impl Accepted {
         let mut accepted =
             Self { version: state.version, reset: false, warnings: Vec::new(), outputs: Vec::new(), plan };
         match &state.committed {
-            Some(_) if args.reset => {
+            Some(_) if accept.reset => {
                 targets.take_reset(&accepted.plan, &state).await.map_err(|e| e.in_pipeline(&id))?;
                 accepted.reset = true;
                 let doubled = targets.doubled(&accepted.plan, old.as_ref(), &state).await;

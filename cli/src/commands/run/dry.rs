@@ -96,8 +96,7 @@ impl Report<'_> {
         let has_more =
             self.plan.mode == Mode::Streaming || self.sources.values().any(|read| read.ending != Ending::End);
         let steps = self.plan.nodes.iter().flat_map(|node| &node.steps);
-        let partial =
-            steps.filter(|step| has_more && matches!(step.op.keyword(), "aggregate" | "top" | "join"));
+        let partial = steps.filter(|step| has_more && step.folds_rows());
         partial.map(|step| step.name.as_str()).collect()
     }
 

@@ -26,6 +26,7 @@ pub(super) async fn create(
     name: &TableName,
     columns: &str,
     storage: &str,
+    has_null_keys: bool,
     comment: &str,
 ) -> Result<Vec<String>> {
     let query = format!("SELECT engine FROM system.databases WHERE name = {}", name.database_value());
@@ -39,7 +40,8 @@ pub(super) async fn create(
     let settings =
         "non_replicated_deduplication_window = 10000, fsync_after_insert = 1, fsync_part_directory = 1";
     let table = format!(
-        "CREATE TABLE IF NOT EXISTS {name} ({columns}) ENGINE = {family}{storage} SETTINGS {settings} COMMENT {}",
+        "CREATE TABLE IF NOT EXISTS {name} ({columns}) ENGINE = {family}{storage} SETTINGS {settings}{} COMMENT {}",
+        if has_null_keys { ", allow_nullable_key = 1" } else { "" },
         literal(comment)
     );
     Ok(database.into_iter().chain([table]).collect())
@@ -66,7 +68,17 @@ pub(super) async fn create_table(client: &Client, config: &Config, layout: &Layo
     };
     let order =
         if order.is_empty() { "tuple()".to_owned() } else { format!("({})", list(order.iter().map(quoted))) };
-    create(client, &layout.table, &columns.join(", "), &format!("{engine} ORDER BY {order}"), comment).await
+    let has_null_keys =
+        layout.columns.iter().any(|(name, kind)| config.key.contains(name) && kind.contains("Nullable("));
+    create(
+        client,
+        &layout.table,
+        &columns.join(", "),
+        &format!("{engine} ORDER BY {order}"),
+        has_null_keys,
+        comment,
+    )
+    .await
 }
 
 pub(super) async fn is_empty(client: &Client, table: &TableName) -> Result<bool> {

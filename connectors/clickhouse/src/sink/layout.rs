@@ -68,7 +68,9 @@ impl Layout {
             let (column, is_key) = (field.name().as_str(), config.key.contains(field.name()));
             let is_optional =
                 is_changes && !is_key && [CHANGE, TABLE, SEQ, LSN, TIME, MISSING].contains(&column);
-            let own = declaration(&Field::clone(field).with_nullable(field.is_nullable() && !is_key));
+            let own = declaration(&Field::clone(field).with_nullable(
+                field.is_nullable() && (!is_key || conveyor_model::relational::is_result(schema)),
+            ));
             let kind = match table.map(|table| table.column(column)) {
                 Some(Some(found)) if found.is_computed => continue,
                 Some(Some(found)) => found.kind.clone(),

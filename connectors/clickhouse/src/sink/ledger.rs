@@ -104,6 +104,7 @@ impl Ledger {
                 &self.table,
                 columns,
                 "ReplacingMergeTree(revision) ORDER BY writer",
+                false,
                 "",
             )
             .await?;

@@ -63,8 +63,16 @@ impl ReplicaSink for KafkaSink {
         }
     }
 
+    fn deletion_column(&self, config: &Value) -> Option<String> {
+        SinkConfig::from_config(config).ok()?.tombstone_column
+    }
+
     fn ordered_by(&self, config: &Value, schema: &Schema) -> Option<Vec<String>> {
-        let keeps = SinkConfig::from_config(config).ok()?.may_keep_partitions();
+        let config = SinkConfig::from_config(config).ok()?;
+        if config.writes_changes() {
+            return Some(config.key.map_or(config.key_columns, |column| vec![column]));
+        }
+        let keeps = config.may_keep_partitions();
         (keeps && schema.index_of(columns::PARTITION).is_ok()).then(|| vec![columns::PARTITION.to_owned()])
     }
 }

@@ -271,6 +271,20 @@ impl Committer for Publisher {
         if has_written && recreates && !connection.is(&self.settings.table.exists()).await? {
             self.settings.report_loss()?;
         }
+        let table = &self.settings.table;
+        if !has_written
+            && self.settings.mode == WriteMode::Changes
+            && conveyor_model::relational::is_result(&self.context.schema)
+            && connection.is(&table.exists()).await?
+            && connection.is(&format!("EXISTS (SELECT FROM {})", table.sql())).await?
+        {
+            return Err(Error::bad_input(
+                codes::POSTGRES_TABLE_MISFIT,
+                format!("`{table}` already has rows, which the result of the steps would not replace"),
+            )
+            .in_split(&self.settings.server.place)
+            .help(format!("run `TRUNCATE {}`, or write to another table", table.sql())));
+        }
         if let Some(refused) = self.ledger.refused_so_far(&connection).await? {
             tracing::warn!(sink = %self.context.name, "{refused}");
         }

@@ -101,7 +101,10 @@ impl Lines {
                     true if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) => {
                         return Err(inexact(column, batch.column(*field), row));
                     }
-                    true if *in_key && !(column.not_null && action == Action::Write) => {
+                    true if *in_key
+                        && !target.has_null_keys
+                        && !(column.not_null && action == Action::Write) =>
+                    {
                         return Err(null_key(column));
                     }
                     _ => text.extend_from_slice(b"\\N"),

@@ -94,8 +94,20 @@ impl Target {
             false => "true".to_owned(),
         };
         let deleted = format!("(SELECT * FROM {rows} AND conveyor_action = 'd') deleted");
+        // Arrays compare nulls as equal, and can be hashed, unlike `IS NOT DISTINCT FROM`.
+        let same = joined(
+            self.key.iter().map(|name| format!("ARRAY[target.{0}] = ARRAY[deleted.{0}]", quoted(name))),
+            " AND ",
+        );
+        let with_null = |name: &String| {
+            format!(
+                "{delete} USING {deleted} WHERE target.{0} IS NULL AND deleted.{0} IS NULL AND {same}; ",
+                quoted(name)
+            )
+        };
+        let nulls = String::from_iter(self.key.iter().filter(|_| self.has_null_keys).map(with_null));
         format!(
-            "{delete} WHERE {truncation} >= 0 AND {truncated}; {delete} USING {deleted} WHERE {equal}; {upsert}"
+            "{delete} WHERE {truncation} >= 0 AND {truncated}; {delete} USING {deleted} WHERE {equal}; {nulls}{upsert}"
         )
     }
 

@@ -1,6 +1,7 @@
 //! The sink's table, created for the rows or checked against them.
 
 use arrow::datatypes::{DataType, Field, Schema};
+use conveyor_model::relational::is_result;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 use serde::Deserialize;
@@ -25,6 +26,8 @@ pub(super) struct Target {
     /// With `mode: changes`, the fields that name the change and the values that it lacks.
     pub(super) change: Option<usize>,
     pub(super) missing: Option<usize>,
+    /// The rows are a query's result, and the index of the key takes null for a value.
+    pub(super) has_null_keys: bool,
     pub(super) rules: Rules,
     /// Whether the table already existed when it was opened.
     pub(super) existed: bool,
@@ -72,7 +75,15 @@ impl Target {
             connection.run(&format!("LOCK ONLY {} IN ROW EXCLUSIVE MODE", settings.table.sql())).await?;
         } else if settings.create {
             check_capitals(connection, settings).await?;
-            connection.run(&create(settings, schema)?).await?;
+            let null_keys = is_result(schema)
+                && connection.is("current_setting('server_version_num')::int >= 150000").await?;
+            connection
+                .run(&create(
+                    settings,
+                    schema,
+                    if null_keys { "UNIQUE NULLS NOT DISTINCT" } else { "PRIMARY KEY" },
+                )?)
+                .await?;
         }
         let table = Table::get(connection, &settings.table).await?;
         let rules = rules(connection, &table).await?;
@@ -83,6 +94,8 @@ impl Target {
             key: key(settings, schema, &table).map_err(here)?,
             change: field(&settings.change_column),
             missing: field(MISSING),
+            has_null_keys: is_result(schema)
+                && connection.is(&takes_null_keys(&table, &settings.key)).await?,
             mode: settings.mode,
             table,
             rules,
@@ -147,7 +160,17 @@ pub(super) fn same(one: &[String], other: &[String]) -> bool {
     one.len() == other.len() && one.iter().all(|name| other.contains(name))
 }
 
-fn create(settings: &Settings, schema: &Schema) -> Result<String> {
+/// The condition that the key has an index with `NULLS NOT DISTINCT`, which servers before 15 have no column for.
+fn takes_null_keys(table: &Table, key: &[String]) -> String {
+    let numbers = list(key.iter().filter_map(|name| Some(table.column(name)?.number.to_string())));
+    format!(
+        "EXISTS (SELECT FROM pg_index i WHERE indrelid = {} AND to_jsonb(i) ->> 'indnullsnotdistinct' = 'true' AND indpred IS NULL
+            AND indkey::int2[] @> '{{{numbers}}}' AND indkey::int2[] <@ '{{{numbers}}}')",
+        table.oid
+    )
+}
+
+fn create(settings: &Settings, schema: &Schema, constraint: &str) -> Result<String> {
     if settings.mode != WriteMode::Append && settings.key.is_empty() {
         return Err(Error::bad_input(
             codes::POSTGRES_SETTINGS,
@@ -158,7 +181,7 @@ fn create(settings: &Settings, schema: &Schema) -> Result<String> {
     let fields = schema.fields().iter().filter(|field| !settings.is_optional(field.name()));
     let columns =
         fields.filter_map(|field| Some(format!("{} {}", quoted(field.name()), declaration(field)?)));
-    let key = settings.key.first().map(|_| format!("PRIMARY KEY ({})", names(&settings.key)));
+    let key = settings.key.first().map(|_| format!("{constraint} ({})", names(&settings.key)));
     Ok(format!("CREATE TABLE {} ({})", settings.table.sql(), list(columns.chain(key))))
 }
 

@@ -15,6 +15,10 @@ use crate::sql::TableName;
 
 #[async_trait]
 impl ReplicaSource for PostgresSource {
+    fn has_one_log(&self) -> bool {
+        true
+    }
+
     fn reads_changes(&self, config: &Value) -> bool {
         config["query"].is_null()
     }

@@ -15,7 +15,7 @@ pub(super) const FEW: usize = 256;
 const CACHED_BYTES: usize = 128 << 10;
 
 /// Sums that do not fit their type: the row of the result, and the exact value.
-pub(super) type Overflows = Vec<(usize, String)>;
+pub(crate) type Overflows = Vec<(usize, String)>;
 
 /// An aggregate function, in terms of one group's state.
 pub(super) trait Function: Send + Sync + 'static {
@@ -37,6 +37,11 @@ pub(super) trait Function: Send + Sync + 'static {
 
     /// Adds a stored state that is not empty; `None` if it is malformed.
     fn merge(&self, state: &mut Self::State, stored: &[u8]) -> Option<()>;
+
+    /// Takes back the values of `other`; `None` if there are not so many. Only counts and sums are ever given any.
+    fn subtract(_state: &mut Self::State, _other: Self::State) -> Option<()> {
+        Some(())
+    }
 
     fn write(state: &Self::State, out: &mut Vec<u8>);
 
@@ -75,7 +80,7 @@ impl<F: Function> States<F> {
 }
 
 /// A [`Function`] with its states, whatever their type.
-pub(super) trait Accumulator: Send {
+pub(crate) trait Accumulator: Send {
     /// One of the same function without groups.
     fn empty(&self) -> Box<dyn Accumulator>;
     fn resize(&mut self, groups: usize);
@@ -83,6 +88,7 @@ pub(super) trait Accumulator: Send {
     fn add(&mut self, groups: &[u32], operands: &[ArrayRef]) -> Result<()>;
     fn add_to_few(&mut self, counts: &[u64], groups: &[u32], operands: &[ArrayRef]) -> bool;
     fn merge_one(&mut self, group: u32, stored: &[u8]) -> Result<()>;
+    fn subtract(&mut self, group: u32, stored: &[u8]) -> Option<()>;
     /// Skips null states.
     fn merge(&mut self, groups: &[u32], stored: &BinaryArray) -> Result<()>;
     fn write(&self, group: usize, out: &mut Vec<u8>);
@@ -139,6 +145,15 @@ impl<F: Function> Accumulator for Typed<F> {
 
     fn merge_one(&mut self, group: u32, stored: &[u8]) -> Result<()> {
         self.merge_each(&[group], [stored])
+    }
+
+    fn subtract(&mut self, group: u32, stored: &[u8]) -> Option<()> {
+        let (mut other, mut done) = (F::State::default(), Some(()));
+        if !stored.is_empty() {
+            self.function.merge(&mut other, stored)?;
+            self.states.update(&[group], [other], |state, other| done = F::subtract(state, other));
+        }
+        done
     }
 
     fn merge(&mut self, groups: &[u32], stored: &BinaryArray) -> Result<()> {
@@ -218,6 +233,10 @@ impl Function for Count {
     fn merge(&self, state: &mut u64, mut stored: &[u8]) -> Option<()> {
         *state += codec::unsigned::<u64>(&mut stored)?;
         Some(())
+    }
+
+    fn subtract(state: &mut u64, other: u64) -> Option<()> {
+        state.checked_sub(other).map(|rest| *state = rest)
     }
 
     fn write(state: &u64, out: &mut Vec<u8>) {

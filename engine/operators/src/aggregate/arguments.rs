@@ -1,21 +1,34 @@
 //! Evaluates the operands of aggregate calls, each only for the rows that pass its `FILTER`.
 
+use std::borrow::Cow;
+
 use arrow::array::{Array, ArrayRef, AsArray as _, BooleanArray, RecordBatch, UInt32Array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{filter, take, take_record_batch};
 use conveyor_expr::{AggregateCall, Expr};
-use conveyor_model::{Batch, Result};
+use conveyor_model::batch::BATCH_ROWS;
+use conveyor_model::{Batch, Error, Result};
 
+use crate::codes;
 use crate::failed::Failed;
 use crate::layout::kernel;
 use crate::operator::Emitter;
 
 /// What a batch adds to one call.
-pub(super) struct Operands {
+pub(crate) struct Operands {
     /// The rows that pass the filter and are not skipped for a null argument; `None` for all.
     pub(super) rows: Option<UInt32Array>,
     /// The operands of these rows.
-    pub(super) columns: Vec<ArrayRef>,
+    pub(crate) columns: Vec<ArrayRef>,
+}
+
+impl Operands {
+    /// The groups of its rows, given those of all rows.
+    pub(crate) fn groups<'a>(&self, all: &'a [u32]) -> Cow<'a, [u32]> {
+        self.rows
+            .as_ref()
+            .map_or(Cow::Borrowed(all), |rows| rows.values().iter().map(|row| all[*row as usize]).collect())
+    }
 }
 
 pub(super) enum Evaluation {
@@ -42,6 +55,45 @@ pub(super) fn feed(
     out: &mut Emitter,
     mut add: impl FnMut(&RecordBatch, &[Operands]) -> Result<()>,
 ) -> Result<usize> {
+    feed_batches(calls, batch, out, |batch, operands| add(batch.rows(), operands))
+}
+
+/// Makes dead letters of failing rows, and returns the others.
+pub(crate) fn admit(calls: &[AggregateCall], batch: Batch, out: &mut Emitter) -> Result<Vec<Batch>> {
+    let mut good = Vec::new();
+    feed_batches(calls, batch, out, |batch, _| {
+        good.push(batch);
+        Ok(())
+    })?;
+    Ok(good)
+}
+
+/// Passes admitted rows to `add`, in parts if needed.
+pub(crate) fn each_part(
+    calls: &[AggregateCall],
+    rows: &RecordBatch,
+    add: &mut impl FnMut(&RecordBatch, &[Operands]) -> Result<()>,
+) -> Result<()> {
+    let (count, half) = (rows.num_rows(), rows.num_rows() / 2);
+    match (count <= BATCH_ROWS).then(|| evaluate(calls, rows)).transpose()? {
+        Some(Evaluation::Done(operands)) => add(rows, &operands),
+        Some(Evaluation::Failed(_)) => Err(Error::runtime(
+            codes::PLAN_MISMATCH,
+            "an expression fails for rows that the step has accepted",
+        )
+        .help("start again with `--reset`")),
+        _ => [rows.slice(0, half), rows.slice(half, count - half)]
+            .iter()
+            .try_for_each(|rows| each_part(calls, rows, add)),
+    }
+}
+
+fn feed_batches(
+    calls: &[AggregateCall],
+    batch: Batch,
+    out: &mut Emitter,
+    mut add: impl FnMut(Batch, &[Operands]) -> Result<()>,
+) -> Result<usize> {
     let (mut open, mut added) = (vec![batch], 0);
     while let Some(batch) = open.pop() {
         let rows = batch.num_rows();
@@ -50,7 +102,7 @@ pub(super) fn feed(
         }
         match evaluate(calls, batch.rows())? {
             Evaluation::Done(operands) => {
-                add(batch.rows(), &operands)?;
+                add(batch, &operands)?;
                 added += rows;
             }
             Evaluation::Failed(failed) => open.push(failed.part(batch, Vec::new(), out)?.0),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray as _, Int64Array, new_null_array};
+use arrow::array::{ArrayRef, AsArray as _, Int64Array};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Float64Type, Int64Type, UInt64Type};
 use conveyor_model::Result;
@@ -113,12 +113,7 @@ impl Function for ExtremeRow {
     }
 
     fn finish(&self, states: &[Self::State], _: &mut Overflows) -> Result<ArrayRef> {
-        let nulls: Vec<_> =
-            self.encoding.types.iter().map(|data_type| new_null_array(data_type, 1)).collect();
-        let nulls = self.encoding.encode(&nulls)?;
-        let rows =
-            states.iter().map(|best| if best.is_empty() { nulls.row(0).data() } else { best.as_slice() });
-        self.encoding.arguments(rows)
+        self.encoding.or_nulls(states.iter().map(|best| (!best.is_empty()).then_some(best.as_slice())))
     }
 
     fn heap(best: &Self::State) -> usize {

@@ -38,13 +38,13 @@ pub(super) struct ExactSum {
     narrow: Narrow,
     position: u16,
     infinities: u8,
-    count: u64,
+    pub(super) count: u64,
     wide: Option<Box<Wide>>,
 }
 
 impl ExactSum {
     #[inline]
-    fn add(&mut self, value: f64) {
+    pub(super) fn add(&mut self, value: f64) {
         self.count += 1;
         if !value.is_finite() {
             self.infinities |= if value < 0.0 { 0 } else { PLUS_INFINITY };
@@ -63,6 +63,22 @@ impl ExactSum {
         } else {
             self.add_term(term, position);
         }
+    }
+
+    pub(super) fn is_finite(&self) -> bool {
+        self.infinities == 0
+    }
+
+    /// Odd integers with their positions, which add up to the finite part.
+    pub(super) fn terms(&self) -> impl Iterator<Item = (i128, u32)> {
+        let wide = self.wide.iter().flat_map(|wide| {
+            let (sign, limbs) = wide.sign_and_magnitude();
+            (0..).zip(limbs).map(move |(at, limb)| (i128::from(sign) * i128::from(limb), at * 64))
+        });
+        let all = std::iter::once((self.narrow.0, u32::from(self.position)))
+            .chain(wide)
+            .filter(|(term, _)| *term != 0);
+        all.map(|(term, position)| (term >> term.trailing_zeros(), position + term.trailing_zeros()))
     }
 
     /// Adds `term * 2^position`.
@@ -179,17 +195,15 @@ impl Function for FloatSum {
     fn write(sum: &ExactSum, out: &mut Vec<u8>) {
         codec::put_unsigned(sum.count, out);
         codec::put_unsigned(sum.infinities, out);
-        let mut put_term = |term: i128, position: u32| {
-            if term != 0 {
-                codec::put_signed(term >> term.trailing_zeros(), out);
-                codec::put_unsigned(position + term.trailing_zeros(), out);
-            }
-        };
-        put_term(sum.narrow.0, sum.position.into());
-        if let Some(wide) = &sum.wide {
-            let (sign, limbs) = wide.sign_and_magnitude();
-            (0..).zip(limbs).for_each(|(at, limb)| put_term(i128::from(sign) * i128::from(limb), at * 64));
-        }
+        sum.terms().for_each(|(term, position)| {
+            codec::put_signed(term, out);
+            codec::put_unsigned(position, out);
+        });
+    }
+
+    fn subtract(sum: &mut ExactSum, other: ExactSum) -> Option<()> {
+        other.terms().for_each(|(term, position)| sum.add_term(-term, position as u16));
+        sum.count.checked_sub(other.count).map(|rest| sum.count = rest)
     }
 
     fn finish(&self, sums: &[ExactSum], _: &mut Overflows) -> Result<ArrayRef> {

@@ -13,6 +13,7 @@ use conveyor_expr::PARTIAL_ROWS;
 use conveyor_model::{Batch, Result};
 
 use super::distinct::Distinct;
+use super::functions::has_bag;
 use super::results::Part;
 use super::{Compiled, EncodedKeys, Table, arguments};
 use crate::layout::{conform, kernel};
@@ -223,6 +224,9 @@ impl Fold for Folding {
     }
 
     fn relieve(&mut self, pane: &mut Pane, state: &mut StepState) -> Result<()> {
+        if self.compiled.aggregates.extended().iter().any(|extended| has_bag(extended.as_ref())) {
+            state.check_one_key(pane.table.bytes())?;
+        }
         // A set takes about four times the bytes of its chunks, so only a single large key gets here.
         if pane.table.sets().map(Distinct::bytes).sum::<usize>() <= 4 * state.work_bytes() {
             return Ok(());

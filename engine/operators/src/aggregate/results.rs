@@ -4,11 +4,10 @@ use std::ops::Range;
 
 use arrow::array::{ArrayRef, BooleanArray, Int64Array};
 use arrow::compute::{cast, nullif};
-use conveyor_model::dead_letter::RowError;
-use conveyor_model::types::type_name;
 use conveyor_model::windows::Emit;
 use conveyor_model::{Batch, Result};
 
+use super::functions::overflow;
 use super::{Compiled, EncodedKeys, Table};
 use crate::failed::Failed;
 use crate::layout::{conform, kernel};
@@ -49,10 +48,8 @@ impl Compiled {
             for (row, exact) in
                 overflows.into_iter().filter(|(row, _)| only.is_none_or(|only| only.value(*row)))
             {
-                let why =
-                    format!("{} is {exact}, which does not fit {}", call.id, type_name(&call.data_type));
                 let row = only.map_or(row, |only| only.slice(0, row).true_count());
-                failed.add_row(row, || RowError::new(conveyor_expr::OVERFLOW, why));
+                failed.add_row(row, || overflow(call, &exact));
             }
             columns.push(values);
         }

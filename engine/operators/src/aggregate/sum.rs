@@ -4,16 +4,31 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray as _, Decimal128Array, Float64Array, Int64Array};
 use arrow::compute::cast;
+use arrow::datatypes::DataType::{Decimal32, Decimal64, Decimal128};
 use arrow::datatypes::{
     DECIMAL128_MAX_PRECISION, DECIMAL256_MAX_PRECISION, DataType, Decimal128Type, Decimal256Type,
     DecimalType as _, Int64Type, UInt64Type, i256,
 };
+use conveyor_expr::AggregateFunction;
 use conveyor_model::Result;
 use conveyor_model::simd::magnitude_bits;
 
-use super::accumulator::{Function, Overflows, States, sums_of_few};
+use super::accumulator::{self, Accumulator, Function, Overflows, States, sums_of_few};
 use super::codec;
+use super::float_sum::FloatSum;
 use crate::layout::kernel;
+
+/// For `sum` or `avg`.
+pub(super) fn sum_of(values: &DataType, function: AggregateFunction) -> Box<dyn Accumulator> {
+    let average = function == AggregateFunction::Avg;
+    match *values {
+        Decimal32(_, scale) | Decimal64(_, scale) | Decimal128(_, scale) => {
+            accumulator::of(DecimalSum { average, scale })
+        }
+        _ if values.is_integer() => accumulator::of(IntegerSum { average }),
+        _ => accumulator::of(FloatSum { average }),
+    }
+}
 
 /// A sum and the number of its values, without padding.
 #[derive(Default, Clone, Copy)]
@@ -67,6 +82,11 @@ impl Function for IntegerSum {
 
     fn merge(&self, total: &mut Self::State, mut stored: &[u8]) -> Option<()> {
         total.add(codec::unsigned(&mut stored)?, codec::signed(&mut stored)?);
+        Some(())
+    }
+
+    fn subtract(total: &mut Self::State, other: Self::State) -> Option<()> {
+        *total = Total { sum: total.sum - other.sum, count: total.count.checked_sub(other.count)? };
         Some(())
     }
 
@@ -148,6 +168,14 @@ impl Function for DecimalSum {
     fn merge(&self, total: &mut Self::State, mut stored: &[u8]) -> Option<()> {
         total.add_decimal(codec::unsigned(&mut stored)?, codec::signed(&mut stored)?);
         total.sum.high += codec::signed::<i64>(&mut stored)?;
+        Some(())
+    }
+
+    fn subtract(total: &mut Self::State, other: Self::State) -> Option<()> {
+        // In two terms, because the least integer has no negation.
+        [!other.sum.low, 1].into_iter().for_each(|term| total.add_decimal(0, term));
+        (total.sum.high, total.count) =
+            (total.sum.high - other.sum.high, total.count.checked_sub(other.count)?);
         Some(())
     }
 

@@ -1,6 +1,5 @@
 //! Groups with their row counts and accumulators, and their conversion to and from columns of stored states.
 
-use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -9,17 +8,14 @@ use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use arrow::compute::{nullif, take_arrays};
 use arrow::datatypes::{DataType, UInt64Type};
 use arrow::error::ArrowError;
-use conveyor_expr::{AggregateCall, AggregateFunction, Expr};
+use conveyor_expr::{AggregateCall, AggregateFunction, Aggregates, Extended};
 use conveyor_model::Result;
 
-use super::accumulator::{self, Accumulator, Count, FEW, Overflows};
+use super::accumulator::{self, Accumulator, FEW, Overflows};
 use super::arguments::Operands;
 use super::codec::{self, Encoding};
 use super::distinct::{Distinct, Lists};
-use super::extreme::{ExtremeNumber, ExtremeRow};
-use super::float_sum::FloatSum;
-use super::sketch::ApproxDistinct;
-use super::sum::{DecimalSum, IntegerSum};
+use super::functions::accumulator_of;
 use crate::groups::GroupTable;
 use crate::layout::kernel;
 
@@ -51,8 +47,14 @@ pub(super) struct Column {
 type Continuation = (usize, usize, Vec<u8>);
 
 impl Table {
-    pub(super) fn new(key_types: Vec<DataType>, calls: &[AggregateCall]) -> Result<Self> {
-        Self::of(key_types, calls.iter().map(Column::new))
+    pub(super) fn new(key_types: Vec<DataType>, all: &Aggregates) -> Result<Self> {
+        Self::of(
+            key_types,
+            all.calls()
+                .iter()
+                .zip(all.extended())
+                .map(|(call, extended)| Column::new(call, extended.as_ref())),
+        )
     }
 
     /// A table of the same key and calls, without groups.
@@ -104,10 +106,7 @@ impl Table {
             None => accumulator::count(&mut self.rows, &groups),
         }
         for (column, operands) in self.columns.iter_mut().zip(operands) {
-            let groups: Cow<'_, [u32]> = match &operands.rows {
-                Some(rows) => rows.values().iter().map(|row| groups[*row as usize]).collect(),
-                None => Cow::Borrowed(&groups),
-            };
+            let groups = operands.groups(&groups);
             match &mut column.distinct {
                 Some(distinct) => distinct.add(groups.into_owned(), operands.columns[0].clone())?,
                 None if operands.rows.is_none()
@@ -228,28 +227,10 @@ fn write_list<'a>(values: &mut impl Iterator<Item = &'a [u8]>, out: &mut Vec<u8>
 }
 
 impl Column {
-    fn new(call: &AggregateCall) -> Result<Self> {
-        use AggregateFunction as F;
-        use DataType::{Decimal32, Decimal64, Decimal128};
-        let (average, greatest) =
-            (call.function == F::Avg, matches!(call.function, F::Max | F::BoolOr | F::LastValue));
-        let accumulator = match (call.function, call.argument.as_ref().map(Expr::data_type)) {
-            (F::Count | F::CountDistinct, _) | (_, None) => accumulator::of(Count),
-            (F::ApproxDistinct, _) => accumulator::of(ApproxDistinct(Encoding::new(call)?)),
-            (F::Sum | F::Avg, Some(&(Decimal32(_, scale) | Decimal64(_, scale) | Decimal128(_, scale)))) => {
-                accumulator::of(DecimalSum { average, scale })
-            }
-            (F::Sum | F::Avg, Some(of)) if of.is_integer() => accumulator::of(IntegerSum { average }),
-            (F::Sum | F::Avg, _) => accumulator::of(FloatSum { average }),
-            (F::Min | F::Max | F::BoolAnd | F::BoolOr, Some(of)) if ExtremeNumber::takes(of) => {
-                accumulator::of(ExtremeNumber { greatest, data_type: of.clone() })
-            }
-            (F::Min | F::Max | F::BoolAnd | F::BoolOr | F::FirstValue | F::LastValue, _) => {
-                accumulator::of(ExtremeRow { greatest, encoding: Encoding::new(call)? })
-            }
-        };
-        let distinct =
-            (call.function == F::CountDistinct).then(|| Distinct::new(Arc::new(Encoding::new(call)?)));
+    fn new(call: &AggregateCall, extended: Option<&Extended>) -> Result<Self> {
+        let accumulator = accumulator_of(call, extended)?;
+        let distinct = (call.function == AggregateFunction::CountDistinct)
+            .then(|| Distinct::new(Arc::new(Encoding::new(call)?)));
         Ok(Self { accumulator, distinct: distinct.transpose()?, incomplete: Vec::new() })
     }
 

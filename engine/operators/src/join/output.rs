@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, new_null_array};
 use arrow::buffer::{BooleanBuffer, NullBuffer};
-use arrow::datatypes::{SchemaRef, UInt64Type};
+use arrow::datatypes::{Field, Schema, SchemaRef, UInt64Type};
 use conveyor_expr::Expr;
+use conveyor_model::relational::Only;
 use conveyor_model::step::Step;
 use conveyor_model::windows::{Join, JoinType};
 use conveyor_model::{Batch, Result};
@@ -32,7 +33,9 @@ const ABSENT: u64 = 0;
 
 pub(super) struct Output {
     name: Arc<str>,
+    /// Of a pair.
     schema: SchemaRef,
+    pub(super) only: Option<Only>,
     /// The stored values of each input.
     values: [SchemaRef; 2],
     /// Left rows without a match are emitted.
@@ -57,6 +60,12 @@ impl Output {
             &join.result,
             join.select.iter().map(|(name, _)| name.clone()).zip(types).collect(),
         )?;
+        let (only, step) = (step.op.only(), &mut step.clone());
+        if only.is_some() {
+            let made = selected.made.iter().map(|(name, of)| Arc::new(Field::new(name, of.clone(), true)));
+            step.output =
+                Arc::new(Schema::new(Vec::from_iter(step.input.fields().iter().cloned().chain(made))));
+        }
         let names = step
             .input
             .fields()
@@ -69,6 +78,7 @@ impl Output {
         let filter = join.filter.as_ref().map(|sql| Expr::compile_boolean(sql, &step.output));
         Ok(Self {
             name: step.name.as_str().into(),
+            only,
             schema: step.output.clone(),
             values: inputs.each_ref().map(|input| input.values_schema.clone()),
             keeps_left: join.join_type != JoinType::Inner,
@@ -116,18 +126,34 @@ impl Output {
             hashes(&left).zip(hashes(&right)).map(|(left, right)| identity::combine(left, right)).collect()
         });
         let mut batch = Batch::new(self.assemble(values[LEFT], values[RIGHT], None, count)?, origin);
-        let mut kept = BooleanArray::new(BooleanBuffer::new_set(count), None);
-        if let Some(filter) = &self.filter {
-            let (evaluated, mut failed) = (filter.evaluate(batch.rows()), Failed::default());
-            failed.add(evaluated.failures);
-            out.produced(failed.len() as u64);
-            failed.report(&batch, out)?;
-            kept = only_true(evaluated.values.as_boolean());
-            batch = batch.filter(&kept).map_err(kernel)?;
+        let kept = self.test(&batch, out)?;
+        if self.only.is_none() {
+            if self.filter.is_some() {
+                batch = batch.filter(&BooleanArray::new(kept.clone(), None)).map_err(kernel)?;
+            }
+            out.produced(batch.num_rows() as u64);
+            out.emit(batch);
         }
-        out.produced(batch.num_rows() as u64);
-        out.emit(batch);
-        Ok(kept.into_parts().0)
+        Ok(kept)
+    }
+
+    /// Which pairs pass `where`. Those for which it fails become dead letters.
+    pub(super) fn test(&self, pairs: &Batch, out: &mut Emitter) -> Result<BooleanBuffer> {
+        let Some(filter) = &self.filter else { return Ok(BooleanBuffer::new_set(pairs.num_rows())) };
+        let (evaluated, mut failed) = (filter.evaluate(pairs.rows()), Failed::default());
+        failed.add(evaluated.failures);
+        out.produced(failed.len() as u64);
+        failed.report(pairs, out)?;
+        Ok(only_true(evaluated.values.as_boolean()).into_parts().0)
+    }
+
+    pub(super) fn is_semi(&self) -> bool {
+        self.only == Some(Only::Matched)
+    }
+
+    /// Whether it matters only which keys the right input has.
+    pub(super) fn needs_only_keys(&self) -> bool {
+        self.only.is_some() && self.filter.is_none()
     }
 
     /// The output for rows of one input that have no match.
@@ -150,7 +176,9 @@ impl Output {
         let (fields, count) = (self.values[1 - side].fields(), identities[0].len());
         let mut absent: Vec<_> =
             fields.iter().map(|field| new_null_array(field.data_type(), count)).collect();
-        let rows = if side == LEFT {
+        let rows = if self.only.is_some() {
+            conform(&self.values[LEFT], values.to_vec(), count)?
+        } else if side == LEFT {
             self.assemble(values, &absent, Some(NullBuffer::new_null(count)), count)?
         } else {
             for (&column, key) in self.left_keys.iter().zip(keys).rev() {

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use arrow::array::UInt32Array;
+use arrow::compute::take_arrays;
 use conveyor_model::Result;
 
 use super::LEFT;
@@ -9,6 +11,7 @@ use super::chunk::{Chunk, gather};
 use super::output::{Output, PART_BYTES, PART_ROWS};
 use super::run::{Entry, Run, overlap};
 use super::side::{FAN_IN, Reach, Side, Store};
+use crate::layout::kernel;
 use crate::operator::Emitter;
 
 /// The progress of pairing a run.
@@ -73,19 +76,30 @@ impl Pairing {
             ];
             both.rotate_left(self.side);
             let kept = output.pairs(&both[0], &both[1], out)?;
-            if own.has_flags {
-                kept.set_indices().for_each(|pair| self.run.entries[self.entry].flags.close(probes[pair]));
+            // The pairs that are the first match of their row.
+            let mut firsts = Vec::new();
+            for pair in kept.set_indices().take_while(|_| own.has_flags) {
+                let flags = &mut self.run.entries[self.entry].flags;
+                firsts.extend(flags.is_open(probes[pair]).then_some(pair as u32));
+                flags.close(probes[pair]);
             }
-            if other.has_flags {
-                for (chunk, row) in kept.set_indices().map(|pair| matches[pair]) {
-                    let (run, entry) = places[chunk];
-                    let flags = &mut other.runs[run].entries[entry].flags;
-                    is_outdated |= output.earlier.has_written(&chunks[chunk], row) && flags.is_open(row);
-                    flags.close(row);
-                }
+            for pair in kept.set_indices().take_while(|_| other.has_flags) {
+                let ((chunk, row), (run, entry)) = (matches[pair], places[matches[pair].0]);
+                let flags = &mut other.runs[run].entries[entry].flags;
+                is_outdated |= output.earlier.has_written(&chunks[chunk], row) && flags.is_open(row);
+                firsts.extend(flags.is_open(row).then_some(pair as u32));
+                flags.close(row);
+            }
+            if output.is_semi() {
+                out.produced(firsts.len() as u64);
+                out.emit(output.alone(
+                    LEFT,
+                    Vec::new(),
+                    &take_arrays(&both[LEFT], &UInt32Array::from(firsts), None).map_err(kernel)?,
+                )?);
             }
         }
-        if is_outdated {
+        if is_outdated && !output.is_semi() {
             output.earlier.outdated()?;
         }
         self.entry += usize::from(self.candidates.is_empty());

@@ -74,6 +74,10 @@ impl Reservation {
         self.budget.memory_bytes / self.budget.states.load(Relaxed)
     }
 
+    pub(super) fn total(&self) -> u64 {
+        self.budget.memory_bytes
+    }
+
     pub(super) fn count_spilled(&self, bytes: usize) {
         self.budget.spilled.fetch_add(bytes as u64, Relaxed);
     }

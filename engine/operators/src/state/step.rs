@@ -347,7 +347,45 @@ impl StepState {
         self.values.last_slot
     }
 
-    fn clear_values(&mut self) {
+    /// Counts the values of a step whose values do not expire.
+    pub(crate) fn live_values(&self) -> Result<u64> {
+        let mut count = 0;
+        self.values.each(&mut |_, _| {
+            count += 1;
+            Ok(())
+        })?;
+        Ok(count)
+    }
+
+    /// Removes all those values, and returns a function that visits them with their partition keys.
+    pub(crate) fn take_values(&mut self) -> impl FnOnce(super::Visit<'_>) -> Result<()> + use<> {
+        self.checkpoints.rewrite = true;
+        let taken = std::mem::replace(
+            &mut self.values,
+            Values::new(self.budget.share(), Folder(self.budget.folder())),
+        );
+        move |visit| {
+            taken.each(&mut |key, value| {
+                visit(ValueKey::decode(key).expect("it was encoded here").1.key, &value[SLOT_BYTES..])
+            })
+        }
+    }
+
+    /// The rows in values that [`Self::put_rows`] wrote.
+    pub(crate) fn decode_rows(&self, kind: usize, values: &[u8]) -> Result<RecordBatch> {
+        self.kinds[kind].decode_rows(values)
+    }
+
+    /// Fails if the rows of one key, which are needed at once, exceed the whole budget.
+    pub(crate) fn check_one_key(&self, bytes: usize) -> Result<()> {
+        if bytes as u64 <= self.budget.total().max(4 * WORK_BYTES.1 as u64) {
+            return Ok(());
+        }
+        Err(Error::runtime(codes::STATE_FULL, format!("the rows of one key take over {bytes} bytes of memory"))
+            .help("give the process more memory; or use a finer key, `approx_percentile_cont`, or a frame that ends before the partition does"))
+    }
+
+    pub(crate) fn clear_values(&mut self) {
         self.values.clear();
         self.checkpoints.rewrite = true;
     }

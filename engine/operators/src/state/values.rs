@@ -67,6 +67,10 @@ impl Values {
         self.shards.iter().map(|shard| shard.table.keys()).chain(on_disk).sum()
     }
 
+    pub(super) fn each(&self, visit: super::Visit<'_>) -> Result<()> {
+        self.shards.iter().try_for_each(|shard| shard.each(visit))
+    }
+
     fn locate(&self, key: &[u8]) -> (u64, usize) {
         let hash = hash_key(key);
         (hash, shard_of(hash) & (self.shards.len() - 1))

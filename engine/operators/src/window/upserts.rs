@@ -45,7 +45,7 @@ impl Upserts {
     /// The routes from the first step of `node`, if it writes updates.
     pub fn of(plan: &Plan, node: &Node, registry: &Registry, context: &BuildContext<'_>) -> Result<Self> {
         let has_updates = |step: &&Step| step.grouping().is_some_and(|groups| groups.emit == Emit::Updates);
-        let first = node.steps.first().filter(has_updates);
+        let first = node.steps.first().filter(has_updates).filter(|step| step.op.incremental().is_none());
         let Some(first) = first.filter(|_| LaterRuns::of(plan) != Some(LaterRuns::Lenient)) else {
             return Ok(Self::default());
         };

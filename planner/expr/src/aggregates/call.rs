@@ -69,7 +69,7 @@ const RESPECT_NULLS: &str = " RESPECT NULLS";
 pub struct AggregateCall {
     /// Its text, independent of spacing, of needless quotes and of the case of keywords and functions.
     pub id: String,
-    /// The function.
+    /// The function, unless the call is [extended](super::Aggregates::extended).
     pub function: AggregateFunction,
     /// `None` for `count(*)`.
     pub argument: Option<Expr>,
@@ -146,7 +146,11 @@ pub(crate) fn is_aggregate(call: &ast::Function) -> bool {
 
 /// The names of the supported functions.
 pub(super) fn names<'a>() -> impl Iterator<Item = &'a str> {
-    FUNCTIONS.iter().map(|(name, _)| *name)
+    FUNCTIONS.iter().map(|(name, _)| *name).chain(super::extended::NAMES.split(' '))
+}
+
+pub(super) fn is_basic(call: &ast::Function) -> bool {
+    parts(call, &conveyor_sql::tree::name_of(call)).is_ok()
 }
 
 fn name_of(call: &ast::Function) -> Option<&ast::Ident> {
@@ -170,11 +174,13 @@ fn parts<'a>(
 ) -> Result<(AggregateFunction, Option<&'a ast::Expr>, &'a [ast::OrderByExpr]), ExprError> {
     let unsupported = |what: &str| ExprError::new(codes::UNSUPPORTED, format!("{what} is not supported"));
     if call.over.is_some() {
-        return Err(unsupported("OVER").help("use the step's `key` and `window`, or a `top` step for ranks"));
+        return Err(unsupported("OVER")
+            .help("use the step's `key` and `window`, an `over` step, or a `top` step for ranks"));
     }
     let Some(&(_, function)) = FUNCTIONS.iter().find(|(known, _)| *known == name) else {
         let help = format!("the aggregates are {}", names().collect::<Vec<_>>().join(", "));
-        return Err(unsupported(&format!("`{name}`")).help(help));
+        let form = if names().any(|known| known.starts_with(name)) { " in this form" } else { "" };
+        return Err(unsupported(&format!("`{name}`{form}")).help(help));
     };
     let ordered = matches!(function, FirstValue | LastValue);
     let form = format!("write {name}(x{})", if ordered { " ORDER BY y" } else { "" });
@@ -241,7 +247,11 @@ fn refuse_nested(tree: &ast::Expr, sql: &str) -> Result<(), ExprError> {
         .help("compute the inner one in an earlier `aggregate` step"))
 }
 
-fn value_type(function: AggregateFunction, name: &str, argument: &DataType) -> Result<DataType, ExprError> {
+pub(super) fn value_type(
+    function: AggregateFunction,
+    name: &str,
+    argument: &DataType,
+) -> Result<DataType, ExprError> {
     use DataType::{Boolean, Decimal32, Decimal64, Decimal128, Float64, Int64};
     let mismatch = |wanted: &str| {
         ExprError::new(codes::TYPE_MISMATCH, format!("`{name}` takes {wanted}, not {}", type_name(argument)))

@@ -1,16 +1,15 @@
 //! Splits a SELECT with GROUP BY, aggregates or DISTINCT into parts that work on single rows and parts that group them.
 
-use std::fmt::Display;
 use std::ops::ControlFlow;
 
 use arrow_schema::SchemaRef;
 use conveyor_model::advice::identifier;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::step::NamedExpr;
-use conveyor_sql::walk::{self, Walk, change_each};
+use conveyor_sql::tree::{any, normalized, text};
+use conveyor_sql::walk::{Walk, change_each};
 use datafusion_sql::sqlparser::ast::{
-    self, Distinct, Expr as Tree, GroupByExpr, Ident, ObjectName, SelectItem, SetExpr, TableFactor, Value,
-    VisitorMut,
+    self, Distinct, Expr as Tree, GroupByExpr, Ident, SelectItem, SetExpr, TableFactor, Value, VisitorMut,
 };
 
 use super::{Select, column_of, prepare, refused};
@@ -316,11 +315,6 @@ fn has_call(tree: &impl Walk) -> bool {
     any(tree, is_call)
 }
 
-fn any(tree: &impl Walk, test: impl Fn(&Tree) -> bool) -> bool {
-    walk::find(tree, |node| if test(node) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        .is_break()
-}
-
 /// Removes the table's name or alias before columns.
 fn unqualify(select: &mut ast::Select) {
     let table = match &select.from[0].relation {
@@ -335,37 +329,4 @@ fn unqualify(select: &mut ast::Select) {
             _ => return,
         };
     });
-}
-
-/// A form for comparison: without parentheses, quotes around names, and capitals in the names of functions.
-fn normalized(tree: &Tree) -> Tree {
-    let mut tree = tree.clone();
-    change_each(&mut tree, |node| match node {
-        Tree::Nested(inner) => *node = inner.as_ref().clone(),
-        Tree::Identifier(name) => name.quote_style = None,
-        Tree::CompoundIdentifier(path) => path.iter_mut().for_each(|name| name.quote_style = None),
-        Tree::Function(call) => {
-            call.name = ObjectName::from(vec![Ident::new(call.name.to_string().to_lowercase())])
-        }
-        _ => {}
-    });
-    tree
-}
-
-/// SQL that parses to the same tree. The parser's own output takes adjacent quotes as escaped, and makes a comment of `- -1`.
-fn text<T: Walk + Clone + Display>(tree: &T) -> String {
-    let mut tree = tree.clone();
-    change_each(&mut tree, |node| match node {
-        Tree::Value(ast::ValueWithSpan { value: Value::SingleQuotedString(value), .. }) => {
-            *value = value.replace('\'', "''")
-        }
-        Tree::Identifier(name) if name.quote_style == Some('"') => {
-            name.value = name.value.replace('"', "\"\"")
-        }
-        Tree::UnaryOp { expr, .. } if matches!(**expr, Tree::UnaryOp { .. }) => {
-            **expr = Tree::Nested(expr.clone())
-        }
-        _ => {}
-    });
-    tree.to_string()
 }

@@ -1,24 +1,39 @@
 //! Types one step of a manifest, which may become several steps of the plan.
 
 use conveyor_model::nested;
+use conveyor_model::relational::{OVER, SORT, TABLE};
 
-use super::{Typed, Typing, Union};
-use crate::compile::flow::{Kind, Port};
+use super::{Typing, Union};
+use crate::compile::flow::{Kind, OnEvents, Port};
+use crate::diagnostic::At;
 use crate::graph::{From, GraphStep};
 use crate::names::short_hash;
-use crate::steps::Definition;
 use crate::steps::context::lower::{Context, lower};
 use crate::steps::windowed::Windowed;
+use crate::steps::{Definition, Link};
+
+/// One step of the plan, and the step of the manifest that it comes from.
+#[derive(Clone, Copy)]
+pub(super) struct Part<'a> {
+    pub(super) step: &'a GraphStep,
+    pub(super) body: &'a dyn Definition,
+    pub(super) at: &'a At,
+    /// The lookup that it reads.
+    pub(super) table: Option<&'a str>,
+}
 
 impl Typing<'_> {
     pub(super) fn step(&mut self, i: usize, step: &GraphStep) {
+        if let Link::Query(query) = step.body.link()
+            && let Some(typed) = self.query(step, query)
+        {
+            self.at.insert(From::Step(i), typed);
+            return;
+        }
         let kind = step.kind.replace('_', "-");
         let user = step.name.as_ref().unwrap_or(&kind);
         let mut input = self.unite(&step.inputs, &step.at, user);
         let right = (!step.right.is_empty()).then(|| self.unite(&step.right, &step.at, user));
-        input.ports.extend(
-            right.iter().flat_map(|right| &right.ports).map(|port| Port { right: true, ..port.clone() }),
-        );
         let parts = if input.rows.is_complete() { step.body.parts(&input.rows.schema) } else { Vec::new() };
         let mut parts: Vec<_> = parts.iter().map(|(suffix, body)| (*suffix, &**body)).collect();
         if parts.is_empty() {
@@ -36,33 +51,45 @@ impl Typing<'_> {
         };
         for (suffix, body) in parts {
             let id = suffix.map_or(id.clone(), |suffix| self.unique(format!("{id}.{suffix}")));
-            input = self.part(id, step, body, input, right.as_ref());
+            input = self.part(
+                id,
+                Part { step, body, at: &step.at, table: step.table.as_deref() },
+                input,
+                right.as_ref(),
+            );
         }
-        let Union { ports, rows, event_times, time, ordered } = input;
-        self.at.insert(From::Step(i), Typed { vertex: ports[0].from, rows, event_times, time, ordered });
+        self.at.insert(From::Step(i), input.typed());
     }
 
     /// Adds a vertex, and returns its output.
-    fn part(
+    pub(super) fn part(
         &mut self,
         id: String,
-        step: &GraphStep,
-        body: &dyn Definition,
+        Part { step, body, at, table }: Part<'_>,
         input: Union,
         right: Option<&Union>,
     ) -> Union {
-        let Union { ports, rows, mut event_times, time, ordered } = input;
+        let Union { mut ports, rows, mut event_times, time, ordered } = input;
+        ports.extend(
+            right.iter().flat_map(|right| &right.ports).map(|port| Port { right: true, ..port.clone() }),
+        );
+        let (follows_changes, is_query) =
+            (self.has_changes(&ports), matches!(step.body.link(), Link::Query(_)));
+        let may_emit_changes = step.kind == "sql" && self.has_keyed_sink();
         let described = body.remote().and_then(|remote| self.remote(&id, remote, &rows));
         let mut cx = Context {
             described,
             diags: self.diags,
             notes: self.notes,
-            at: &step.at,
+            at,
+            follows_changes,
+            may_emit_changes,
+            is_query,
             mode: self.graph.mode,
             tables: &self.catalog.lookups,
-            table: step.table.as_deref(),
+            table,
             event_times: &event_times,
-            time,
+            time: if follows_changes { super::changes::no_time() } else { time },
             time_after: None,
             keeps_dead_letters: self.graph.dlq.enabled,
             rows: &rows,
@@ -71,23 +98,39 @@ impl Typing<'_> {
             ordered,
         };
         let op = lower(body, &mut cx);
-        let Context { after, mut ordered, time, time_after, .. } = cx;
+        let Context { after, mut ordered, time, time_after, follows_changes, .. } = cx;
         if nested::too_deep(&rows.schema).is_none() {
             self.check_depth(&after.schema, &step.at);
         }
         let passed = || op.as_ref().map(|op| time.through(&id, op, &rows.schema, &after.schema));
         let time = time_after.or_else(passed).unwrap_or(time);
         let windowed = op.as_ref().and_then(Windowed::of);
+        let (keyword, is_incremental) =
+            (op.as_ref().map_or("", |op| op.keyword()), follows_changes && windowed.is_some());
+        let on_events = match keyword {
+            _ if step.changes_are_rows => OnEvents::Count,
+            SORT | OVER => OnEvents::Refuse,
+            _ if is_query || follows_changes => OnEvents::Refuse,
+            _ => OnEvents::Guard,
+        };
         if windowed.is_some() {
-            (ordered, event_times) = (false, vec![time.all().first().map(|time| time.column.clone())]);
+            (ordered, event_times) =
+                (keyword == SORT, vec![time.all().first().map(|time| time.column.clone())]);
         }
         let wanted = step.parallelism.as_ref().map_or(self.parallelism, |own| own.value);
-        let parallelism =
-            if ordered || windowed.is_some_and(|step| step.is_one_group()) { 1 } else { wanted };
+        let parallelism = if ordered || keyword == TABLE || windowed.is_some_and(|step| step.is_one_group()) {
+            1
+        } else {
+            wanted
+        };
         let kind = op.map_or(Kind::Pass, Kind::Op);
         let vertex = self.push((id, &step.at), kind, ports, after.schema.clone(), parallelism);
         self.flow[vertex].asked = step.parallelism.clone();
         self.flow[vertex].capacity = step.capacity;
+        self.flow[vertex].on_events = on_events;
+        if is_incremental {
+            self.follow_changes(vertex);
+        }
         Union { ports: vec![Port::of(vertex)], rows: after, event_times, time, ordered }
     }
 }

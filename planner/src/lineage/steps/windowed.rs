@@ -1,9 +1,9 @@
 //! What `aggregate`, `top` and `join` do to the origins of rows.
 
-use arrow_schema::SchemaRef;
 use conveyor_expr::Expr;
+use conveyor_expr::over::Over;
 use conveyor_model::Result;
-use conveyor_model::step::LookupResult;
+use conveyor_model::step::{LookupResult, NamedExpr, Step};
 use conveyor_model::windows::{Aggregate, Grouping, Join, JoinType, Top};
 
 use super::Change;
@@ -41,6 +41,24 @@ impl Change<'_> {
         Ok(())
     }
 
+    /// `sort` and `over`; also `table` and `consolidate`, which have only a key.
+    pub(super) fn ordered(&mut self, grouping: &Grouping, step: &Step) -> Result<()> {
+        let order: Vec<String> = step.op.setting("orderBy").unwrap_or_default();
+        let read = |compute: &[NamedExpr]| {
+            Over::compile(&order, compute, &step.input)
+                .map(|over| over.columns())
+                .map_err(|e| mismatch(e.message))
+        };
+        for made in step.op.setting::<Vec<NamedExpr>>("compute").unwrap_or_default().chunks(1) {
+            self.after.set(&made[0].name, self.used(Aggregation, read(made)?)?);
+        }
+        if step.op.keyword() == conveyor_model::relational::CONSOLIDATE {
+            self.after.set(conveyor_model::changes::CHANGE, self.used(GroupBy, &grouping.key)?);
+        }
+        self.select(Sort, read(&[])?)?;
+        self.group(grouping)
+    }
+
     pub(super) fn top(&mut self, top: &Top) -> Result<()> {
         let order =
             self.used(Sort, top.order_by.iter().flat_map(|term| columns_of(&term.expr, self.schema)))?;
@@ -49,7 +67,8 @@ impl Change<'_> {
         self.group(&top.grouping)
     }
 
-    pub(super) fn join(&mut self, join: &Join, right: &Rows, output: &SchemaRef) -> Result<()> {
+    pub(super) fn join(&mut self, join: &Join, right: &Rows) -> Result<()> {
+        let output = &crate::steps::join::joined(join, self.schema).map_err(|e| mismatch(e.message))?;
         if let LookupResult::Nest(column) = &join.result {
             self.after.set(
                 column,

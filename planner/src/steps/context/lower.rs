@@ -44,6 +44,12 @@ pub(crate) struct Context<'a> {
     pub(crate) after: Rows,
     /// Whether the output is in event-time order, which keeps it in one subtask.
     pub(crate) ordered: bool,
+    /// An input has retractions. A step that starts them sets it.
+    pub(crate) follows_changes: bool,
+    /// Groups that never close may be written as changes.
+    pub(crate) may_emit_changes: bool,
+    /// The step was planned from a query over tables.
+    pub(crate) is_query: bool,
 }
 
 impl Context<'_> {

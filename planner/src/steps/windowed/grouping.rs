@@ -17,6 +17,8 @@ use crate::yaml::{Value, shown};
 /// Most windows that one row is in.
 const MAX_OVERLAP: i64 = 10_000;
 
+const QUERY_HELP: &str = "read `tumble(table, INTERVAL '1 hour')` and group by `window_end`, give the sink a key and `mode: changes`, or set `mode: job`";
+
 pub(crate) const KEY: Key = key("key", NAMES, "Key columns. Without any, all rows are one group.");
 pub(crate) const WINDOW: Key =
     key("window", Shape::Object(&WINDOW_KEYS), "Groups the rows by event time, too.");
@@ -103,7 +105,16 @@ impl WrittenGrouping {
 
     /// Plans the groups, and sets the event time of the results.
     pub(crate) fn check(&self, cx: &mut Context<'_>) -> Option<Grouping> {
-        let key = self.key_columns(cx);
+        let key = key_columns(&self.key, self.window.is_some(), cx);
+        if let Some(window) = self.window.as_ref().filter(|_| cx.follows_changes) {
+            super::refuse_on_changes(
+                "a window",
+                "group by a computed time, such as `date_trunc('hour', t)`",
+                &window.at,
+                cx.diags,
+            );
+            return None;
+        }
         let window = match &self.window {
             Some(window) => Some((window.value.clone(), self.time(window, cx)?)),
             None => {
@@ -120,14 +131,17 @@ impl WrittenGrouping {
             cx.diags.error_help(codes::MISSING_KEY, &column.at, "`eventTime` needs `window`", help);
         }
         let key = key.filter(|_| cx.rows.is_complete())?;
-        if window.is_none() && self.emit == Emit::Final && cx.mode == Mode::Streaming {
+        let is_endless = window.is_none() && self.emit == Emit::Final && cx.mode == Mode::Streaming;
+        cx.follows_changes |= is_endless && cx.may_emit_changes;
+        if is_endless && !cx.follows_changes {
             let message = "a stream does not end, so groups without a window would never be written";
+            let advice = if cx.is_query { QUERY_HELP } else { self.stream_help };
             let help = match cx.time.all().iter().find(|time| time.is_window_end) {
                 Some(end) => format!(
                     "group by `{}` too, so that each group closes with its window; or {}",
-                    end.column, self.stream_help
+                    end.column, advice
                 ),
-                None => self.stream_help.to_owned(),
+                None => advice.to_owned(),
             };
             cx.diags.error_help(codes::NEVER_COMPLETE, cx.at, message, help);
         }
@@ -141,43 +155,15 @@ impl WrittenGrouping {
         Some(Grouping {
             key,
             window,
-            emit: self.emit,
+            emit: if cx.follows_changes { Emit::Updates } else { self.emit },
             retention: Retention { by_watermark, ..self.retention },
         })
-    }
-
-    fn key_columns(&self, cx: &mut Context<'_>) -> Option<Vec<String>> {
-        let mut good = Vec::new();
-        for key @ Located { value: name, at } in &self.key {
-            let is_bound = self.window.is_some() && [WINDOW_START, WINDOW_END].contains(&name.as_str());
-            if is_bound || good.contains(name) {
-                let why = if is_bound { "`window` adds a column of that name" } else { "it is there twice" };
-                let help = "remove it from `key`".to_owned();
-                cx.diags.error_help(
-                    codes::DUPLICATE_COLUMN,
-                    at,
-                    format!("`key` cannot have `{name}`: {why}"),
-                    help,
-                );
-                continue;
-            }
-            match cx.column(key) {
-                Some(of) if is_comparable(&of) => good.push(name.clone()),
-                Some(of) => {
-                    let message = format!("`{name}` is {}, which cannot be a key", type_name(&of));
-                    let help = "put the entry to group by in a column with `compute`".to_owned();
-                    cx.diags.error_help(codes::TYPE_MISMATCH, at, message, help);
-                }
-                None => {}
-            }
-        }
-        (good.len() == self.key.len()).then_some(good)
     }
 
     /// The event time that assigns rows to the step's own window.
     fn time(&self, window: &Located<Window>, cx: &mut Context<'_>) -> Option<TimeColumn> {
         let time = match (&self.event_time, &cx.time.columns) {
-            (Some(column), _) => own_time(column, cx)?,
+            (Some(column), _) => own_time(column, (cx.rows, &cx.time.clone()), cx)?,
             (None, _) if !cx.rows.is_complete() => return None,
             (None, Ok(all)) => all.first()?.clone(),
             (None, Err(NoTime { why, help })) => {
@@ -201,10 +187,47 @@ impl WrittenGrouping {
     }
 }
 
+/// The names of key columns; `None` after reporting one that cannot be a key.
+pub(crate) fn key_columns(
+    keys: &[Located<String>],
+    has_window: bool,
+    cx: &mut Context<'_>,
+) -> Option<Vec<String>> {
+    let mut good = Vec::new();
+    for key @ Located { value: name, at } in keys {
+        let is_bound = has_window && [WINDOW_START, WINDOW_END].contains(&name.as_str());
+        if is_bound || good.contains(name) {
+            let why = if is_bound { "`window` adds a column of that name" } else { "it is there twice" };
+            let help = "remove it from `key`".to_owned();
+            cx.diags.error_help(
+                codes::DUPLICATE_COLUMN,
+                at,
+                format!("`key` cannot have `{name}`: {why}"),
+                help,
+            );
+            continue;
+        }
+        match cx.column(key) {
+            Some(of) if is_comparable(&of) => good.push(name.clone()),
+            Some(of) => {
+                let message = format!("`{name}` is {}, which cannot be a key", type_name(&of));
+                let help = "put the entry to group by in a column with `compute`".to_owned();
+                cx.diags.error_help(codes::TYPE_MISMATCH, at, message, help);
+            }
+            None => {}
+        }
+    }
+    (good.len() == keys.len()).then_some(good)
+}
+
 /// The column that a step's `eventTime` names.
-fn own_time(column: &Located<String>, cx: &mut Context<'_>) -> Option<TimeColumn> {
-    let (of, name) = (cx.column(column)?, &column.value);
-    if let Some(time) = cx.time.find(name) {
+pub(crate) fn own_time(
+    column: &Located<String>,
+    (rows, time): (&Rows, &Timeline),
+    cx: &mut Context<'_>,
+) -> Option<TimeColumn> {
+    let (of, name) = (rows.column(column, cx.diags)?, &column.value);
+    if let Some(time) = time.find(name) {
         return Some(time.clone());
     }
     if cx.mode == Mode::Streaming {

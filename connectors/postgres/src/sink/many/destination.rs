@@ -110,6 +110,7 @@ impl Destination {
             mode: WriteMode::Changes,
             change: None,
             missing: None,
+            has_null_keys: false,
             rules: Rules { rewrites: facts.rewrites, ..Rules::default() },
             existed: true,
             pooled: *pooled,

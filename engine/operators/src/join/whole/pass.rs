@@ -59,10 +59,28 @@ impl Matches {
         rows.for_each(|row| self.bits.set_bit(2 * row as usize + usize::from(with_written), true));
     }
 
+    /// Adds all rows of the keys that begin with these rows, each key once.
+    fn add_keys(&mut self, table: &Table, firsts: impl Iterator<Item = u32>, with_written: bool) {
+        self.bits.resize(2 * table.rows.len());
+        let bit = |row: u32| 2 * row as usize + usize::from(with_written);
+        for mut row in firsts {
+            while row != ABSENT && !self.bits.get_bit(bit(row)) {
+                self.bits.set_bit(bit(row), true);
+                row = table.next(row);
+            }
+        }
+    }
+
     /// The new rows without a match. Fails if a row that was written without one has one now.
+    /// For a semi join, the rows with a match that are not written yet.
     fn unmatched(&mut self, of: &Rows, join: &WholeJoin) -> Result<Vec<u32>> {
         self.bits.resize(2 * of.len());
         let bits = self.bits.finish();
+        if join.output.is_semi() {
+            let is_due =
+                |row: &usize| if bits.value(2 * row + 1) { !self.are_written } else { bits.value(2 * row) };
+            return Ok((0..of.len()).filter(is_due).map(|row| row as u32).collect());
+        }
         let mut open = (0..of.len()).filter(|row| !bits.value(2 * row + 1));
         if !self.are_written {
             return Ok(open.filter(|row| !bits.value(2 * row)).map(|row| row as u32).collect());
@@ -150,6 +168,14 @@ impl Pass {
                 Probe { next: table.find(&rows.keys, false)?, rows, row: 0 }
             }
         };
+        if join.output.needs_only_keys() {
+            let firsts =
+                std::mem::take(&mut probe.next).into_iter().zip(0..).filter(|(first, _)| *first != ABSENT);
+            match self.side {
+                LEFT => of_table.add_keys(table, firsts.map(|(first, _)| first), of_chunk.are_written),
+                _ => of_chunk.add(&probe.rows, firsts.map(|(_, row)| row), of_table.are_written),
+            }
+        }
         let (rows, found) = probe.pairs(table, self.limit);
         if !rows.is_empty() {
             let mut both = [(&table.rows, &found), (&probe.rows, &rows)];

@@ -317,7 +317,7 @@ impl<'a> ValueKey<'a> {
         bytes
     }
 
-    fn decode(bytes: &'a [u8]) -> Option<(u8, Self)> {
+    pub(super) fn decode(bytes: &'a [u8]) -> Option<(u8, Self)> {
         let (tag, rest) = bytes.split_first()?;
         let (kind, rest) = rest.split_first_chunk()?;
         let (slot, rest) = rest.split_first_chunk()?;

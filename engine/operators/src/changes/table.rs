@@ -1,0 +1,184 @@
+//! `table`: keeps the newest row of each key, and emits what each change adds and retracts.
+
+use std::collections::BTreeMap;
+
+use arrow::array::{Array as _, AsArray as _, RecordBatch, StringViewArray};
+use arrow::compute::cast;
+use arrow::datatypes::DataType;
+use conveyor_model::changes::{CHANGE, MISSING, TABLE};
+use conveyor_model::dead_letter::RowError;
+use conveyor_model::step::{Extension, Step};
+use conveyor_model::{Batch, Error, Result};
+
+use super::store::{OUTPUT, Sign, Store};
+use super::{Follow, operator, settings};
+use crate::failed::Failed;
+use crate::layout::{Layout, kernel};
+use crate::operator::{BuildContext, Emitter, Operator};
+use crate::partition::hash_key;
+use crate::row_codec::RowCodec;
+use crate::state::HashRange;
+use crate::{codes, plan_error};
+
+/// Facts of the state: a hash of the one split, and of the one table, that all changes came from.
+const SPLIT_HASH: &str = "split";
+const TABLE_HASH: &str = "table";
+const SEVERAL: i64 = i64::MAX;
+
+struct Table {
+    layout: Layout,
+    key: RowCodec,
+    rows: RowCodec,
+    has_one_log: bool,
+    is_keyed_by_table: bool,
+}
+
+pub(crate) fn build(step: &Step, _: &Extension, context: &BuildContext<'_>) -> Result<Box<dyn Operator>> {
+    let grouping = step.grouping().ok_or_else(|| plan_error(step, "the step has no key"))?;
+    let table = Table {
+        layout: Layout::new(step, &[])?,
+        key: RowCodec::of_key(&step.output, &grouping.key)?,
+        rows: RowCodec::of_rows(&step.output)?,
+        has_one_log: settings(step)?.has_one_log,
+        is_keyed_by_table: grouping.key.iter().any(|column| column == TABLE),
+    };
+    operator(step, table, Store::new(step, &[], &[], grouping.retention.max_bytes, context)?, context)
+}
+
+fn texts(rows: &RecordBatch, column: &str) -> Result<Option<StringViewArray>> {
+    rows.column_by_name(column)
+        .map(|column| Ok(cast(column, &DataType::Utf8View).map_err(kernel)?.as_string_view().clone()))
+        .transpose()
+}
+
+/// Records that a change has this split or table.
+fn record(store: &mut Store, fact: &str, name: &str) {
+    let (hash, known) = ((hash_key(name.as_bytes()) >> 2) as i64, store.state.fact(fact));
+    if known != Some(hash) {
+        store.state.set_fact(fact, known.map_or(hash, |_| SEVERAL));
+    }
+}
+
+fn unclear(why: &str, help: &str) -> Error {
+    Error::bad_input(codes::CHANGE_UNCLEAR, why).help(help)
+}
+
+impl Table {
+    /// Takes the last change of each key: its row, and whether that stays.
+    fn write(
+        &self,
+        rows: &RecordBatch,
+        changes: &BTreeMap<&[u8], (usize, bool)>,
+        store: &mut Store,
+    ) -> Result<()> {
+        let (old, owners) = store.state.get_rows(OUTPUT, i64::MAX, changes.keys().copied())?;
+        let (before, after, key) =
+            (self.rows.encode_rows(&old)?, self.rows.encode_rows(rows)?, self.key.columns(rows));
+        let (mut retracted, mut added, mut writes) =
+            (vec![0; old.num_rows()], vec![0; rows.num_rows()], Vec::new());
+        for ((bytes, &(row, stays)), number) in changes.iter().zip(0..) {
+            let held = owners.binary_search(&number).ok();
+            if !stays && key.iter().any(|column| column.is_null(row)) {
+                let help = "use the key of the source's table, which its deletes carry, and start again with `--reset`";
+                return Err(unclear("a delete has no value for a column of the step's `key`", help));
+            }
+            if held.map(|held| before.get(held)) != stays.then(|| after.get(row)) {
+                held.into_iter().for_each(|held| retracted[held] = -1);
+                added[row] = stays.into();
+                store.values = store.values + u64::from(stays) - u64::from(held.is_some());
+                writes.push((*bytes, row..row + usize::from(stays)));
+            }
+        }
+        store.state.put_rows(OUTPUT, i64::MAX, rows, writes.into_iter())?;
+        store.emit_weighted(&old, &retracted)?;
+        store.emit_weighted(rows, &added)
+    }
+
+    /// Emits the rows of one table, or all rows. Retracted ones are removed.
+    fn emit_all(sign: Sign, table: Option<&str>, store: &mut Store) -> Result<()> {
+        store.drain(|store, held| {
+            let rows = store
+                .state
+                .decode_rows(OUTPUT, &Vec::from_iter(held.iter().flat_map(|[_, row]| row).copied()))?;
+            let tables = texts(&rows, TABLE)?.zip(table);
+            let is_chosen = |row| tables.as_ref().is_none_or(|(of, table)| of.value(row) == *table);
+            let weights =
+                Vec::from_iter((0..held.len()).map(|row| if is_chosen(row) { sign as i64 } else { 0 }));
+            let kept = (0..held.len()).filter(|row| weights[*row] >= 0);
+            store.values += kept.clone().count() as u64;
+            store.state.put_rows(
+                OUTPUT,
+                i64::MAX,
+                &rows,
+                kept.map(|row| (held[row][0].as_slice(), row..row + 1)),
+            )?;
+            store.emit_weighted(&rows, &weights)
+        })
+    }
+}
+
+impl Follow for Table {
+    fn admit(&mut self, _: usize, batch: Batch, store: &mut Store, out: &mut Emitter) -> Result<()> {
+        let (kinds, tables) = (texts(batch.rows(), CHANGE)?, texts(batch.rows(), TABLE)?);
+        batch
+            .origin()
+            .segments()
+            .iter()
+            .for_each(|of| record(store, SPLIT_HASH, &format!("{}/{}", of.source, of.split)));
+        tables
+            .iter()
+            .filter(|_| !self.is_keyed_by_table)
+            .flatten()
+            .flatten()
+            .for_each(|table| record(store, TABLE_HASH, table));
+        if store.state.fact(TABLE_HASH) == Some(SEVERAL) {
+            let help = "filter by `_table` before the step, or add `_table` to its `key`; then, as after renaming a table, start again with `--reset`";
+            return Err(unclear("the step gets changes of more than one table", help));
+        }
+        let rows = self.layout.assemble(batch.rows(), &[])?;
+        let (keys, missing) = (self.key.encode_rows(&rows)?, batch.rows().column_by_name(MISSING));
+        let (mut changes, mut failed) = (BTreeMap::new(), Failed::default());
+        for row in 0..rows.num_rows() {
+            match kinds
+                .as_ref()
+                .map_or("insert", |kinds| if kinds.is_valid(row) { kinds.value(row) } else { "null" })
+            {
+                // The source could not fetch the values, because the row's delete follows.
+                "insert" | "update" if missing.is_some_and(|missing| missing.is_valid(row)) => {}
+                kind @ ("insert" | "update" | "delete") => {
+                    drop(changes.insert(keys.get(row), (row, kind != "delete")))
+                }
+                "create" => {}
+                "truncate" if !self.has_one_log && store.state.fact(SPLIT_HASH) == Some(SEVERAL) => {
+                    let help = "delete rows instead of truncating the table, or send its changes through one partition; then start again with `--reset`";
+                    return Err(unclear(
+                        "a truncate has no order with the changes of other partitions",
+                        help,
+                    ));
+                }
+                "truncate" => {
+                    self.write(&rows, &std::mem::take(&mut changes), store)?;
+                    Self::emit_all(Sign::Minus, tables.as_ref().map(|tables| tables.value(row)), store)?;
+                }
+                other => failed.add_row(row, || {
+                    RowError::new(
+                        codes::CHANGE_UNCLEAR,
+                        format!("`{other}` is not insert, update, delete or truncate"),
+                    )
+                    .column(CHANGE)
+                }),
+            }
+        }
+        out.folded((rows.num_rows() - failed.len()) as u64);
+        failed.report(&batch, out)?;
+        self.write(&rows, &changes, store)
+    }
+
+    fn apply(&mut self, _: HashRange, _: &mut Store, _: &mut Emitter) -> Result<()> {
+        Ok(())
+    }
+
+    fn recompute(&mut self, store: &mut Store) -> Result<()> {
+        Self::emit_all(Sign::Plus, None, store)
+    }
+}

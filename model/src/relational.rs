@@ -1,0 +1,121 @@
+//! The stored settings of `sort`, `over` and `table`, of semi and anti joins, and of steps that follow changes.
+
+use arrow_schema::Schema;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::changes::CHANGE;
+use crate::plan::Plan;
+use crate::step::{NamedExpr, Op};
+use crate::windows::Grouping;
+
+/// The keyword of the step that orders all rows.
+pub const SORT: &str = "sort";
+/// The keyword of the step that computes window functions.
+pub const OVER: &str = "over";
+/// The keyword of the step that turns a table's changes into additions and retractions.
+pub const TABLE: &str = "table";
+/// The keyword of the step that turns those into updates and deletes for a sink.
+pub const CONSOLIDATE: &str = "consolidate";
+
+/// The [mark](crate::Origin::marks) of a row that retracts an equal one. Changes have no event time, so no other marks.
+pub const RETRACTION: i64 = i64::MAX;
+
+/// The key in the metadata of the column `_change` that [`is_result`] looks for.
+pub const RESULT: &str = "conveyor.result";
+
+/// Ends the names of the edges into the sinks of an SQL script.
+pub const SCRIPT: &str = "#script";
+
+/// Whether a sink's rows are the changes of a query's result. Its target must start empty, and null is an ordinary key.
+pub fn is_result(schema: &Schema) -> bool {
+    schema.field_with_name(CHANGE).is_ok_and(|field| field.metadata().contains_key(RESULT))
+}
+
+/// Whether a plan was made from an SQL script.
+pub fn is_script(plan: &Plan) -> bool {
+    plan.edges.iter().any(|edge| edge.name.ends_with(SCRIPT))
+}
+
+/// The settings of `sort` and `over`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Ordered {
+    /// The partitions. In a stream, its window is `Inherited` and names the event time.
+    pub grouping: Grouping,
+    /// Terms of SQL's `ORDER BY`.
+    pub order_by: Vec<String>,
+    /// SQL with window functions; none for `sort`.
+    pub compute: Vec<NamedExpr>,
+}
+
+impl Ordered {
+    /// These settings.
+    pub fn new(grouping: Grouping, order_by: Vec<String>, compute: Vec<NamedExpr>) -> Self {
+        Self { grouping, order_by, compute }
+    }
+}
+
+/// Which left rows a left join keeps, each once and without right columns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Only {
+    /// A semi join.
+    Matched,
+    /// An anti join.
+    Unmatched,
+}
+
+impl Only {
+    /// Its key among the settings of a join.
+    pub const SETTING: &str = "only";
+}
+
+/// What a stateful step that follows changes knows of its plan.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Incremental {
+    /// A hash of all steps that follow changes. State of another version is computed again from the `table` steps.
+    pub version: i64,
+    /// That happens at each start, because lookups are loaded again.
+    pub always_recomputes: bool,
+    /// Its input may have retractions.
+    pub has_retractions: bool,
+    /// Its input comes from one log, so a truncate is in order with all other changes.
+    pub has_one_log: bool,
+}
+
+impl Incremental {
+    /// Its key among the settings of a step.
+    pub const SETTING: &str = "incremental";
+}
+
+impl Op {
+    /// One setting of an [`Extension`](crate::step::Extension).
+    pub fn setting<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
+        let Op::Extension(extension) = self else { return None };
+        T::deserialize(extension.settings.get(key)?).ok()
+    }
+
+    /// Sets one setting of an [`Extension`](crate::step::Extension), unless it is null.
+    pub fn set(&mut self, key: &str, value: impl Serialize) {
+        if let (Op::Extension(extension), Ok(value)) = (self, serde_json::to_value(value))
+            && !value.is_null()
+        {
+            extension.settings[key] = value;
+        }
+    }
+
+    /// `None` unless it is a semi or anti join.
+    pub fn only(&self) -> Option<Only> {
+        self.setting(Only::SETTING)
+    }
+
+    /// `None` unless it is a stateful step that follows changes.
+    pub fn incremental(&self) -> Option<Incremental> {
+        self.setting(Incremental::SETTING)
+    }
+}

@@ -1,0 +1,287 @@
+//! Resolves the names of a text, and turns its queries into relations.
+
+mod correlation;
+mod expression;
+mod from;
+mod groups;
+mod scope;
+mod select;
+mod sets;
+mod subquery;
+mod synonyms;
+
+use std::collections::BTreeMap;
+
+use conveyor_expr::ExprError;
+use conveyor_sql::ast::{Expr as Tree, Ident, LimitClause, OrderByExpr, Query, SetExpr};
+use conveyor_sql::script::{self, Statement};
+use conveyor_sql::tree::{integer, template};
+use conveyor_sql::{codes, walk};
+
+use self::scope::Scope;
+use self::subquery::Subquery;
+use crate::outline::TableName;
+use crate::relation::{Named, Op, Over, Rel};
+use crate::steps::{Steps, Table};
+use crate::trees::{Id, Result, Text, column, refused, truth};
+
+/// Most queries and tables of a text, which bounds the depth of its relation.
+const MAX_PARTS: usize = 1000;
+
+struct Binder<'a> {
+    text: Text<'a>,
+    steps: &'a mut dyn Steps,
+    /// The name of each column, for messages.
+    names: Vec<String>,
+    /// Views and `WITH` queries, the innermost last.
+    views: Vec<(String, Named)>,
+    shared: Vec<Rel>,
+    /// By the column that stands for them in an expression.
+    subqueries: BTreeMap<Id, Subquery>,
+    /// See [`Binder::one_row`].
+    any_table: Option<Table>,
+    parts: usize,
+}
+
+/// The last query of a text, and the relations that [`Rel::Shared`] refers to.
+pub(crate) fn script(sql: &str, steps: &mut dyn Steps) -> Result<(Named, Vec<Rel>)> {
+    let (text, statements, mut result) = (Text(sql), script::parse(sql)?, None);
+    let queries = statements.iter().filter_map(|(one, _)| {
+        if let Statement::Query(query, _) | Statement::CreateView(.., query) = one {
+            Some(query)
+        } else {
+            None
+        }
+    });
+    let mut tables = queries
+        .flat_map(|query| walk::tables(query))
+        .filter_map(|table| steps.table(&TableName::of(&table, text).ok()?.0).ok());
+    let any_table = tables.find(|table| matches!(table, Table::Rows(_)));
+    let (names, views, shared, subqueries, parts) = Default::default();
+    let mut binder = Binder { text, steps, names, views, shared, subqueries, any_table, parts };
+    for (statement, _) in &statements {
+        match statement {
+            Statement::CreateView(name, columns, query) => {
+                binder.check_unused(name, result.is_some())?;
+                binder.define(name, &Vec::from_iter(columns), query, &Scope::default())?;
+            }
+            Statement::DropView(name) => {
+                binder.check_unused(name, result.is_some())?;
+                binder.views.retain(|(known, _)| !known.eq_ignore_ascii_case(&name.value));
+            }
+            Statement::Query(query, _) => result = Some(binder.query(query, &Scope::default())?),
+        }
+    }
+    let missing =
+        || ExprError::new(codes::NOT_A_SELECT, "there is no query").help("end the text with a SELECT");
+    Ok((result.ok_or_else(missing)?, binder.shared))
+}
+
+impl Binder<'_> {
+    fn fresh(&mut self, name: &str) -> Id {
+        self.names.push(name.to_owned());
+        self.names.len() - 1
+    }
+
+    fn count_part(&mut self) -> Result<()> {
+        self.parts += 1;
+        if self.parts > MAX_PARTS {
+            Err(refused(
+                &format!("a text with over {MAX_PARTS} queries and tables"),
+                None,
+                "split it into several steps",
+            ))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Makes a relation cheap to copy: all copies are computed once.
+    fn share(&mut self, rel: Rel) -> Rel {
+        let reference = Rel::Shared(self.shared.len(), rel.columns(), rel.is_single());
+        self.shared.push(rel);
+        reference
+    }
+
+    /// Refuses to replace a view that another one reads, since that one is bound already.
+    fn check_unused(&mut self, name: &Ident, is_done: bool) -> Result<()> {
+        let found = self.views.iter().rfind(|(known, _)| known.eq_ignore_ascii_case(&name.value) && !is_done);
+        let Some((_, Named { rel: Rel::Shared(view, ..), .. })) = found else { return Ok(()) };
+        let mut open = Vec::from_iter(&mut self.shared);
+        while let Some(rel) = open.pop() {
+            if matches!(rel, Rel::Shared(used, ..) if used == view) {
+                return Err(refused(
+                    "replacing a view that another view reads",
+                    self.text.of(name),
+                    "give the new view another name",
+                ));
+            }
+            open.extend(rel.inputs());
+        }
+        Ok(())
+    }
+
+    fn define(&mut self, name: &Ident, columns: &[&Ident], query: &Query, outer: &Scope<'_>) -> Result<()> {
+        let mut view = self.query(query, outer)?;
+        self.rename(&mut view, columns)?;
+        view.rel = self.share(view.rel.then(Op::Named(name.value.clone())));
+        self.views.push((name.value.clone(), view));
+        Ok(())
+    }
+
+    fn rename(&self, table: &mut Named, names: &[&Ident]) -> Result<()> {
+        if let Some(extra) = names.get(table.columns.len()) {
+            let why = format!("there are {} names for {} columns", names.len(), table.columns.len());
+            return Err(ExprError::new(codes::UNKNOWN_COLUMN, why)
+                .at(self.text.of(extra))
+                .help("remove this name"));
+        }
+        table.columns.iter_mut().zip(names).for_each(|(column, name)| column.0.clone_from(&name.value));
+        Ok(())
+    }
+
+    /// New columns for these expressions. A repeated name gets a number.
+    fn project(&mut self, rel: Rel, items: Vec<(String, Tree)>) -> Named {
+        let (mut columns, mut values) = (Vec::<(String, Id)>::new(), Vec::new());
+        for (name, tree) in items {
+            let mut names =
+                std::iter::once(name.clone()).chain((1..).map(|number| format!("{name}_{number}")));
+            let id = self.fresh(&name);
+            columns.extend(
+                names.find(|name| columns.iter().all(|(taken, _)| taken != name)).map(|name| (name, id)),
+            );
+            values.push((id, tree));
+        }
+        Named { rel: rel.then(Op::Project(values)), columns }
+    }
+
+    /// A relation of one row. Only sources start a flow of rows, so it counts none of the rows of some table.
+    fn one_row(&mut self) -> Result<Rel> {
+        let help = "write the constants into the expressions, or read them from a file";
+        let table = self.any_table.clone().filter(|_| !self.steps.is_stream());
+        let table = table.ok_or_else(|| {
+            refused(
+                "VALUES or a SELECT without FROM, in a stream or in a query that reads no table,",
+                None,
+                help,
+            )
+        })?;
+        let calls = vec![(self.fresh(""), template("count(*)", &[])?)];
+        Ok(Rel::Scan(table, Vec::new(), None)
+            .filter(vec![truth(false)])
+            .then(Op::Aggregate { keys: Vec::new(), calls }))
+    }
+
+    fn query(&mut self, query: &Query, outer: &Scope<'_>) -> Result<Named> {
+        self.count_part()?;
+        let clauses = [
+            (
+                query.with.as_ref().is_some_and(|with| with.recursive),
+                "RECURSIVE",
+                "write one join for each level",
+            ),
+            (!query.locks.is_empty() || query.for_clause.is_some(), "FOR", "remove it"),
+            (query.settings.is_some() || query.format_clause.is_some(), "SETTINGS or FORMAT", "remove it"),
+            (!query.pipe_operators.is_empty(), "|>", "write WITH queries"),
+        ];
+        if let Some((_, clause, help)) = clauses.into_iter().find(|(is_there, ..)| *is_there) {
+            return Err(self.text.refuse(clause, help));
+        }
+        let known = self.views.len();
+        for with in query.with.iter().flat_map(|with| &with.cte_tables) {
+            self.define(
+                &with.alias.name,
+                &Vec::from_iter(with.alias.columns.iter().map(|column| &column.name)),
+                &with.query,
+                outer,
+            )?;
+        }
+        let mut selected = match &*query.body {
+            SetExpr::Select(select) => self.select(select, query.order_by.as_ref(), outer)?,
+            body => {
+                let all = self.set(body, outer)?;
+                self.ordered(all, query.order_by.as_ref(), outer)?
+            }
+        };
+        self.views.truncate(known);
+        let is_limited = self.limit(query, &selected.order, &mut selected.rel)?;
+        if !selected.order.is_empty() {
+            selected.rel.push(Op::Sort(selected.order, is_limited));
+        }
+        Ok(self.project(selected.rel, selected.items))
+    }
+
+    /// Applies LIMIT, OFFSET and FETCH, and returns whether they bound the number of rows.
+    fn limit(&mut self, query: &Query, order: &[OrderByExpr], rel: &mut Rel) -> Result<bool> {
+        let (limit, offset) = match &query.limit_clause {
+            Some(LimitClause::LimitOffset { limit, offset, limit_by }) if limit_by.is_empty() => {
+                (limit.as_ref(), offset.as_ref().map(|offset| &offset.value))
+            }
+            Some(LimitClause::OffsetCommaLimit { offset, limit }) => (Some(limit), Some(offset)),
+            Some(_) => {
+                return Err(self.text.refuse(
+                    "LIMIT BY",
+                    "write QUALIFY row_number() OVER (PARTITION BY … ORDER BY …) <= 10",
+                ));
+            }
+            None => (None, None),
+        };
+        let (one, ties) = (template("1", &[])?, query.fetch.as_ref().is_some_and(|fetch| fetch.with_ties));
+        if query.fetch.as_ref().is_some_and(|fetch| fetch.percent || (ties && offset.is_some())) {
+            return Err(self.text.refuse(
+                "FETCH with PERCENT, or with TIES and an offset,",
+                "write QUALIFY with cume_dist() or rank()",
+            ));
+        }
+        let limit = limit.or(query.fetch.as_ref().map(|fetch| fetch.quantity.as_ref().unwrap_or(&one)));
+        let at = limit.or(offset).and_then(|count| self.text.place(count));
+        let count = |tree: &Tree| {
+            integer(tree)
+                .filter(|count| *count >= 0)
+                .ok_or_else(|| refused(&format!("`{tree}` as a number of rows"), at, "write a whole number"))
+        };
+        let (limit, offset) = (limit.map(count).transpose()?, offset.map_or(Ok(0), count)?);
+        if limit == Some(0) || (offset > 0 && rel.is_single()) {
+            rel.push(Op::Filter(vec![truth(false)]));
+        } else if (limit.is_some() || offset > 0) && !rel.is_single() {
+            if order.is_empty() {
+                return Err(refused(
+                    "LIMIT or OFFSET without ORDER BY",
+                    at,
+                    "rows arrive in no fixed order: add ORDER BY, or ORDER BY ALL",
+                ));
+            }
+            self.keep_first(
+                rel,
+                (Vec::new(), order),
+                (offset, limit.map(|limit| limit.saturating_add(offset))),
+                ties,
+            )?;
+        }
+        Ok(limit.is_some())
+    }
+
+    /// Keeps the rows of each partition whose rank is above `after` and at most `last`.
+    fn keep_first(
+        &mut self,
+        rel: &mut Rel,
+        (partition, order): (Vec<Tree>, &[OrderByExpr]),
+        (after, last): (i64, Option<i64>),
+        ties: bool,
+    ) -> Result<()> {
+        let rank = self.fresh("");
+        let calls = vec![(rank, template(if ties { "rank()" } else { "row_number()" }, &[])?)];
+        rel.push(Op::Over(Over {
+            partition,
+            order: order.to_vec(),
+            calls,
+            limit: last.map(|last| (last.unsigned_abs(), ties)),
+        }));
+        let bounds = last
+            .map(|last| format!("$1 <= {last}"))
+            .into_iter()
+            .chain((after > 0).then(|| format!("$1 > {after}")));
+        rel.push(Op::Filter(bounds.map(|form| template(&form, &[&column(rank)])).collect::<Result<_>>()?));
+        Ok(())
+    }
+}

@@ -1,0 +1,66 @@
+//! Moves a subquery's conditions on the outer query up, until they can be those of a join. A column of the outer query that is left
+//! inside is refused when it is lowered.
+
+use conveyor_sql::ast::Expr as Tree;
+use conveyor_sql::tree::{bare, template};
+
+use super::Binder;
+use crate::relation::{Kind, Op, Rel, Values};
+use crate::trees::{Id, Ids, Result, column, correlated, ids, sides, substituted};
+
+impl Binder<'_> {
+    /// Takes out the conditions on columns before `first`, which belong to outer queries. With `is_one_group`, the relation is an
+    /// aggregate whose row the caller makes up if no group matches.
+    pub(super) fn decorrelate(&mut self, rel: &mut Rel, first: Id, is_one_group: bool) -> Result<Vec<Tree>> {
+        let take_outer = |from: &mut Vec<Tree>| {
+            Vec::from_iter(from.extract_if(.., |tree| ids([&*tree]).first().is_some_and(|id| *id < first)))
+        };
+        let (input, op) = match rel {
+            Rel::Unary(input, op) => (input, op),
+            Rel::Join(join) if join.kind != Kind::Full => {
+                let mut on = self.decorrelate(&mut join.left, first, false)?;
+                if join.kind == Kind::Inner && !join.is_as_of {
+                    on.extend(self.decorrelate(&mut join.right, first, false)?);
+                }
+                return Ok(on);
+            }
+            _ => return Ok(Vec::new()),
+        };
+        let (mut on, inner) = (self.decorrelate(input, first, false)?, input.columns());
+        match op {
+            Op::Filter(conditions) => on.extend(take_outer(conditions)),
+            _ if on.is_empty() => {}
+            Op::Project(values) => values.extend(ids(&on).intersection(&inner).map(|id| (*id, column(*id)))),
+            Op::Aggregate { keys, .. } if is_one_group || !keys.is_empty() => {
+                keys.extend(self.keys_of(&mut on, &inner)?)
+            }
+            Op::Over(over) => {
+                let keys = self.keys_of(&mut on, &inner)?;
+                on = on.iter().map(|condition| substituted(condition, &keys)).collect();
+                over.partition.extend(keys.into_iter().map(|(_, key)| key));
+            }
+            Op::Named(_) | Op::Sort(..) | Op::Unnest(..) | Op::CheckScalar(..) => {}
+            Op::Aggregate { .. } | Op::Window(_) => return Err(correlated(self.text.place(&on[0]))),
+        }
+        Ok(on)
+    }
+
+    /// Replaces the `inner` side of each equality with a new column, and returns those.
+    pub(super) fn keys_of(&mut self, on: &mut [Tree], inner: &Ids) -> Result<Values> {
+        let mut keys = Values::new();
+        for condition in on.iter_mut().filter(|condition| !ids([&**condition]).is_disjoint(inner)) {
+            let ([ours, theirs], id) = (
+                sides(condition, inner).ok_or_else(|| correlated(self.text.place(condition)))?,
+                self.fresh(""),
+            );
+            let form = if matches!(bare(condition), Tree::IsNotDistinctFrom(..)) {
+                "$1 IS NOT DISTINCT FROM $2"
+            } else {
+                "$1 = $2"
+            };
+            keys.push((id, ours.clone()));
+            *condition = template(form, &[&column(id), theirs])?;
+        }
+        Ok(keys)
+    }
+}

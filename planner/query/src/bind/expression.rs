@@ -1,0 +1,124 @@
+//! Binds one expression: names become columns, and subqueries are set aside until their input is known.
+
+use conveyor_sql::ast::{
+    AccessExpr, BinaryOperator, Expr as Tree, FunctionArguments, Ident, Subscript, Value,
+};
+use conveyor_sql::tree::{bare, enclosed, name_of};
+use conveyor_sql::walk::try_change;
+
+use super::scope::Scope;
+use super::subquery::{Use, membership};
+use super::{Binder, synonyms};
+use crate::trees::{Result, id_of, refused, replace};
+
+fn member(name: &Ident) -> AccessExpr {
+    AccessExpr::Subscript(Subscript::Index {
+        index: Tree::value(Value::SingleQuotedString(name.value.clone())),
+    })
+}
+
+impl Binder<'_> {
+    pub(super) fn expression(&mut self, tree: &Tree, scope: &Scope<'_>) -> Result<Tree> {
+        let mut tree = tree.clone();
+        try_change(&mut tree, |node| {
+            *node = match &mut *node {
+                bound if id_of(bound).is_some() => return Ok(()),
+                Tree::Identifier(name) => self.path(std::slice::from_ref(name), Vec::new(), scope)?,
+                Tree::CompoundIdentifier(path) => self.path(path, Vec::new(), scope)?,
+                Tree::CompoundFieldAccess { root, access_chain } => self.access(root, access_chain, scope)?,
+                Tree::Subquery(query) => self.set_aside(query, Use::Scalar, scope)?,
+                Tree::Exists { subquery, negated } => {
+                    self.set_aside(subquery, Use::Exists(!*negated), scope)?
+                }
+                Tree::InSubquery { expr, subquery, negated } => {
+                    membership(expr, self.set_aside(subquery, Use::In(!*negated), scope)?)
+                }
+                Tree::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. }
+                    if let Tree::Subquery(query) = bare(right) =>
+                {
+                    membership(left, self.set_aside(query, Use::In(true), scope)?)
+                }
+                Tree::AllOp { left, compare_op: BinaryOperator::NotEq, right }
+                    if let Tree::Subquery(query) = bare(right) =>
+                {
+                    membership(left, self.set_aside(query, Use::In(false), scope)?)
+                }
+                Tree::AnyOp { left, right, .. } | Tree::AllOp { left, right, .. }
+                    if matches!(bare(right), Tree::Subquery(_)) =>
+                {
+                    return Err(refused(
+                        "this comparison with ANY or ALL",
+                        self.text.place(left),
+                        "compare with the subquery's min() or max()",
+                    ));
+                }
+                Tree::Rollup(_) | Tree::Cube(_) | Tree::GroupingSets(_) => {
+                    return Err(several_groupings(self.text.place(node)));
+                }
+                Tree::Function(call) if matches!(call.args, FunctionArguments::Subquery(_)) => {
+                    return Err(refused(
+                        "a subquery as a list",
+                        self.text.place(node),
+                        "write (SELECT array_agg(x ORDER BY y) FROM …)",
+                    ));
+                }
+                // Keywords such as `user` are parsed as calls.
+                Tree::Function(call) if call.args == FunctionArguments::None => {
+                    match self.path(&[Ident::new(name_of(call))], Vec::new(), scope) {
+                        Ok(column) => column,
+                        Err(_) => return Ok(()),
+                    }
+                }
+                Tree::Function(call) if let Some(same) = synonyms::of(call)? => Tree::Nested(Box::new(same)),
+                _ => return Ok(()),
+            };
+            Ok(())
+        })?;
+        Ok(tree)
+    }
+
+    /// A column, and then members of it.
+    fn path(&self, path: &[Ident], more: Vec<AccessExpr>, scope: &Scope<'_>) -> Result<Tree> {
+        let ((value, length), mut root) =
+            (scope.resolve(path, self.text)?, Tree::Identifier(path[0].clone()));
+        replace(&mut root, value);
+        let access_chain = Vec::from_iter(path[length..].iter().map(member).chain(more));
+        Ok(if access_chain.is_empty() {
+            root
+        } else {
+            Tree::CompoundFieldAccess { root: Box::new(root), access_chain }
+        })
+    }
+
+    /// Members become subscripts, so that every name that is left in a tree is a column.
+    fn access(&self, root: &Tree, chain: &[AccessExpr], scope: &Scope<'_>) -> Result<Tree> {
+        let mut access_chain = Vec::new();
+        let mut path = match root {
+            Tree::Identifier(name) if id_of(root).is_none() => vec![name.clone()],
+            Tree::CompoundIdentifier(path) => path.clone(),
+            _ => Vec::new(),
+        };
+        for access in chain {
+            match access {
+                AccessExpr::Dot(Tree::Identifier(name)) if access_chain.is_empty() && !path.is_empty() => {
+                    path.push(name.clone())
+                }
+                AccessExpr::Dot(Tree::Identifier(name)) => access_chain.push(member(name)),
+                other => access_chain.push(other.clone()),
+            }
+        }
+        if path.is_empty() {
+            Ok(Tree::CompoundFieldAccess { root: Box::new(enclosed(root)), access_chain })
+        } else {
+            self.path(&path, access_chain, scope)
+        }
+    }
+}
+
+pub(super) fn several_groupings(at: crate::trees::Place) -> conveyor_expr::ExprError {
+    refused(
+        "ROLLUP, CUBE or GROUPING SETS",
+        at,
+        "write a query for each grouping, and combine them with UNION ALL",
+    )
+}

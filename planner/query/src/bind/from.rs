@@ -1,0 +1,319 @@
+//! Binds `FROM`: tables, windows, UNNEST and joins.
+
+use conveyor_expr::{ExprError, nearest};
+use conveyor_model::windows::{WINDOW_END, WINDOW_START};
+use conveyor_sql::ast::{
+    self, BinaryOperator, Expr as Tree, Ident, JoinConstraint, JoinOperator as Operator, TableAlias,
+    TableFactor, TableWithJoins,
+};
+use conveyor_sql::codes;
+use conveyor_sql::tree::{template, unnamed};
+use serde_json::json;
+
+use super::Binder;
+use super::scope::{Column, Scope, find, unknown};
+use crate::interval::{length, period};
+use crate::outline::{TableName, WINDOWS};
+use crate::relation::{Join, Kind, Named, Op, Rel, Window};
+use crate::steps::Table;
+use crate::trees::{Place, Result, column, equal, id_of, refused, split, truth};
+
+/// A relation, and the names of its columns.
+type Tables = (Rel, Vec<Column>);
+
+impl Binder<'_> {
+    pub(super) fn tables(&mut self, from: &[TableWithJoins], outer: &Scope<'_>) -> Result<Tables> {
+        let mut all: Option<Tables> = None;
+        for TableWithJoins { relation, joins } in from {
+            let mut next = match (relation, &mut all) {
+                (TableFactor::UNNEST { .. }, before @ Some(_)) => {
+                    self.unnest(before.take().unwrap_or_default(), relation, outer)?
+                }
+                _ => self.factor(relation, outer)?,
+            };
+            for join in joins {
+                next = self.join(next, join, outer)?;
+            }
+            match &mut all {
+                Some((rel, columns)) => {
+                    rel.join(Kind::Inner, next.0, Vec::new(), self.place(relation));
+                    columns.extend(next.1);
+                }
+                None => all = Some(next),
+            }
+        }
+        all.map_or_else(|| Ok((self.one_row()?, Vec::new())), Ok)
+    }
+
+    fn place(&self, table: &TableFactor) -> Place {
+        match table {
+            TableFactor::Table { name, .. } => self.text.of(name.0[0].as_ident()?),
+            TableFactor::Derived { alias, .. } => self.text.of(&alias.as_ref()?.name),
+            _ => None,
+        }
+    }
+
+    fn factor(&mut self, table: &TableFactor, outer: &Scope<'_>) -> Result<Tables> {
+        self.count_part()?;
+        let refuse = |clause, help| Err(self.text.refuse(clause, help));
+        match table {
+            TableFactor::Table {
+                name: function,
+                alias,
+                args,
+                sample: None,
+                version: None,
+                with_ordinality: false,
+                partitions,
+                ..
+            } if partitions.is_empty() => {
+                let ((name, at), function) =
+                    (TableName::of(table, self.text)?, function.to_string().to_lowercase());
+                let mut found = self.table(&name, at)?;
+                if let Some(arguments) = args
+                    .as_ref()
+                    .filter(|_| WINDOWS.contains(&function.as_str()))
+                    .and_then(|args| unnamed(&args.args))
+                {
+                    self.window(&mut found, &function, &arguments[1..], at)?;
+                }
+                let own = match &name {
+                    TableName::Name(name) => Some(name.as_str()),
+                    TableName::Files(paths, _) => {
+                        paths[0].rsplit('/').next().and_then(|file| file.split('.').next())
+                    }
+                };
+                self.aliased(found, alias.as_ref(), own)
+            }
+            TableFactor::Derived { lateral: false, subquery, alias, sample: None } => {
+                let found = self.query(subquery, outer)?;
+                self.aliased(found, alias.as_ref(), None)
+            }
+            TableFactor::NestedJoin { table_with_joins, alias: None } => {
+                self.tables(std::slice::from_ref(table_with_joins), outer)
+            }
+            TableFactor::UNNEST { .. } => {
+                self.one_row().and_then(|one| self.unnest((one, Vec::new()), table, outer))
+            }
+            TableFactor::Derived { lateral: true, .. } | TableFactor::Function { .. } => refuse(
+                "LATERAL",
+                "join with a query that groups or ranks by the key, or write UNNEST without it",
+            ),
+            TableFactor::Pivot { .. } => refuse("PIVOT", "write sum(x) FILTER (WHERE …) for each column"),
+            TableFactor::Unpivot { .. } => refuse("UNPIVOT", "write UNION ALL of a query for each column"),
+            TableFactor::MatchRecognize { .. } => {
+                refuse("MATCH_RECOGNIZE", "use lag() OVER (…), or a join within an interval")
+            }
+            _ => Err(refused(
+                &format!("`{table}`"),
+                self.place(table),
+                "write a table or a subquery, with at most an alias",
+            )),
+        }
+    }
+
+    fn aliased(&self, mut table: Named, alias: Option<&TableAlias>, own: Option<&str>) -> Result<Tables> {
+        self.rename(
+            &mut table,
+            &Vec::from_iter(alias.iter().flat_map(|alias| &alias.columns).map(|column| &column.name)),
+        )?;
+        let columns = Column::all(&table, alias.map(|alias| alias.name.value.as_str()).or(own));
+        Ok((table.rel, columns))
+    }
+
+    fn table(&mut self, name: &TableName, at: Place) -> Result<Named> {
+        if let TableName::Name(name) = name
+            && let Some((_, view)) =
+                self.views.iter().rfind(|(view, _)| view.eq_ignore_ascii_case(name)).cloned()
+        {
+            return Ok(self
+                .project(view.rel, view.columns.into_iter().map(|(name, id)| (name, column(id))).collect()));
+        }
+        let table = self.steps.table(name).map_err(|mut known| {
+            let TableName::Name(name) = name else {
+                return refused(
+                    "a file in the query of a manifest",
+                    at,
+                    "list it under `sources`, and write its name here",
+                );
+            };
+            known.extend(self.views.iter().map(|(view, _)| view.clone()));
+            let help = match nearest(name, known.iter().map(String::as_str)) {
+                Some(near) => format!("did you mean `{near}`?"),
+                None if known.is_empty() => {
+                    "write a path in single quotes, or define it first with CREATE VIEW".to_owned()
+                }
+                None => format!("the tables here are {}", known.join(", ")),
+            };
+            ExprError::new(codes::UNKNOWN_TABLE, format!("there is no table `{name}`")).at(at).help(help)
+        })?;
+        let schema = match &table {
+            Table::Rows(step) => self.steps.schema(*step),
+            Table::Lookup(_, schema) => schema.clone(),
+        };
+        let columns = Vec::from_iter(
+            schema.fields().iter().map(|field| (field.name().clone(), self.fresh(field.name()))),
+        );
+        Ok(Named {
+            rel: Rel::Scan(table, columns.iter().map(|(name, id)| (*id, name.clone())).collect(), at),
+            columns,
+        })
+    }
+
+    fn window(
+        &mut self,
+        table: &mut Named,
+        function: &str,
+        mut arguments: &[&Tree],
+        at: Place,
+    ) -> Result<()> {
+        let mut time = None;
+        if let [name @ Tree::Identifier(_), rest @ ..] = arguments {
+            (time, arguments) = (
+                id_of(&self.expression(name, &Scope::new(Column::all(table, None), &Scope::default()))?),
+                rest,
+            );
+        }
+        let settings = match (
+            function,
+            arguments.iter().map(|length| period(length)).collect::<Option<Vec<_>>>().as_deref(),
+        ) {
+            ("tumble", Some([size])) => json!({"size": size}),
+            ("hop", Some([size, every])) => json!({"size": size, "every": every}),
+            ("session", Some([_])) if let Some((0, gap)) = length(arguments[0]) => {
+                json!({"gap": format!("{gap}ms")})
+            }
+            _ => {
+                let help = "write tumble(table, size), hop(table, size, every) or session(table, gap), with lengths such as INTERVAL '1 hour'";
+                return Err(refused(&format!("this call of `{function}`"), at, help));
+            }
+        };
+        let bounds = [WINDOW_START, WINDOW_END].map(|name| {
+            let id = self.fresh(name);
+            table.columns.retain(|(earlier, _)| earlier != name);
+            table.columns.push((name.to_owned(), id));
+            id
+        });
+        table.rel.push(Op::Window(Window { settings, time, bounds, at }));
+        Ok(())
+    }
+
+    fn unnest(
+        &mut self,
+        (mut rel, columns): Tables,
+        table: &TableFactor,
+        outer: &Scope<'_>,
+    ) -> Result<Tables> {
+        let (alias, list) = match table {
+            TableFactor::UNNEST {
+                alias, array_exprs, with_offset: false, with_ordinality: false, ..
+            } if array_exprs.len() == 1 => (alias.as_ref(), &array_exprs[0]),
+            _ => {
+                return Err(self.text.refuse(
+                    "UNNEST with positions or of several lists",
+                    "unnest range(1, cardinality(list) + 1), and index the lists with that",
+                ));
+            }
+        };
+        let (scope, name) = (Scope::new(columns, outer), alias.map_or("unnest", |alias| &alias.name.value));
+        let (mut list, id) = (self.expression(list, &scope)?, self.fresh(name));
+        self.attach(&mut rel, &mut list)?;
+        let (rel, added) = self.aliased(
+            Named { rel: rel.then(Op::Unnest(id, Box::new(list))), columns: vec![(name.to_owned(), id)] },
+            alias,
+            None,
+        )?;
+        Ok((rel, [scope.columns, added].concat()))
+    }
+
+    fn join(
+        &mut self,
+        (mut left, mut columns): Tables,
+        join: &ast::Join,
+        outer: &Scope<'_>,
+    ) -> Result<Tables> {
+        let at = self.place(&join.relation);
+        let (kind, constraint) = match &join.join_operator {
+            Operator::Join(on) | Operator::Inner(on) | Operator::CrossJoin(on) => (Kind::Inner, on),
+            Operator::Left(on) | Operator::LeftOuter(on) => (Kind::Left, on),
+            _ if join.global => {
+                return Err(refused("this kind of ASOF join", at, "write ASOF JOIN or ASOF LEFT JOIN"));
+            }
+            Operator::Right(on) | Operator::RightOuter(on) => (Kind::Left, on),
+            Operator::FullOuter(on) => (Kind::Full, on),
+            Operator::Semi(on) | Operator::LeftSemi(on) => (Kind::Semi, on),
+            Operator::Anti(on) | Operator::LeftAnti(on) => (Kind::Anti, on),
+            _ => {
+                return Err(refused(
+                    "this kind of join",
+                    at,
+                    "write INNER, LEFT, RIGHT, FULL, SEMI, ANTI or ASOF JOIN",
+                ));
+            }
+        };
+        if matches!(join.relation, TableFactor::UNNEST { .. })
+            && kind == Kind::Inner
+            && [JoinConstraint::None, JoinConstraint::On(truth(true))].contains(constraint)
+        {
+            return self.unnest((left, columns), &join.relation, outer);
+        }
+        let is_swapped = matches!(join.join_operator, Operator::Right(_) | Operator::RightOuter(_));
+        let ((mut right, mut added), mut on) = (self.factor(&join.relation, outer)?, Vec::new());
+        let merged = merged_names(constraint, &columns, &added);
+        for name in &merged {
+            let index = |of: &[Column]| {
+                find(of, None, name, self.text)?
+                    .ok_or_else(|| unknown(of, std::slice::from_ref(name), self.text))
+            };
+            let (ours, theirs) = (index(&columns)?, index(&added)?);
+            let both = [&columns[ours].value, &added[theirs].value];
+            on.push(if join.global && on.len() + 1 == merged.len() {
+                template("$1 >= $2", &both)?
+            } else {
+                equal(both[0], both[1])
+            });
+            let value = if kind == Kind::Full {
+                template("coalesce($1, $2)", &both)?
+            } else {
+                both[usize::from(is_swapped)].clone()
+            };
+            columns.insert(ours, Column { table: None, value, ..columns[ours].clone() });
+            (columns[ours + 1].is_hidden, added[theirs].is_hidden) = (true, true);
+        }
+        let scope = Scope::new([columns.clone(), added].concat(), outer);
+        if let JoinConstraint::On(condition) = constraint {
+            on = split(&self.expression(condition, &scope)?, &BinaryOperator::And);
+        }
+        if is_swapped {
+            std::mem::swap(&mut left, &mut right);
+        }
+        if kind == Kind::Inner && !join.global {
+            left.join(kind, right, Vec::new(), at);
+            return self.filter(&mut left, on).map(|()| (left, scope.columns));
+        }
+        for condition in &mut on {
+            self.attach(
+                if self.reads(condition).is_disjoint(&left.columns()) { &mut right } else { &mut left },
+                condition,
+            )?;
+        }
+        let columns = if matches!(kind, Kind::Semi | Kind::Anti) { columns } else { scope.columns };
+        Ok((Rel::Join(Box::new(Join { left, right, kind, is_as_of: join.global, on, at })), columns))
+    }
+}
+
+/// The columns of USING or NATURAL.
+fn merged_names(constraint: &JoinConstraint, left: &[Column], right: &[Column]) -> Vec<Ident> {
+    let is_common = |ours: &&Column| {
+        !ours.is_hidden && right.iter().any(|theirs| theirs.name.eq_ignore_ascii_case(&ours.name))
+    };
+    match constraint {
+        JoinConstraint::Using(names) => {
+            names.iter().filter_map(|name| name.0.last()?.as_ident().cloned()).collect()
+        }
+        JoinConstraint::Natural => {
+            left.iter().filter(is_common).map(|column| Ident::new(&column.name)).collect()
+        }
+        JoinConstraint::On(_) | JoinConstraint::None => Vec::new(),
+    }
+}

@@ -1,0 +1,271 @@
+//! Turns the subqueries of expressions into joins. Until then, a column stands for each.
+
+use conveyor_sql::ast::{BinaryOperator, Expr as Tree, LimitClause, Query, UnaryOperator};
+use conveyor_sql::tree::{any, bare, enclosed, integer, name_of, template};
+use conveyor_sql::walk::try_change;
+
+use super::Binder;
+use super::scope::Scope;
+use crate::relation::{Kind, Op, Rel};
+use crate::trees::{
+    Id, Ids, Place, Result, chain, column, equal, id_of, ids, refused, sides, substituted, truth,
+};
+
+/// With whether it is not negated.
+#[derive(Clone, Copy)]
+pub(super) enum Use {
+    Scalar,
+    Exists(bool),
+    In(bool),
+}
+
+#[derive(Clone)]
+pub(super) struct Subquery {
+    usage: Use,
+    /// Without the conditions on columns of the outer query, which are in `on`.
+    rel: Rel,
+    on: Vec<Tree>,
+    /// Its items, over the result of the join.
+    values: Vec<Tree>,
+    /// The column that counts the rows of a scalar subquery that may have several.
+    rows: Option<Id>,
+    at: Place,
+    /// Its value, once it is joined.
+    joined: Option<Tree>,
+}
+
+/// Stands for `value IN (subquery)`, so that `value` is bound and grouped like any other operand.
+pub(super) fn membership(value: &Tree, subquery: Tree) -> Tree {
+    Tree::BinaryOp {
+        left: Box::new(value.clone()),
+        op: BinaryOperator::Custom("IN".to_owned()),
+        right: Box::new(subquery),
+    }
+}
+
+/// The aggregate without a key that a scalar subquery ends with, and its value over that, also where no group matches.
+fn over_one_group(rel: &Rel, value: &Tree) -> Result<Option<(Rel, Tree)>> {
+    let Rel::Unary(input, op) = rel else { return Ok(None) };
+    match op {
+        Op::Project(values) => over_one_group(input, &substituted(value, values)),
+        Op::Filter(having) => over_one_group(
+            input,
+            &template("CASE WHEN $1 THEN $2 END", &[&chain(having, &BinaryOperator::And), value])?,
+        ),
+        Op::Aggregate { keys, calls } if keys.is_empty() => {
+            let is_count = |call: &Tree| matches!(call, Tree::Function(call) if name_of(call).contains("count") || name_of(call) == "approx_distinct");
+            let zeros = calls
+                .iter()
+                .filter(|(_, call)| is_count(call))
+                .map(|(id, _)| Ok((*id, template("coalesce($1, 0)", &[&column(*id)])?)));
+            Ok(Some((rel.clone(), substituted(value, &zeros.collect::<Result<Vec<_>>>()?))))
+        }
+        _ => Ok(None),
+    }
+}
+
+impl Binder<'_> {
+    /// Binds a subquery, and returns the column that stands for it.
+    pub(super) fn set_aside(&mut self, query: &Query, usage: Use, scope: &Scope<'_>) -> Result<Tree> {
+        let (mut query, first, mut rows) = (query.clone(), self.names.len(), None);
+        if let (Use::Exists(_), Some(LimitClause::LimitOffset { limit, offset: None, .. })) =
+            (usage, &mut query.limit_clause)
+        {
+            limit.take_if(|limit| integer(limit) > Some(0));
+        }
+        let (found, at) = (self.query(&query, scope)?, self.start_of(&query.body));
+        let (mut rel, mut values) =
+            (found.rel, Vec::from_iter(found.columns.iter().map(|(_, id)| column(*id))));
+        let mut is_one_group = false;
+        if let Use::Scalar = usage {
+            let [value] = &mut values[..] else {
+                return Err(refused("a subquery with several columns as a value", at, "select one column"));
+            };
+            if let Some(grouped) = over_one_group(&rel, value)? {
+                ((rel, *value), is_one_group) = (grouped, true);
+            } else if !rel.is_single() {
+                let [count, only] = [""; 2].map(|name| self.fresh(name));
+                rel.push(Op::Aggregate {
+                    keys: Vec::new(),
+                    calls: vec![(count, template("count(*)", &[])?), (only, template("min($1)", &[value])?)],
+                });
+                (rows, *value, is_one_group) = (Some(count), column(only), true);
+            }
+        }
+        let (on, id) = (self.decorrelate(&mut rel, first, is_one_group)?, self.fresh(""));
+        let rel = self.share(rel);
+        self.subqueries.insert(id, Subquery { usage, rel, on, values, rows, at, joined: None });
+        Ok(column(id))
+    }
+
+    /// The columns of a tree, with those of its subqueries' conditions.
+    pub(super) fn reads(&self, tree: &Tree) -> Ids {
+        ids([tree])
+            .into_iter()
+            .flat_map(|id| self.subqueries.get(&id).map_or([id].into(), |subquery| ids(&subquery.on)))
+            .collect()
+    }
+
+    /// The subquery that a node stands for, and the operands of IN.
+    fn subquery_of(&self, node: &Tree) -> Option<(Id, Vec<Tree>)> {
+        let (id, operands) = match bare(node) {
+            Tree::BinaryOp { left, op: BinaryOperator::Custom(_), right } => (
+                id_of(right)?,
+                if let Tree::Tuple(all) = bare(left) { all.clone() } else { vec![(**left).clone()] },
+            ),
+            other => (id_of(other)?, Vec::new()),
+        };
+        self.subqueries.contains_key(&id).then_some((id, operands))
+    }
+
+    /// Keeps the rows that pass all conditions. IN and EXISTS at their top become semi and anti joins.
+    pub(super) fn filter(&mut self, rel: &mut Rel, conditions: Vec<Tree>) -> Result<()> {
+        let (later, plain): (Vec<_>, _) =
+            conditions.into_iter().partition(|tree| any(tree, |node| self.subquery_of(node).is_some()));
+        *rel = std::mem::take(rel).filter(plain);
+        for mut condition in later {
+            let (test, wanted) = match bare(&condition) {
+                Tree::UnaryOp { op: UnaryOperator::Not, expr } => (&**expr, false),
+                test => (test, true),
+            };
+            let found = self.subquery_of(test).map(|(id, operands)| (self.subqueries[&id].clone(), operands));
+            let Some((subquery @ Subquery { usage: Use::Exists(holds) | Use::In(holds), .. }, mut operands)) =
+                found
+            else {
+                self.attach(rel, &mut condition)?;
+                rel.push(Op::Filter(vec![condition]));
+                continue;
+            };
+            let on = self.matching(rel, &subquery, &mut operands)?;
+            rel.join(
+                if holds == wanted { Kind::Semi } else { Kind::Anti },
+                subquery.rel.clone(),
+                on,
+                subquery.at,
+            );
+            if holds != wanted && !operands.is_empty() {
+                let is_unknown = self.is_unknown(rel, &subquery, &operands)?;
+                rel.push(Op::Filter(vec![template("NOT $1", &[&is_unknown])?]));
+            }
+        }
+        Ok(())
+    }
+
+    /// Joins the subqueries of a tree to the relation that the tree is evaluated on.
+    pub(super) fn attach(&mut self, rel: &mut Rel, tree: &mut Tree) -> Result<()> {
+        try_change(tree, |node| {
+            let Some((id, mut operands)) = self.subquery_of(node) else { return Ok(()) };
+            let subquery = self.subqueries[&id].clone();
+            let value = match subquery.usage {
+                _ if let Some(joined) =
+                    subquery.joined.as_ref().filter(|value| ids([*value]).is_subset(&rel.columns())) =>
+                {
+                    joined.clone()
+                }
+                Use::Scalar => {
+                    rel.join(Kind::Left, subquery.rel, subquery.on, subquery.at);
+                    subquery.rows.into_iter().for_each(|rows| rel.push(Op::CheckScalar(rows, subquery.at)));
+                    subquery.values[0].clone()
+                }
+                Use::Exists(holds) | Use::In(holds) => {
+                    let on = self.matching(rel, &subquery, &mut operands)?;
+                    let mut value = self.has_match(rel, &subquery, on)?;
+                    if !operands.is_empty() {
+                        value = template(
+                            "CASE WHEN $1 THEN true WHEN $2 THEN NULL ELSE false END",
+                            &[&value, &self.is_unknown(rel, &subquery, &operands)?],
+                        )?;
+                    }
+                    if holds { value } else { template("NOT $1", &[&value])? }
+                }
+            };
+            *node = enclosed(&value);
+            self.subqueries.entry(id).and_modify(|subquery| subquery.joined = Some(value));
+            Ok(())
+        })
+    }
+
+    /// The conditions under which a row of the subquery makes IN or EXISTS true.
+    fn matching(&mut self, rel: &mut Rel, subquery: &Subquery, operands: &mut [Tree]) -> Result<Vec<Tree>> {
+        if !operands.is_empty() && operands.len() != subquery.values.len() {
+            return Err(refused(
+                &format!("comparing {} value(s) with {} columns", operands.len(), subquery.values.len()),
+                subquery.at,
+                "select as many columns as IN has values",
+            ));
+        }
+        operands.iter_mut().try_for_each(|operand| self.attach(rel, operand))?;
+        Ok(operands
+            .iter()
+            .zip(&subquery.values)
+            .map(|(ours, theirs)| equal(ours, theirs))
+            .chain(subquery.on.iter().cloned())
+            .collect())
+    }
+
+    /// Whether an IN without a match is null: the subquery has a row, and either side is null.
+    fn is_unknown(&mut self, rel: &mut Rel, subquery: &Subquery, operands: &[Tree]) -> Result<Tree> {
+        let ([operand], [value]) = (operands, &subquery.values[..]) else {
+            return Err(refused(
+                "NOT IN with several columns, or such an IN outside of WHERE … AND,",
+                subquery.at,
+                "write EXISTS or NOT EXISTS",
+            ));
+        };
+        if !subquery.on.is_empty() {
+            return self.has_match(
+                rel,
+                subquery,
+                [subquery.on.clone(), vec![template("$1 IS NULL OR $2 IS NULL", &[operand, value])?]]
+                    .concat(),
+            );
+        }
+        let [has_rows, has_nulls] = [""; 2].map(|name| self.fresh(name));
+        let calls = vec![
+            (has_rows, template("count(*) > 0", &[])?),
+            (has_nulls, template("count(*) > count($1)", &[value])?),
+        ];
+        rel.join(
+            Kind::Left,
+            subquery.rel.clone().then(Op::Aggregate { keys: Vec::new(), calls }),
+            Vec::new(),
+            subquery.at,
+        );
+        template("$1 OR $2 AND $3 IS NULL", &[&column(has_nulls), &column(has_rows), operand])
+    }
+
+    /// Whether some row of the subquery passes these conditions.
+    fn has_match(&mut self, rel: &mut Rel, subquery: &Subquery, on: Vec<Tree>) -> Result<Tree> {
+        let (inner, mark) = (subquery.rel.columns(), self.fresh(""));
+        let (own, mut on): (Vec<_>, Vec<_>) =
+            on.into_iter().partition(|condition| ids([condition]).is_subset(&inner));
+        let right = subquery.rel.clone().filter(own);
+        if on
+            .iter()
+            .all(|condition| sides(condition, &inner).is_some() || ids([condition]).is_disjoint(&inner))
+        {
+            let keys = self.keys_of(&mut on, &inner)?;
+            rel.join(
+                Kind::Left,
+                right.then(Op::Aggregate { keys, calls: vec![(mark, template("count(*) > 0", &[])?)] }),
+                on,
+                subquery.at,
+            );
+            return template("$1 IS TRUE", &[&column(mark)]);
+        }
+        let (columns, left) =
+            (Vec::from_iter(rel.columns().into_iter().chain([mark])), self.share(std::mem::take(rel)));
+        let halves = [Kind::Semi, Kind::Anti].map(|kind| {
+            let (mut half, values) = (
+                left.clone(),
+                columns
+                    .iter()
+                    .map(|id| (*id, if *id == mark { truth(kind == Kind::Semi) } else { column(*id) })),
+            );
+            half.join(kind, right.clone(), on.clone(), subquery.at);
+            (half.then(Op::Project(values.collect())), columns.clone())
+        });
+        *rel = Rel::Union(halves.into(), columns, subquery.at);
+        Ok(column(mark))
+    }
+}

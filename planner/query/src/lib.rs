@@ -1,0 +1,34 @@
+//! Turns SQL over several tables into steps, as a manifest would write them (ADR 43).
+//!
+//! `bind` resolves names and replaces subqueries with joins, `optimize` moves filters and orders joins, and `lower` adds the steps.
+//! Expressions stay syntax trees throughout, so they keep their places in the text, and the steps type them as any others.
+
+mod bind;
+mod interval;
+mod lower;
+mod optimize;
+mod outline;
+mod relation;
+mod steps;
+mod trees;
+
+use conveyor_sql::parse::planning;
+
+pub use crate::outline::{Outline, Output, TableName};
+pub use crate::steps::{Arithmetic, REPORTED, Step, Steps, Table};
+
+/// Adds the steps of a text's last query, and returns the last of them.
+///
+/// # Errors
+/// The first mistake, or the first clause that cannot be run.
+pub fn plan(
+    sql: &str,
+    arithmetic: Arithmetic,
+    steps: &mut (dyn Steps + Send),
+) -> Result<usize, conveyor_expr::ExprError> {
+    planning(|| {
+        let (mut result, mut shared) = bind::script(sql, steps)?;
+        result.rel = optimize::optimize(result.rel, &mut shared, !steps.is_stream());
+        lower::lower(sql, arithmetic, result, shared, steps)
+    })
+}

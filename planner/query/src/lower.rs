@@ -1,0 +1,258 @@
+//! Adds the steps of a relation. Only what is needed is computed, and a projection of columns costs no step.
+
+mod expression;
+mod groups;
+mod join;
+mod join_times;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use arrow::datatypes::SchemaRef;
+use conveyor_expr::ExprError;
+use conveyor_model::advice::identifier;
+use conveyor_model::windows::{WINDOW_END, WINDOW_START};
+use conveyor_sql::ast::{BinaryOperator, Expr as Tree};
+use conveyor_sql::codes;
+use serde_json::{Value, json};
+
+use self::expression::{cast, common_type, unused_name};
+use crate::relation::{Named, Op, Rel, Window};
+use crate::steps::{Arithmetic, REPORTED, Step, Steps, Table};
+use crate::trees::{Id, Ids, Place, Result, Text, chain, column, ids, refused};
+
+/// The output of a step, which may have more columns than the relation.
+#[derive(Clone, Default)]
+struct Rows {
+    step: usize,
+    names: BTreeMap<Id, String>,
+    /// The columns of the literal NULL, which take any type in a union.
+    nulls: BTreeSet<String>,
+    /// Windows that no step has applied yet, and the column of their time. Their bounds are named [`PENDING`].
+    pending: Option<(Window, Option<String>)>,
+    /// The fixed windows that `window_start` and `window_end` come from.
+    window: Option<Value>,
+}
+
+const BOUNDS: [&str; 2] = [WINDOW_START, WINDOW_END];
+const PENDING: [&str; 2] = ["#window_start", "#window_end"];
+
+struct Lowering<'a> {
+    text: Text<'a>,
+    arithmetic: Arithmetic,
+    steps: &'a mut dyn Steps,
+    shared: Vec<Rel>,
+    done: BTreeMap<usize, Rows>,
+    scope: Option<String>,
+}
+
+pub(crate) fn lower(
+    sql: &str,
+    arithmetic: Arithmetic,
+    mut result: Named,
+    mut shared: Vec<Rel>,
+    steps: &mut dyn Steps,
+) -> Result<usize> {
+    remove_sorts(&mut result.rel, true);
+    shared.iter_mut().for_each(|rel| remove_sorts(rel, false));
+    let mut lowering =
+        Lowering { text: Text(sql), arithmetic, steps, shared, done: BTreeMap::new(), scope: None };
+    let mut rows = lowering.settled(&result.rel, &result.columns.iter().map(|(_, id)| *id).collect())?;
+    let columns = Vec::from_iter(result.columns.iter().map(|(name, id)| json!({name: rows.names[id]})));
+    lowering.add(&mut rows, "select", columns.into(), None).map(|()| rows.step)
+}
+
+/// Only the order of the result matters.
+fn remove_sorts(rel: &mut Rel, is_result: bool) {
+    if let (Rel::Unary(input, Op::Sort(..)), false) = (&mut *rel, is_result) {
+        *rel = std::mem::take(input);
+        return remove_sorts(rel, false);
+    }
+    let keeps_order =
+        is_result && matches!(rel, Rel::Unary(_, Op::Project(_) | Op::Filter(_) | Op::Named(_)));
+    rel.inputs().into_iter().for_each(|input| remove_sorts(input, keeps_order));
+}
+
+fn ungrouped(at: Place) -> ExprError {
+    let help = "write window_start or window_end in GROUP BY, or in PARTITION BY of a rank with a limit; test them in HAVING";
+    refused("using windows before they are grouped", at, help)
+}
+
+impl Rows {
+    fn check_settled(&self) -> Result<()> {
+        self.pending.as_ref().map_or(Ok(()), |(window, _)| Err(ungrouped(window.at)))
+    }
+}
+
+impl Lowering<'_> {
+    fn schema(&self, rows: &Rows) -> SchemaRef {
+        self.steps.schema(rows.step)
+    }
+
+    fn taken_names(&self, rows: &Rows) -> BTreeSet<String> {
+        self.schema(rows).fields().iter().map(|field| field.name().clone()).collect()
+    }
+
+    fn add(&mut self, rows: &mut Rows, keyword: &'static str, settings: Value, at: Place) -> Result<()> {
+        self.add_over((vec![rows.step], None), keyword, settings, at).map(|step| rows.step = step)
+    }
+
+    fn add_over(
+        &mut self,
+        (inputs, right): (Vec<usize>, Option<usize>),
+        keyword: &'static str,
+        settings: Value,
+        offset: Place,
+    ) -> Result<usize> {
+        self.steps
+            .add(Step { scope: self.scope.clone(), keyword, settings, inputs, right, offset })
+            .ok_or_else(|| ExprError::new(REPORTED, ""))
+    }
+
+    /// As [`Self::rel`], without windows that are still to be applied.
+    fn settled(&mut self, rel: &Rel, needed: &Ids) -> Result<Rows> {
+        self.rel(rel, needed).and_then(|rows| rows.check_settled().map(|()| rows))
+    }
+
+    /// Rows with those of the `needed` columns that the relation has.
+    fn rel(&mut self, rel: &Rel, needed: &Ids) -> Result<Rows> {
+        match rel {
+            Rel::Scan(Table::Rows(step), columns, _) => {
+                Ok(Rows { step: *step, names: columns.iter().cloned().collect(), ..Rows::default() })
+            }
+            Rel::Scan(Table::Lookup(..), _, at) => Err(join::misplaced_lookup(*at)),
+            Rel::Shared(at, columns, _) => {
+                if !self.done.contains_key(at) {
+                    let rel = std::mem::take(&mut self.shared[*at]);
+                    let rows = self.rel(&rel, columns)?;
+                    self.done.insert(*at, rows);
+                }
+                Ok(self.done[at].clone())
+            }
+            Rel::Unary(input, op) => self.unary(input, op, needed),
+            Rel::Join(join) => self.join(join, needed),
+            Rel::Union(inputs, columns, at) => self.union(inputs, columns, needed, *at),
+        }
+    }
+
+    fn unary(&mut self, input: &Rel, op: &Op, needed: &Ids) -> Result<Rows> {
+        let mut rows;
+        match op {
+            Op::Aggregate { keys, calls } => return self.aggregate(input, keys, calls, needed),
+            Op::Over(over) => return self.over(input, over, needed),
+            Op::Sort(order, is_limited) => return self.sort(input, order, *is_limited, needed),
+            Op::Named(name) => {
+                let outer = self.scope.replace(name.clone());
+                (rows, self.scope) = (self.rel(input, needed)?, outer);
+            }
+            Op::Filter(conditions) => {
+                rows = self.rel(input, &(needed | &ids(conditions)))?;
+                self.filter(&mut rows, conditions)?;
+            }
+            Op::Project(values) => {
+                let (columns, trees): (Vec<_>, Vec<_>) =
+                    values.iter().filter(|(id, _)| needed.contains(id)).cloned().unzip();
+                rows = self.rel(input, &ids(&trees))?;
+                rows.names = columns.into_iter().zip(self.columns(&mut rows, &trees)?).collect();
+            }
+            Op::Unnest(id, list) => {
+                rows = self.rel(input, &(needed | &ids([&**list])))?;
+                let (name, times) =
+                    (unused_name("unnest", &mut self.taken_names(&rows)), self.steps.event_times(rows.step));
+                let kept = rows.names.iter().filter(|(id, _)| needed.contains(id)).map(|(_, name)| name);
+                let kept = kept
+                    .chain(times.iter().map(|time| &time.column))
+                    .chain(rows.pending.iter().flat_map(|(_, time)| time));
+                let kept = BTreeSet::from_iter(
+                    kept.filter(|name| !PENDING.contains(&name.as_str())).map(|name| identifier(name) + ", "),
+                );
+                let query = format!(
+                    "SELECT {}UNNEST({}) AS {} FROM input",
+                    String::from_iter(kept),
+                    self.typed(&rows, list)?.0,
+                    identifier(&name)
+                );
+                self.add(&mut rows, "sql", query.into(), self.text.place(list))?;
+                rows.names.insert(*id, name);
+            }
+            Op::Window(window) => {
+                // Any column may be the event time.
+                rows = self.settled(
+                    input,
+                    &(needed | &window.time.map_or_else(|| input.columns(), |time| [time].into())),
+                )?;
+                rows.pending = Some((window.clone(), window.time.map(|time| rows.names[&time].clone())));
+                rows.names.extend(window.bounds.into_iter().zip(PENDING.map(str::to_owned)));
+            }
+            Op::CheckScalar(count, at) => {
+                rows = self.rel(input, &(needed | &[*count].into()))?;
+                let rules = json!({"a subquery that is used as a value has at most one row": format!("{} <= 1", self.typed(&rows, &column(*count))?.0)});
+                self.add(&mut rows, "validate", json!({"rules": rules, "onFail": "fail"}), *at)?;
+            }
+        }
+        Ok(rows)
+    }
+
+    fn filter(&mut self, rows: &mut Rows, conditions: &[Tree]) -> Result<()> {
+        // A step takes a limited number of operators.
+        for some in conditions.chunks(16) {
+            let all = chain(some, &BinaryOperator::And);
+            self.add(rows, "filter", self.typed(rows, &all)?.0.into(), self.text.place(&all))?;
+        }
+        Ok(())
+    }
+
+    fn union(&mut self, inputs: &[(Rel, Vec<Id>)], columns: &[Id], needed: &Ids, at: Place) -> Result<Rows> {
+        let mut places = Vec::from_iter((0..columns.len()).filter(|at| needed.contains(&columns[*at])));
+        // The last column is a constant.
+        places.extend(places.is_empty().then_some(columns.len() - 1));
+        let mut parts = Vec::new();
+        for (rel, columns) in inputs {
+            let rows = self.settled(rel, &places.iter().map(|at| columns[*at]).collect())?;
+            let values = places.iter().map(|at| {
+                let name = &rows.names[&columns[*at]];
+                Ok((
+                    name.clone(),
+                    column(columns[*at]),
+                    Some(self.typed(&rows, &column(columns[*at]))?.1).filter(|_| !rows.nulls.contains(name)),
+                ))
+            });
+            parts.push((values.collect::<Result<Vec<_>>>()?, rows));
+        }
+        let (mut all, mut taken, mut names) = (Rows::default(), BTreeSet::new(), Vec::new());
+        for (number, place) in places.iter().enumerate() {
+            let mut types = parts.iter().filter_map(|(values, _)| values[number].2.clone());
+            let mismatch = |why| {
+                ExprError::new(codes::TYPE_MISMATCH, format!("column {} of the union is {why}", place + 1))
+                    .at(at)
+                    .help("CAST one of them")
+            };
+            let common = types
+                .next()
+                .map(|first| types.try_fold(first, |a, b| common_type(&a, &b)))
+                .transpose()
+                .map_err(mismatch)?;
+            let name = unused_name(&parts[0].0[number].0, &mut taken);
+            for (_, value, of) in parts.iter_mut().map(|(values, _)| &mut values[number]) {
+                if let Some(common) = common.as_ref().filter(|common| of.as_ref() != Some(common)) {
+                    *value = cast(of.as_ref().map(|_| &*value), common)?;
+                }
+            }
+            all.nulls.extend(common.is_none().then(|| name.clone()));
+            all.names.insert(columns[*place], name.clone());
+            names.push(name);
+        }
+        let mut steps = Vec::new();
+        for (values, mut rows) in parts {
+            let own =
+                self.columns(&mut rows, &Vec::from_iter(values.into_iter().map(|(_, value, _)| value)))?;
+            self.add(
+                &mut rows,
+                "select",
+                names.iter().zip(own).map(|(new, old)| json!({new: old})).collect(),
+                at,
+            )?;
+            steps.push(rows.step);
+        }
+        Ok(Rows { step: self.add_over((steps, None), "select", names.into(), at)?, ..all })
+    }
+}

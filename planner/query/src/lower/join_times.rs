@@ -1,0 +1,85 @@
+//! Finds what the conditions of a join say about the times of its inputs.
+
+use conveyor_sql::ast::{BinaryOperator as Operator, Expr as Tree};
+use conveyor_sql::tree::{bare, template};
+use serde_json::{Value, json};
+
+use super::{Lowering, Rows};
+use crate::interval::length;
+use crate::relation::{Join, Kind};
+use crate::trees::{Result, id_of, ids, refused};
+
+/// The pairs of which a condition says that the first is at most the second.
+fn inequalities(condition: &Tree) -> Vec<[&Tree; 2]> {
+    match bare(condition) {
+        Tree::Between { expr, negated: false, low, high } => vec![[low, expr], [expr, high]],
+        Tree::BinaryOp { left, op: Operator::Lt | Operator::LtEq, right } => vec![[left, right]],
+        Tree::BinaryOp { left, op: Operator::Gt | Operator::GtEq, right } => vec![[right, left]],
+        Tree::BinaryOp { left, op: Operator::Eq, right } => vec![[left, right], [right, left]],
+        _ => Vec::new(),
+    }
+}
+
+impl Lowering<'_> {
+    /// The settings `within` or `asOf`. `rest` has the conditions that are not the key.
+    pub(super) fn times(
+        &mut self,
+        join: &Join,
+        [left, right]: [&mut Rows; 2],
+        rest: &mut Vec<Tree>,
+    ) -> Result<Value> {
+        if join.is_as_of {
+            return self.as_of(join, [left, right], &std::mem::take(rest));
+        }
+        // How much earlier the second input's time can be than the first's. The conditions stay, so this may be generous.
+        let lead = |first: &Rows, second: &Rows| {
+            let all = join.on.iter().flat_map(inequalities);
+            all.filter_map(|[less, greater]| Some(self.shift(second, greater)? - self.shift(first, less)?))
+                .min()
+                .map(|ms| format!("{}ms", ms.max(0)))
+        };
+        Ok(
+            json!({"within": lead(left, right).zip(lead(right, left)).map(|(before, after)| json!({"before": before, "after": after}))}),
+        )
+    }
+
+    /// The milliseconds that a tree adds to the event time of these rows.
+    fn shift(&self, rows: &Rows, tree: &Tree) -> Option<i64> {
+        if let Tree::BinaryOp { left, op: op @ (Operator::Plus | Operator::Minus), right } = bare(tree) {
+            let (0, ms) = length(right)? else { return None };
+            return Some(self.shift(rows, left)? + if *op == Operator::Plus { ms } else { -ms });
+        }
+        let name = rows.names.get(&id_of(tree)?)?;
+        self.steps
+            .event_times(rows.step)
+            .iter()
+            .any(|time| time.column == *name && !time.is_window_end)
+            .then_some(0)
+    }
+
+    fn as_of(&mut self, join: &Join, [left, right]: [&mut Rows; 2], conditions: &[Tree]) -> Result<Value> {
+        let found = match conditions {
+            [only] if matches!(bare(only), Tree::BinaryOp { op: Operator::LtEq | Operator::GtEq, .. }) => {
+                inequalities(only).pop()
+            }
+            _ => None,
+        };
+        let Some([older, newer]) = found.filter(|[older, newer]| {
+            ids([*older]).is_subset(&join.right.columns()) && ids([*newer]).is_subset(&join.left.columns())
+        }) else {
+            return Err(refused(
+                "this condition of an ASOF join",
+                join.at,
+                "write equalities, and one comparison left.time >= right.time",
+            ));
+        };
+        let mut column = |rows: &mut Rows, time: &Tree, keeps_nulls: bool| {
+            if !keeps_nulls {
+                self.filter(rows, &[template("$1 IS NOT NULL", &[time])?])?;
+            }
+            Result::Ok(self.columns(rows, std::slice::from_ref(time))?.remove(0))
+        };
+        let (ours, theirs) = (column(left, newer, join.kind == Kind::Left)?, column(right, older, false)?);
+        Ok(json!({"asOf": true, "eventTime": {ours: theirs}}))
+    }
+}

@@ -1,0 +1,169 @@
+//! Rewrites that do not depend on the data, so that a text always gives the same steps: inlines what is used once, and moves
+//! conditions towards the tables.
+
+mod joins;
+
+use conveyor_sql::ast::{BinaryOperator as Operator, Expr as Tree};
+use conveyor_sql::tree::{bare, integer, name_of};
+
+use crate::relation::{Op, Over, Rel, Values};
+use crate::trees::{Ids, chain, id_of, ids, is_small, split, substituted};
+
+/// With `reorders`, joins need not keep their written order.
+pub(crate) fn optimize(mut rel: Rel, shared: &mut [Rel], reorders: bool) -> Rel {
+    let mut uses = vec![0; shared.len()];
+    count_uses(&mut rel, &mut uses);
+    // Each refers only to earlier ones.
+    (0..shared.len()).rev().for_each(|at| {
+        if uses[at] > 0 {
+            count_uses(&mut shared[at], &mut uses)
+        }
+    });
+    for at in (0..shared.len()).filter(|at| uses[*at] > 0) {
+        let (earlier, rest) = shared.split_at_mut(at);
+        inline(&mut rest[0], earlier, &uses);
+    }
+    inline(&mut rel, shared, &uses);
+    let optimizer = Optimizer { reorders };
+    shared.iter_mut().for_each(|rel| *rel = optimizer.push(std::mem::take(rel), Vec::new()));
+    optimizer.push(rel, Vec::new())
+}
+
+fn count_uses(rel: &mut Rel, uses: &mut [usize]) {
+    if let Rel::Shared(at, ..) = rel {
+        uses[*at] += 1;
+    }
+    rel.inputs().into_iter().for_each(|input| count_uses(input, uses));
+}
+
+fn inline(rel: &mut Rel, shared: &mut [Rel], uses: &[usize]) {
+    match *rel {
+        Rel::Shared(at, ..) if only_renames(&shared[at]) => *rel = shared[at].clone(),
+        Rel::Shared(at, ..) if uses[at] == 1 => *rel = std::mem::take(&mut shared[at]),
+        _ => rel.inputs().into_iter().for_each(|input| inline(input, shared, uses)),
+    }
+}
+
+fn only_renames(rel: &Rel) -> bool {
+    match rel {
+        Rel::Unary(input, Op::Project(values)) => {
+            values.iter().all(|(_, value)| id_of(value).is_some()) && only_renames(input)
+        }
+        Rel::Unary(input, Op::Named(_)) => only_renames(input),
+        other => matches!(other, Rel::Scan(..)),
+    }
+}
+
+/// `a AND b OR a AND c` as `a` and `b OR c`, so that `a` can be the key of a join.
+fn factored(condition: &Tree) -> Vec<Tree> {
+    let mut branches =
+        Vec::from_iter(split(condition, &Operator::Or).iter().map(|branch| split(branch, &Operator::And)));
+    let mut common = branches[0].clone();
+    common.retain(|part| branches.iter().all(|branch| branch.contains(part)));
+    branches.iter_mut().for_each(|branch| branch.retain(|part| !common.contains(part)));
+    if !branches.iter().any(Vec::is_empty) {
+        common.push(chain(
+            &Vec::from_iter(branches.iter().map(|branch| chain(branch, &Operator::And))),
+            &Operator::Or,
+        ));
+    }
+    common
+}
+
+/// Takes the conditions that have columns, and only these.
+fn take_within(conditions: &mut Vec<Tree>, columns: &Ids) -> Vec<Tree> {
+    conditions
+        .extract_if(.., |condition| {
+            Some(ids([&*condition])).is_some_and(|used| !used.is_empty() && used.is_subset(columns))
+        })
+        .collect()
+}
+
+/// Takes the conditions on these values, as conditions on what they are computed from.
+fn take_through(conditions: &mut Vec<Tree>, values: &Values) -> Vec<Tree> {
+    // A constant is typed by what it is compared with, and its column is not.
+    let passed = values.iter().filter(|(_, value)| is_small(value) && !ids([value]).is_empty());
+    let mut below = Vec::new();
+    for condition in take_within(conditions, &passed.map(|(id, _)| *id).collect()) {
+        match substituted(&condition, values) {
+            short
+                if is_small(&short)
+                    || !is_small(&condition) && values.iter().all(|(_, value)| id_of(value).is_some()) =>
+            {
+                below.push(short)
+            }
+            _ => conditions.push(condition),
+        }
+    }
+    below
+}
+
+/// The greatest rank that passes the conditions, and whether equal rows share one.
+fn limit(over: &Over, conditions: &[Tree]) -> Option<(u64, bool)> {
+    let [(rank, Tree::Function(call))] = &over.calls[..] else { return None };
+    let ties = ["row_number", "rank"].iter().position(|name| *name == name_of(call))? == 1;
+    let greatest = conditions.iter().filter_map(|condition| {
+        let (column, bound, less) = match bare(condition) {
+            Tree::BinaryOp { left, op: op @ (Operator::Lt | Operator::LtEq | Operator::Eq), right } => {
+                (left, right, *op == Operator::Lt)
+            }
+            Tree::BinaryOp { left, op: op @ (Operator::Gt | Operator::GtEq), right } => {
+                (right, left, *op == Operator::Gt)
+            }
+            Tree::Between { expr, negated: false, high, .. } => (expr, high, false),
+            _ => return None,
+        };
+        Some(integer(bound).filter(|_| id_of(column) == Some(*rank))? - i64::from(less))
+    });
+    Some((greatest.min()?.max(1).unsigned_abs(), ties))
+}
+
+#[derive(Clone, Copy)]
+struct Optimizer {
+    reorders: bool,
+}
+
+impl Optimizer {
+    /// The relation with these conditions, each as early as it can be.
+    fn push(self, rel: Rel, mut conditions: Vec<Tree>) -> Rel {
+        let (input, mut op) = match rel {
+            Rel::Unary(input, Op::Filter(own)) => {
+                return self.push(*input, own.iter().flat_map(factored).chain(conditions).collect());
+            }
+            Rel::Unary(input, op) => (input, op),
+            Rel::Join(join) => return self.join(*join, conditions),
+            mut other => {
+                other
+                    .inputs()
+                    .into_iter()
+                    .for_each(|input| *input = self.push(std::mem::take(input), Vec::new()));
+                return other.filter(conditions);
+            }
+        };
+        let below = match &mut op {
+            Op::Project(values) => take_through(&mut conditions, values),
+            Op::Aggregate { keys, .. } if !has_window(&input) => take_through(&mut conditions, keys),
+            Op::Aggregate { .. } => Vec::new(),
+            Op::Over(over) => {
+                over.limit = limit(over, &conditions);
+                take_within(
+                    &mut conditions,
+                    &over.partition.iter().filter_map(id_of).filter(|_| !has_window(&input)).collect(),
+                )
+            }
+            Op::CheckScalar(..) => Vec::new(),
+            _ => take_within(&mut conditions, &input.columns()),
+        };
+        self.push(*input, below).then(op).filter(conditions)
+    }
+}
+
+/// Whether it may have bounds of windows that are not computed yet.
+fn has_window(rel: &Rel) -> bool {
+    match rel {
+        Rel::Unary(_, Op::Window(_)) | Rel::Shared(..) => true,
+        Rel::Unary(input, _) => has_window(input),
+        Rel::Join(join) => has_window(&join.left),
+        Rel::Scan(..) | Rel::Union(..) => false,
+    }
+}

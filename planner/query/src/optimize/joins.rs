@@ -1,0 +1,182 @@
+//! Gives joins their conditions, and orders inner joins.
+//!
+//! Tables are joined as written, except that a table waits until an equality connects it. Before that, a table that is restricted to
+//! some values and connected to just one other is joined with that one, since it can only narrow it.
+
+use conveyor_sql::ast::{BinaryOperator as Operator, Expr as Tree};
+use conveyor_sql::tree::bare;
+
+use super::{Optimizer, factored, has_window, take_within};
+use crate::relation::{Join, Kind, Op, Rel};
+use crate::trees::{Ids, Place, chain, ids, sides, split};
+
+/// An input of consecutive inner joins.
+struct Member {
+    rel: Rel,
+    columns: Ids,
+    is_restricted: bool,
+    at: Place,
+}
+
+impl Member {
+    fn is_connected(&self, other: &Self, conditions: &[Tree]) -> bool {
+        conditions
+            .iter()
+            .filter_map(|condition| sides(condition, &self.columns))
+            .any(|[_, theirs]| ids([theirs]).is_subset(&other.columns))
+    }
+
+    fn join(&mut self, mut other: Self, conditions: &mut Vec<Tree>) {
+        if self.rel.is_lookup() {
+            std::mem::swap(&mut self.rel, &mut other.rel);
+        }
+        self.columns.extend(other.columns);
+        self.is_restricted |= other.is_restricted;
+        self.rel.join(Kind::Inner, other.rel, take_within(conditions, &self.columns), other.at.or(self.at));
+    }
+}
+
+fn is_plain(join: &Join) -> bool {
+    join.kind == Kind::Inner && !join.is_as_of
+}
+
+fn flatten(rel: Rel, at: Place, members: &mut Vec<Member>, conditions: &mut Vec<Tree>) {
+    match rel {
+        Rel::Join(join) if is_plain(&join) => {
+            flatten(join.left, at, members, conditions);
+            flatten(join.right, join.at, members, conditions);
+            conditions.extend(join.on);
+        }
+        Rel::Unary(input, Op::Filter(own)) => {
+            flatten(*input, at, members, conditions);
+            conditions.extend(own.iter().flat_map(factored));
+        }
+        rel => members.push(Member {
+            columns: rel.columns(),
+            is_restricted: matches!(&rel, Rel::Join(join) if join.kind == Kind::Semi),
+            rel,
+            at,
+        }),
+    }
+}
+
+/// What an OR over several tables implies for one of them.
+fn implied(condition: &Tree, columns: &Ids) -> Option<Tree> {
+    let of_branch = |branch: &Tree| {
+        let mut parts = take_within(&mut split(branch, &Operator::And), columns);
+        // Others could fail for rows that the rest of the condition excludes.
+        parts.retain(|part| !conveyor_sql::tree::any(part, |node| !cannot_fail(node)));
+        (!parts.is_empty()).then(|| chain(&parts, &Operator::And))
+    };
+    Some(chain(
+        &split(condition, &Operator::Or).iter().map(of_branch).collect::<Option<Vec<_>>>()?,
+        &Operator::Or,
+    ))
+}
+
+fn cannot_fail(node: &Tree) -> bool {
+    use Operator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+    ids([node]).is_empty()
+        || matches!(
+            node,
+            Tree::Identifier(_)
+                | Tree::Nested(_)
+                | Tree::InList { .. }
+                | Tree::Between { .. }
+                | Tree::BinaryOp { op: Eq | NotEq | Lt | LtEq | Gt | GtEq, .. }
+        )
+}
+
+fn restricts(condition: &Tree) -> bool {
+    match bare(condition) {
+        Tree::BinaryOp { left, op: Operator::Or, right } => restricts(left) && restricts(right),
+        Tree::BinaryOp { left, op: Operator::And, right } => restricts(left) || restricts(right),
+        other => matches!(
+            other,
+            Tree::BinaryOp { op: Operator::Eq, .. }
+                | Tree::InList { negated: false, .. }
+                | Tree::Like { negated: false, .. }
+        ),
+    }
+}
+
+/// The smallest part of some inner joins that has these columns.
+fn owner<'r>(rel: &'r mut Rel, columns: &Ids) -> &'r mut Rel {
+    let is_open =
+        matches!(rel, Rel::Unary(_, Op::Filter(_))) || matches!(rel, Rel::Join(join) if is_plain(join));
+    match rel
+        .inputs()
+        .iter()
+        .position(|input| is_open && !input.is_lookup() && columns.is_subset(&input.columns()))
+    {
+        Some(at) => owner(rel.inputs().swap_remove(at), columns),
+        None => rel,
+    }
+}
+
+impl Optimizer {
+    pub(super) fn join(self, mut join: Join, mut conditions: Vec<Tree>) -> Rel {
+        if is_plain(&join) {
+            return self.inner_joins(join, conditions);
+        }
+        let (left, right) = (join.left.columns(), join.right.columns());
+        if join.kind == Kind::Semi && join.on.len() == 1 && self.reorders {
+            let owner = owner(&mut join.left, &(&ids(&join.on) - &right));
+            if owner.columns() != left {
+                owner.join(Kind::Semi, join.right, join.on, join.at);
+                return self.push(join.left, conditions);
+            }
+        }
+        join.on = join.on.iter().flat_map(factored).collect();
+        let (for_left, for_right) = match join.kind {
+            Kind::Full => (Vec::new(), Vec::new()),
+            _ => (take_within(&mut conditions, &left), take_within(&mut join.on, &right)),
+        };
+        (join.left, join.right) = (self.push(join.left, for_left), self.push(join.right, for_right));
+        Rel::Join(Box::new(join)).filter(conditions)
+    }
+
+    fn inner_joins(self, join: Join, later: Vec<Tree>) -> Rel {
+        let (mut members, mut conditions) = (Vec::new(), Vec::new());
+        flatten(Rel::Join(Box::new(join)), None, &mut members, &mut conditions);
+        conditions.extend(later);
+        for member in &mut members {
+            let mut own = take_within(&mut conditions, &member.columns);
+            own.extend(conditions.iter().filter_map(|condition| implied(condition, &member.columns)));
+            member.is_restricted |= own.iter().any(restricts);
+            member.rel = self.push(std::mem::take(&mut member.rel), own);
+        }
+        if self.reorders && !members.iter().any(|member| member.rel.is_lookup() || has_window(&member.rel)) {
+            join_restricted(&mut members, &mut conditions);
+        }
+        let mut all = members.remove(members.iter().position(|member| !member.rel.is_lookup()).unwrap_or(0));
+        while !members.is_empty() {
+            let connected = members.iter().position(|member| all.is_connected(member, &conditions));
+            let next =
+                connected.or_else(|| members.iter().position(|member| member.rel.is_single())).unwrap_or(0);
+            all.join(members.remove(next), &mut conditions);
+        }
+        all.rel.filter(conditions)
+    }
+}
+
+/// Joins restricted members with their only neighbours. It starts at the end, where dimensions are usually written.
+fn join_restricted(members: &mut Vec<Member>, conditions: &mut Vec<Tree>) {
+    let mut latest = None;
+    loop {
+        let neighbour = |leaf: usize| {
+            let mut all = (0..members.len())
+                .filter(|other| *other != leaf && members[leaf].is_connected(&members[*other], conditions));
+            all.next()
+                .filter(|_| members[leaf].is_restricted && all.next().is_none())
+                .map(|other| (leaf.min(other), leaf.max(other)))
+        };
+        let Some((first, second)) = latest.into_iter().chain((0..members.len()).rev()).find_map(neighbour)
+        else {
+            return;
+        };
+        let second = members.remove(second);
+        members[first].join(second, conditions);
+        latest = Some(first);
+    }
+}

@@ -1,0 +1,66 @@
+//! What a query needs of the planner. Sources and steps are known by number.
+
+use arrow::datatypes::SchemaRef;
+use conveyor_model::windows::TimeColumn;
+use serde_json::Value;
+
+use crate::outline::TableName;
+
+/// The code of an error that [`Steps::add`] has reported already.
+pub const REPORTED: &str = "";
+
+/// Whose rules division and casts to integers follow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Arithmetic {
+    /// Both truncate, as in all other steps.
+    Steps,
+    /// `/` gives a float, and a cast rounds.
+    DuckDb,
+}
+
+/// What a name in `FROM` stands for.
+#[derive(Debug, Clone)]
+pub enum Table {
+    /// A source or step.
+    Rows(usize),
+    /// A lookup with its name.
+    Lookup(String, SchemaRef),
+}
+
+/// A step to add.
+#[derive(Debug)]
+pub struct Step {
+    /// The view or `WITH` query that it belongs to.
+    pub scope: Option<String>,
+    /// Its key in manifests.
+    pub keyword: &'static str,
+    /// The value of that key.
+    pub settings: Value,
+    /// Several inputs have the same columns.
+    pub inputs: Vec<usize>,
+    /// The right input of a join.
+    pub right: Option<usize>,
+    /// Where its clause is in the text.
+    pub offset: Option<usize>,
+}
+
+/// The pipeline that a query is planned into.
+pub trait Steps {
+    /// The table of this name, or else the names that there are.
+    fn table(&mut self, name: &TableName) -> Result<Table, Vec<String>>;
+
+    /// Adds a step; `None` after reporting what is wrong with it.
+    fn add(&mut self, step: Step) -> Option<usize>;
+
+    /// The output columns of a step.
+    fn schema(&self, step: usize) -> SchemaRef;
+
+    /// Those that hold its event time.
+    fn event_times(&self, step: usize) -> &[TimeColumn];
+
+    /// Whether its rows can be retracted.
+    fn has_changes(&self, step: usize) -> bool;
+
+    /// Whether the pipeline never ends.
+    fn is_stream(&self) -> bool;
+}

@@ -1,0 +1,160 @@
+//! Bound expressions: syntax trees whose columns are numbers that are unique in the whole text.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use conveyor_expr::ExprError;
+use conveyor_sql::ast::{BinaryOperator, Expr as Tree, Ident, Value};
+use conveyor_sql::tree::{bare, enclosed};
+use conveyor_sql::walk::{change_each, find};
+use conveyor_sql::{codes, parse};
+
+pub(crate) type Result<T> = std::result::Result<T, ExprError>;
+pub(crate) type Id = usize;
+pub(crate) type Ids = BTreeSet<Id>;
+/// An offset in the text.
+pub(crate) type Place = Option<usize>;
+
+/// The dialect has no names in brackets, so these cannot come from the text.
+const BOUND: char = '[';
+
+/// Finds the places of a text's parts.
+#[derive(Clone, Copy)]
+pub(crate) struct Text<'a>(pub(crate) &'a str);
+
+impl Text<'_> {
+    pub(crate) fn of(self, name: &Ident) -> Place {
+        parse::offset_of(self.0, name.span.start.line, name.span.start.column)
+    }
+
+    /// Of its first name or literal.
+    pub(crate) fn place(self, tree: &Tree) -> Place {
+        let own = |node: &Tree| match node {
+            Tree::Identifier(name) => self.of(name),
+            Tree::CompoundIdentifier(path) => self.of(&path[0]),
+            Tree::Function(call) => self.of(call.name.0[0].as_ident()?),
+            Tree::Value(literal) => {
+                parse::offset_of(self.0, literal.span.start.line, literal.span.start.column)
+            }
+            _ => None,
+        };
+        find(tree, |node| own(node).map_or(ControlFlow::Continue(()), ControlFlow::Break)).break_value()
+    }
+
+    /// The error for a clause that is known by its first word.
+    pub(crate) fn refuse(self, clause: &str, help: &str) -> ExprError {
+        refused(clause, parse::offset_of_word(self.0, clause.split(' ').next().unwrap_or(clause)), help)
+    }
+}
+
+pub(crate) fn refused(what: &str, at: Place, help: &str) -> ExprError {
+    ExprError::new(codes::UNSUPPORTED, format!("{what} is not supported")).at(at).help(help)
+}
+
+pub(crate) fn column(id: Id) -> Tree {
+    Tree::Identifier(Ident::with_quote(BOUND, id.to_string()))
+}
+
+/// The column that a node is.
+pub(crate) fn id_of(tree: &Tree) -> Option<Id> {
+    let Tree::Identifier(Ident { value, quote_style: Some(BOUND), .. }) = bare(tree) else { return None };
+    value.parse().ok()
+}
+
+/// The columns in these trees.
+pub(crate) fn ids<'t>(trees: impl IntoIterator<Item = &'t Tree>) -> Ids {
+    let mut all = Ids::new();
+    trees.into_iter().for_each(|tree| each(tree, |node| all.extend(id_of(node))));
+    all
+}
+
+/// Visits each node, the outer ones first.
+pub(crate) fn each(tree: &Tree, mut visit: impl FnMut(&Tree)) {
+    _ = find::<()>(tree, |node| {
+        visit(node);
+        ControlFlow::Continue(())
+    });
+}
+
+/// Whether a tree is small enough to be copied into others. Copies of copies would grow exponentially.
+pub(crate) fn is_small(tree: &Tree) -> bool {
+    let mut nodes = 0;
+    each(tree, |_| nodes += 1);
+    nodes <= 300
+}
+
+/// Puts a tree in place of a node. A column gets the node's place in the text.
+pub(crate) fn replace(node: &mut Tree, with: &Tree) {
+    let mut new = enclosed(with);
+    if let (Tree::Identifier(new), Tree::Identifier(old)) = (&mut new, &*node) {
+        new.span = old.span;
+    }
+    *node = new;
+}
+
+pub(crate) fn substituted(tree: &Tree, values: &[(Id, Tree)]) -> Tree {
+    let mut tree = tree.clone();
+    change_each(&mut tree, |node| {
+        let id = id_of(node).filter(|_| matches!(node, Tree::Identifier(_)));
+        values.iter().find(|(of, _)| Some(*of) == id).into_iter().for_each(|(_, value)| replace(node, value));
+    });
+    tree
+}
+
+pub(crate) fn truth(value: bool) -> Tree {
+    Tree::value(Value::Boolean(value))
+}
+
+pub(crate) fn equal(left: &Tree, right: &Tree) -> Tree {
+    Tree::BinaryOp {
+        left: Box::new(enclosed(left)),
+        op: BinaryOperator::Eq,
+        right: Box::new(enclosed(right)),
+    }
+}
+
+/// The operands of a chain of AND or of OR.
+pub(crate) fn split(tree: &Tree, by: &BinaryOperator) -> Vec<Tree> {
+    let (mut all, mut rest) = (Vec::new(), vec![tree]);
+    while let Some(next) = rest.pop() {
+        match bare(next) {
+            Tree::BinaryOp { left, op, right } if op == by => rest.extend([&**right, left]),
+            operand => all.push(operand.clone()),
+        }
+    }
+    all
+}
+
+/// The inverse of [`split`].
+pub(crate) fn chain(operands: &[Tree], by: &BinaryOperator) -> Tree {
+    let operand = |tree: &Tree| match tree {
+        Tree::BinaryOp { op: BinaryOperator::Or | BinaryOperator::Xor, .. } if operands.len() > 1 => {
+            enclosed(tree)
+        }
+        _ => tree.clone(),
+    };
+    let all = operands.iter().map(operand).reduce(|left, right| Tree::BinaryOp {
+        left: Box::new(left),
+        op: by.clone(),
+        right: Box::new(right),
+    });
+    all.unwrap_or_else(|| truth(*by == BinaryOperator::And))
+}
+
+/// The sides of an equality, if one has only `own` columns and the other none of them. That of `own` is first.
+pub(crate) fn sides<'t>(condition: &'t Tree, own: &Ids) -> Option<[&'t Tree; 2]> {
+    let (Tree::BinaryOp { left, op: BinaryOperator::Eq, right } | Tree::IsNotDistinctFrom(left, right)) =
+        bare(condition)
+    else {
+        return None;
+    };
+    [[&**left, right], [right, left]].into_iter().find(|both| {
+        let [ours, theirs] = both.map(|side| ids([side]));
+        !ours.is_empty() && !theirs.is_empty() && ours.is_subset(own) && theirs.is_disjoint(own)
+    })
+}
+
+pub(crate) fn correlated(at: Place) -> ExprError {
+    let help = "compare it with `=` in the WHERE of the subquery directly inside it; or write a join, or a window function";
+    refused("this use of an outer query's column in a subquery", at, help)
+}

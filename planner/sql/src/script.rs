@@ -1,0 +1,223 @@
+//! Parses a script: queries, `CREATE VIEW`, `DROP VIEW` and `COPY … TO`.
+
+use std::ops::Range;
+
+use datafusion_sql::sqlparser::keywords::Keyword;
+use datafusion_sql::sqlparser::parser::{IsOptional, Parser, ParserError, ParserOptions};
+use datafusion_sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+
+use crate::ast::{Ident, Query};
+use crate::codes;
+use crate::error::ExprError;
+use crate::json_operators::restored;
+use crate::parse::{self, is_keyword};
+
+/// Most operators of a statement, which bounds the depth of its tree.
+const MAX_OPERATORS: usize = 1500;
+
+/// A statement of a script.
+#[derive(Debug, Clone)]
+pub enum Statement {
+    /// Names a query, and its columns if there are any.
+    CreateView(Ident, Vec<Ident>, Box<Query>),
+    /// Removes that name.
+    DropView(Ident),
+    /// A query, and where `COPY` writes it.
+    Query(Box<Query>, Option<Target>),
+}
+
+/// The file of a `COPY`.
+#[derive(Debug, Clone)]
+pub struct Target {
+    /// Its path.
+    pub path: Ident,
+    /// Each option with its values.
+    pub options: Vec<(Ident, Vec<String>)>,
+}
+
+/// The statements, each with its bytes in the text. A join with `ASOF` has the flag `global`, and its whole condition in `ON`.
+pub fn parse(sql: &str) -> Result<Vec<(Statement, Range<usize>)>, ExprError> {
+    let mut tokens = parse::tokens_within(sql, MAX_OPERATORS)?;
+    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    let mut all = Vec::new();
+    for tokens in tokens.split(|token| token.token == Token::SemiColon) {
+        let Some((first, last)) = tokens.first().zip(tokens.last()) else { continue };
+        let (start, end) =
+            (parse::offset(sql, first), parse::offset_of(sql, last.span.end.line, last.span.end.column));
+        let mut parser = parse::parser(with_select(&in_generic_dialect(tokens)))
+            .with_options(ParserOptions::new().with_trailing_commas(true));
+        let found = statement(&mut parser).map_err(|error| {
+            let error = parse::syntax(error, sql);
+            ExprError {
+                offset: error.offset.filter(|at| Some(*at) < end).or(parse::offset(sql, last)),
+                // The usual hints are for a single expression.
+                help: Some("look for a missing comma, parenthesis or semicolon before this; a name that is a keyword needs double quotes".to_owned()),
+                ..error
+            }
+        })?;
+        let refused = || {
+            ExprError::new(codes::NOT_A_SELECT, format!("this `{}` statement is not supported", first.token))
+                .at(start)
+                .help("write SELECT or CREATE VIEW name AS SELECT …; a script writes files with COPY (SELECT …) TO 'path'")
+        };
+        all.push((found.ok_or_else(refused)?, start.unwrap_or(0)..end.unwrap_or(sql.len())));
+    }
+    Ok(all)
+}
+
+/// Rewrites what the parser lacks: both forms of `ASOF JOIN`, and `COPY` of a view.
+fn in_generic_dialect(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
+    let (mut all, mut has_match_condition) = (Vec::new(), false);
+    for (at, token) in tokens.iter().enumerate() {
+        let starts_join = tokens.get(at + 1).is_some_and(|next| {
+            is_keyword(
+                next,
+                &[
+                    Keyword::JOIN,
+                    Keyword::LEFT,
+                    Keyword::INNER,
+                    Keyword::RIGHT,
+                    Keyword::FULL,
+                    Keyword::SEMI,
+                    Keyword::ANTI,
+                ],
+            )
+        });
+        let (is, word) = (|keyword| is_keyword(token, &[keyword]), Token::make_keyword);
+        let replaced = if starts_join && is(Keyword::GLOBAL) {
+            Vec::new()
+        } else if starts_join && is(Keyword::ASOF) {
+            vec![word("GLOBAL")]
+        } else if is(Keyword::MATCH_CONDITION) {
+            has_match_condition = true;
+            vec![word("ON")]
+        } else if (is(Keyword::ON) || is(Keyword::JOIN))
+            && std::mem::take(&mut has_match_condition)
+            && is(Keyword::ON)
+        {
+            vec![word("AND")]
+        } else if at == 1 && is_keyword(&tokens[0], &[Keyword::COPY]) && token.token != Token::LParen {
+            vec![Token::LParen, word("FROM"), token.token.clone(), Token::RParen]
+        } else {
+            vec![token.token.clone()]
+        };
+        all.extend(replaced.into_iter().map(|new| TokenWithSpan::new(new, token.span)));
+    }
+    all
+}
+
+/// Adds `SELECT *` to each query that starts with FROM and has no SELECT, since the parser would take no clauses there.
+fn with_select(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
+    /// The SELECT, FROM or set operator that is nearest within the same parentheses.
+    fn nearest<'t>(
+        tokens: impl Iterator<Item = &'t TokenWithSpan>,
+        opening: &Token,
+    ) -> Option<&'t TokenWithSpan> {
+        let depths = tokens.scan(0, |depth, token| {
+            if matches!(token.token, Token::LParen | Token::RParen) {
+                *depth += if token.token == *opening { 1 } else { -1 };
+            }
+            (*depth >= 0).then_some((*depth, token))
+        });
+        let words = [
+            Keyword::SELECT,
+            Keyword::FROM,
+            Keyword::WITH,
+            Keyword::UNION,
+            Keyword::INTERSECT,
+            Keyword::EXCEPT,
+        ];
+        depths
+            .filter(|(depth, _)| *depth == 0)
+            .map(|(_, token)| token)
+            .find(|token| is_keyword(token, &words))
+    }
+    let mut all = Vec::new();
+    for (at, token) in tokens.iter().enumerate() {
+        let starts_query = || match tokens[..at].last() {
+            Some(last) if last.token == Token::RParen => nearest(tokens[..at].iter().rev(), &Token::RParen)
+                .is_some_and(|word| is_keyword(word, &[Keyword::WITH])),
+            last => last.is_none_or(|last| {
+                last.token == Token::LParen
+                    || is_keyword(
+                        last,
+                        &[Keyword::AS, Keyword::ALL, Keyword::UNION, Keyword::INTERSECT, Keyword::EXCEPT],
+                    )
+            }),
+        };
+        if is_keyword(token, &[Keyword::FROM])
+            && starts_query()
+            && !nearest(tokens[at + 1..].iter(), &Token::LParen)
+                .is_some_and(|word| is_keyword(word, &[Keyword::SELECT]))
+        {
+            all.extend(
+                [Token::make_keyword("SELECT"), Token::Mul].map(|new| TokenWithSpan::new(new, token.span)),
+            );
+        }
+        all.push(token.clone());
+    }
+    all
+}
+
+/// `None` for another kind of statement.
+fn statement(parser: &mut Parser<'_>) -> Result<Option<Statement>, ParserError> {
+    let first = parser.peek_token();
+    let found = if parser.parse_keyword(Keyword::CREATE) {
+        _ = parser.parse_keywords(&[Keyword::OR, Keyword::REPLACE]);
+        _ = parser.parse_one_of_keywords(&[Keyword::TEMP, Keyword::TEMPORARY]);
+        if !parser.parse_keyword(Keyword::VIEW) {
+            return Ok(None);
+        }
+        let (name, columns) = (
+            parser.parse_identifier()?,
+            parser.parse_parenthesized_column_list(IsOptional::Optional, false)?,
+        );
+        parser.expect_keyword_is(Keyword::AS)?;
+        Statement::CreateView(name, columns, restored(parser.parse_query()?))
+    } else if parser.parse_keywords(&[Keyword::DROP, Keyword::VIEW]) {
+        _ = parser.parse_keywords(&[Keyword::IF, Keyword::EXISTS]);
+        Statement::DropView(parser.parse_identifier()?)
+    } else if parser.parse_keyword(Keyword::COPY) {
+        parser.expect_token(&Token::LParen)?;
+        let query = restored(parser.parse_query()?);
+        parser.expect_token(&Token::RParen)?;
+        parser.expect_keyword_is(Keyword::TO)?;
+        Statement::Query(query, Some(target(parser)?))
+    } else if first.token == Token::LParen
+        || is_keyword(&first, &[Keyword::SELECT, Keyword::WITH, Keyword::FROM, Keyword::VALUES])
+    {
+        Statement::Query(restored(parser.parse_query()?), None)
+    } else {
+        return Ok(None);
+    };
+    match parser.peek_token() {
+        end if end.token == Token::EOF => Ok(Some(found)),
+        more => parser.expected("end of statement", more),
+    }
+}
+
+fn target(parser: &mut Parser<'_>) -> Result<Target, ParserError> {
+    let path = parser.next_token();
+    let Token::SingleQuotedString(text) = &path.token else {
+        return parser.expected("a path in single quotes", path);
+    };
+    let mut target = Target { path: Ident::with_span(path.span, text), options: Vec::new() };
+    _ = parser.parse_keyword(Keyword::WITH);
+    if parser.consume_token(&Token::LParen) {
+        loop {
+            let name = parser.parse_identifier()?;
+            let values = match parser.peek_token().token {
+                Token::Comma | Token::RParen => Vec::new(),
+                Token::Number(..) => vec![Ident::new(parser.next_token().token.to_string())],
+                Token::LParen => parser.parse_parenthesized_column_list(IsOptional::Mandatory, false)?,
+                _ => vec![parser.parse_identifier()?],
+            };
+            target.options.push((name, values.into_iter().map(|value| value.value).collect()));
+            if !parser.consume_token(&Token::Comma) {
+                break;
+            }
+        }
+        parser.expect_token(&Token::RParen)?;
+    }
+    Ok(target)
+}

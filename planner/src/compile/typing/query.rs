@@ -1,0 +1,157 @@
+//! Adds the steps of a query. Each is read and typed as if the manifest had it.
+
+use arrow_schema::SchemaRef;
+use conveyor_model::plan::Mode;
+use conveyor_model::windows::TimeColumn;
+use conveyor_query::{Arithmetic, REPORTED, Step, Steps, Table, TableName};
+
+use super::steps::Part;
+use super::{Typed, Typing};
+use crate::compile::flow::{Kind, Port};
+use crate::diagnostic::At;
+use crate::graph::tables::is_input;
+use crate::graph::{From, GraphStep, Input};
+use crate::manifest::check::Checker;
+use crate::names::{name_of_path, short_hash};
+use crate::steps::KINDS;
+use crate::steps::sql::Query;
+use crate::yaml::Node;
+
+struct Planning<'t, 'a> {
+    typing: &'t mut Typing<'a>,
+    step: &'t GraphStep,
+    query: &'t Query,
+    id: String,
+}
+
+impl Typing<'_> {
+    /// `None` after a mistake in the query or before it.
+    pub(super) fn query(&mut self, step: &GraphStep, query: &Query) -> Option<Typed> {
+        let is_known = step
+            .all_inputs()
+            .all(|input| self.at.get(&input.from).is_some_and(|typed| typed.rows.is_complete()));
+        if !is_known || step.tables.lookups.iter().any(|(_, name)| !self.catalog.lookups.contains_key(name)) {
+            return None;
+        }
+        // The text is not part of the ids, so that state can outlast an edit.
+        let id = step.name.as_ref().map_or_else(
+            || self.unique(format!("{}sql", step.scope)),
+            |name| format!("{}{name}", step.scope),
+        );
+        let mut planning = Planning { typing: self, step, query, id };
+        match conveyor_query::plan(
+            &query.sql.value,
+            if query.is_script { Arithmetic::DuckDb } else { Arithmetic::Steps },
+            &mut planning,
+        ) {
+            Ok(last) => return Some(planning.typed(last).clone()),
+            Err(error) if error.code == REPORTED => {}
+            Err(error) => {
+                let at = planning.at(error.offset);
+                self.diags.error_help(error.code, &at, error.message, error.help);
+            }
+        }
+        None
+    }
+}
+
+impl Planning<'_, '_> {
+    fn at(&self, offset: Option<usize>) -> At {
+        let sql = &self.query.sql;
+        offset.map_or_else(
+            || sql.at.clone(),
+            |offset| self.typing.diags.files().within(&sql.at, &sql.value, offset),
+        )
+    }
+
+    fn typed(&self, step: usize) -> &Typed {
+        &self.typing.at[&From::Step(step)]
+    }
+
+    /// Numbers it after the steps of the manifest.
+    fn number(&mut self, typed: Typed) -> usize {
+        let number = self.typing.graph.steps.len() + typed.vertex;
+        self.typing.at.insert(From::Step(number), typed);
+        number
+    }
+}
+
+impl Steps for Planning<'_, '_> {
+    fn table(&mut self, name: &TableName) -> Result<Table, Vec<String>> {
+        let GraphStep { tables, inputs, at, .. } = self.step;
+        if let Some((_, lookup)) = tables.lookups.iter().find(|(known, _)| known == name) {
+            return Ok(Table::Lookup(lookup.clone(), self.typing.catalog.lookups[lookup].clone()));
+        }
+        let found = tables
+            .rows
+            .iter()
+            .find(|(known, _)| known == name)
+            .map(|(_, inputs)| inputs)
+            .or(is_input(name).then_some(inputs));
+        let mut rows = self.typing.unite(
+            found.filter(|inputs| !inputs.is_empty()).ok_or_else(|| tables.known.clone())?,
+            at,
+            &self.id,
+        );
+        if !matches!(rows.ports[..], [Port { when: None, .. }]) {
+            let id = self.typing.unique(format!("{}.from", self.id));
+            rows.ports = vec![Port::of(self.typing.push(
+                (id, at),
+                Kind::Pass,
+                rows.ports,
+                rows.rows.schema.clone(),
+                self.typing.parallelism,
+            ))];
+        }
+        Ok(Table::Rows(self.number(rows.typed())))
+    }
+
+    fn add(&mut self, Step { scope, keyword, settings, inputs, right, offset }: Step) -> Option<usize> {
+        let (at, errors) = (self.at(offset), self.typing.diags.errors());
+        let (kind, node) = (
+            KINDS.iter().find(|kind| kind.key.name == keyword).expect("a query adds known steps"),
+            Node::of(&settings, &at),
+        );
+        let mut checker = Checker {
+            registry: &self.typing.catalog.registry,
+            diags: self.typing.diags,
+            accesses: &mut Default::default(),
+        };
+        checker.check(&node, &kind.key.shape);
+        let body = (kind.read)(&mut checker, &node)?;
+        let scope = scope.map(|scope| name_of_path(&scope) + ".").unwrap_or_default();
+        let id = self.typing.unique(format!("{}.{scope}{keyword}-{}", self.id, short_hash(&body.identity())));
+        let mut unite = |steps: Vec<usize>| {
+            self.typing.unite(
+                &Vec::from_iter(steps.into_iter().map(|step| Input { from: From::Step(step), when: None })),
+                &at,
+                &id,
+            )
+        };
+        let (input, right) = (unite(inputs), right.map(|right| unite(vec![right])));
+        let table = settings["table"].as_str().filter(|_| keyword == "lookup");
+        let output = self.typing.part(
+            id,
+            Part { step: self.step, body: &*body, at: &at, table },
+            input,
+            right.as_ref(),
+        );
+        (self.typing.diags.errors() == errors).then(|| self.number(output.typed()))
+    }
+
+    fn schema(&self, step: usize) -> SchemaRef {
+        self.typed(step).rows.schema.clone()
+    }
+
+    fn event_times(&self, step: usize) -> &[TimeColumn] {
+        if self.has_changes(step) { &[] } else { self.typed(step).time.all() }
+    }
+
+    fn has_changes(&self, step: usize) -> bool {
+        self.typing.has_changes(&[Port::of(self.typed(step).vertex)])
+    }
+
+    fn is_stream(&self) -> bool {
+        self.typing.graph.mode == Mode::Streaming
+    }
+}

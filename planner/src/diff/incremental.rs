@@ -1,0 +1,147 @@
+//! The effect of edits on steps that follow changes. Their results are computed again from the rows of the `table` steps.
+
+use std::collections::BTreeSet;
+
+use conveyor_model::NodeId;
+use conveyor_model::plan::{Node, Plan};
+use conveyor_model::relational::{CONSOLIDATE, TABLE};
+use conveyor_model::step::{Op, Step};
+
+use super::StateVerdict::{self, Drop, Keep, Migrate, Rebuild};
+use super::window_edits::Upstream;
+use super::{ObjectKind, StateChange, sources};
+use crate::steps::operation;
+
+/// The nodes from the first step that follows changes to `consolidate`.
+pub(crate) fn changing(plan: &Plan) -> BTreeSet<NodeId> {
+    let mut all = BTreeSet::new();
+    for node in &plan.nodes {
+        let gets_changes = plan.inputs(node.id).any(|edge| {
+            all.contains(&edge.from)
+                && !starts_with(plan.node(edge.from), CONSOLIDATE)
+                && !edge.carries_dead_letters()
+        });
+        all.extend((gets_changes || first(node).is_some()).then_some(node.id));
+    }
+    all
+}
+
+fn first(node: &Node) -> Option<&Step> {
+    node.steps.first().filter(|step| step.op.incremental().is_some())
+}
+
+fn starts_with(node: &Node, keyword: &str) -> bool {
+    first(node).is_some_and(|step| step.op.keyword() == keyword)
+}
+
+/// The step of this id, if it follows changes.
+pub(crate) fn find<'p>(plan: &'p Plan, id: &str) -> Option<&'p Step> {
+    plan.nodes.iter().filter_map(first).find(|step| step.id == id)
+}
+
+/// Sources, conditions and steps.
+type Path<'p> = (BTreeSet<&'p str>, BTreeSet<String>, Vec<(&'p str, Option<&'p Op>)>);
+
+/// What the rows without retractions pass on their way to a node, if they come from sources of `old`.
+fn history<'p>(plan: &'p Plan, node: &Node, old: &Plan) -> Vec<Path<'p>> {
+    let (nodes, known) = (changing(plan), sources(old));
+    let paths = plan
+        .inputs(node.id)
+        .filter(|edge| !nodes.contains(&edge.from))
+        .map(|edge| Upstream::of_edges(plan, vec![edge]));
+    let paths = paths.filter(|path| path.sources.iter().any(|source| known.contains_key(source))).map(|Upstream { sources, conditions, steps }| {
+        let steps = steps.into_iter().filter(|step| !step.id.ends_with(".columns"));
+        let only_picks = |op: &Op| matches!(op, Op::Project { columns } if columns.iter().all(|(new, old)| new == old));
+        let mut steps = Vec::from_iter(steps.map(|step| (step.id.as_str(), Some(&step.op).filter(|op| !only_picks(op)))));
+        steps.sort_by_key(|(id, _)| *id);
+        (sources, conditions, steps)
+    });
+    paths.collect()
+}
+
+/// Replaces the verdicts on steps that follow changes, before or after the edit.
+pub(super) fn judge(states: &mut Vec<StateChange>, old: &Plan, new: &Plan) {
+    let version =
+        |plan: &Plan| plan.nodes.iter().find_map(|node| Some(first(node)?.op.incremental()?.version));
+    let recomputes = version(old) != version(new);
+    let explained = |verdict, why: &str| {
+        (
+            verdict,
+            if matches!(verdict, Drop | Rebuild) {
+                format!("{why}; a reset reads all rows again")
+            } else {
+                why.to_owned()
+            },
+        )
+    };
+    for state in states.iter_mut().filter(|state| state.of == ObjectKind::Step) {
+        let is_replaced = new.nodes.iter().flat_map(|node| &node.steps).any(|step| step.id == state.name);
+        let (verdict, why) = match (find(old, &state.name), find(new, &state.name)) {
+            (None, None) => continue,
+            (Some(_), Some(_)) if !recomputes => (Keep, ""),
+            (Some(before), after) if after.is_some() || !is_replaced => after_edit(before, after),
+            _ => {
+                (Drop, "it starts or stops following changes, so its results would start again from no rows")
+            }
+        };
+        (state.verdict, state.reason) = explained(verdict, why);
+    }
+    for node in changing(new).into_iter().map(|node| new.node(node)) {
+        let (now, before) =
+            (history(new, node, old), old.nodes.iter().find(|before| before.name == node.name));
+        let why = match before {
+            _ if now.is_empty() => continue,
+            None => "it starts without the rows read so far, so its results would leave them out",
+            Some(_) if recomputes && !starts_with(node, TABLE) => {
+                "the results must be computed again, but no `table` step has kept its input"
+            }
+            Some(before) if history(old, before, old) != now => {
+                "the steps before it change, but it holds the rows as the previous steps made them"
+            }
+            Some(_) => continue,
+        };
+        let is_it = |state: &StateChange| state.of == ObjectKind::Step && state.name == node.name;
+        states.retain(|state| !is_it(state) || state.verdict == Drop);
+        if !states.iter().any(is_it) {
+            let ((verdict, reason), name) = (explained(Rebuild, why), node.name.clone());
+            let what = format!(
+                "{} of the step {name}",
+                first(node).map_or("earlier input", |step| operation(&step.op).state_name())
+            );
+            states.push(StateChange { of: ObjectKind::Step, name, what, verdict, reason });
+        }
+    }
+}
+
+/// The verdict on one step when results are computed again.
+fn after_edit(before: &Step, after: Option<&Step>) -> (StateVerdict, &'static str) {
+    if [before].into_iter().chain(after).all(|step| ![TABLE, CONSOLIDATE].contains(&step.op.keyword())) {
+        return (Migrate, "results are computed again from the rows of the `table` steps");
+    }
+    let Some(after) = after.filter(|after| after.op.keyword() == before.op.keyword()) else {
+        return (Drop, "the step is removed, renamed or replaced");
+    };
+    let key = |step: &Step| {
+        let key = step.grouping().map(|groups| groups.key).unwrap_or_default();
+        let columns = Vec::from_iter(
+            step.input.fields().iter().filter(|field| key.is_empty() || key.contains(field.name())).cloned(),
+        );
+        (key, columns)
+    };
+    let held = || {
+        after.output.fields().iter().map(|field| {
+            before.output.field_with_name(field.name()).ok().map(|old| old.data_type() == field.data_type())
+        })
+    };
+    match after.op.keyword() {
+        _ if key(before) != key(after) => (
+            Drop,
+            "the columns that identify a row change, so earlier rows could no longer be updated or deleted",
+        ),
+        TABLE if held().any(|same| same == Some(false)) => (Drop, "the type of a column changes"),
+        TABLE if held().any(|same| same.is_none()) => {
+            (Rebuild, "it has not kept a column that is now needed, which would be null in the rows so far")
+        }
+        _ => (Keep, ""),
+    }
+}

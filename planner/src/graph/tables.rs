@@ -1,0 +1,67 @@
+//! Finds the sources, earlier steps and lookups that a query names.
+
+use conveyor_query::TableName;
+
+use super::{Input, Ref, Resolver};
+use crate::diagnostic::Located;
+use crate::manifest::defs::{Named, StepDef};
+use crate::names::source_name;
+use crate::steps::Link;
+
+/// The tables of a query, apart from `input`.
+#[derive(Debug, Default)]
+pub(crate) struct Tables {
+    pub(crate) rows: Vec<(TableName, Vec<Input>)>,
+    pub(crate) lookups: Vec<(TableName, String)>,
+    /// The names that it could have used.
+    pub(crate) known: Vec<String>,
+}
+
+/// Whether it names the step's own input.
+pub(crate) fn is_input(table: &TableName) -> bool {
+    matches!(table, TableName::Name(name) if name.eq_ignore_ascii_case("input"))
+}
+
+impl Resolver<'_> {
+    /// Clears the step's own `input` if its query does not read that. A name that is not found may be that of a `WITH` query.
+    pub(super) fn tables(&mut self, def: &StepDef, scope: &str, input: &mut Vec<Ref>) -> Tables {
+        let mut all = Tables::default();
+        let Link::Query(query) = def.body.link() else { return all };
+        if query.is_script || !query.tables.iter().any(is_input) {
+            input.clear();
+        }
+        let lookups = Vec::from_iter(
+            self.objects
+                .lookups
+                .keys()
+                .filter(|(namespace, _)| namespace == self.namespace)
+                .map(|(_, name)| name.as_str()),
+        );
+        if !query.is_script {
+            let names = self
+                .names
+                .keys()
+                .map(|name| name.strip_prefix(scope).unwrap_or(name))
+                .filter(|name| !name.contains('.'));
+            all.known =
+                names.chain(lookups.clone()).chain(["input"]).map(|name| name.replace('-', "_")).collect();
+        }
+        for table in &query.tables {
+            let name = match table {
+                TableName::Files(paths, format) => source_name(paths, *format),
+                TableName::Name(_) if query.is_script || is_input(table) => continue,
+                TableName::Name(name) => name.to_lowercase().replace('_', "-"),
+            };
+            let mut scopes = scope.rmatch_indices('.').map(|(dot, _)| &scope[..=dot]).chain([""]);
+            if let Some((refs, _)) = scopes.find_map(|scope| self.names.get(&format!("{scope}{name}"))) {
+                all.rows.push((table.clone(), self.inputs(refs.clone(), 0)));
+            } else if lookups.contains(&name.as_str()) {
+                all.lookups.push((
+                    table.clone(),
+                    self.lookup(&Named::Name(Located { value: name, at: def.at.clone() })),
+                ));
+            }
+        }
+        all
+    }
+}

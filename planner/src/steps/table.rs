@@ -1,0 +1,124 @@
+//! `table` turns a table's changes into additions and retractions, and `consolidate` turns those into changes for a sink.
+
+use conveyor_model::changes::{self, CHANGE, LSN, MISSING, SEQ, TIME};
+use conveyor_model::relational::{CONSOLIDATE, Incremental, RESULT, TABLE};
+use conveyor_model::windows::{Emit, Grouping, Retention};
+use serde::{Deserialize, Serialize};
+
+use super::prelude::*;
+use super::windowed::grouping::key_columns;
+use super::windowed::{DEFAULT_RETENTION, MAX_BYTES, properties, retention, schema_of};
+
+pub(super) const KIND: StepKind = StepKind::extension::<Written, Newest>(key(
+    TABLE,
+    Shape::Object(&SETTINGS),
+    "Keeps the newest row of each key, so that the steps after it follow inserts, updates and deletes.",
+));
+
+const KEY_DOC: &str = "The columns that identify a row, such as the primary key.";
+
+static SETTINGS: Table = Table { connector: None, fields: &[required("key", NAMES, KEY_DOC), MAX_BYTES] };
+
+#[derive(Debug)]
+struct Written {
+    key: Vec<Located<String>>,
+    retention: Retention,
+}
+
+impl Definition for Written {
+    fn read(cx: &mut Checker<'_>, node: &Node) -> Option<Self> {
+        let key = names(Some(node.get("key")?));
+        if key.is_empty() {
+            cx.missing(&node.at, "key", KEY_DOC);
+        }
+        Some(Self { key, retention: retention(node) })
+    }
+
+    fn identity(&self) -> Vec<&str> {
+        self.key.iter().map(|key| key.value.as_str()).collect()
+    }
+
+    fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
+        cx.follows_changes = true;
+        let grouping = by(key_columns(&self.key, false, cx)?, self.retention);
+        // A truncate must be in order with all keys, so it has one subtask.
+        Some(Op::extension(TABLE, &Newest { grouping }, properties(Vec::new())))
+    }
+}
+
+fn by(key: Vec<String>, retention: Retention) -> Grouping {
+    Grouping { key, window: None, emit: Emit::Updates, retention }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Newest {
+    grouping: Grouping,
+}
+
+impl Operation for Newest {
+    fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
+        let is_kept = |name: &String| {
+            self.grouping.key.contains(name)
+                || ![CHANGE, changes::TABLE, SEQ, LSN, TIME, MISSING].contains(&name.as_str())
+        };
+        schema_of(input.schema.fields().iter().filter(|field| is_kept(field.name())).cloned())
+    }
+
+    fn needs(&self, columns: &mut BTreeSet<String>, _: &SchemaRef) {
+        columns.extend(
+            self.grouping.key.iter().cloned().chain([CHANGE, changes::TABLE, MISSING].map(str::to_owned)),
+        );
+    }
+
+    fn describe(&self) -> String {
+        format!("by {}", self.grouping.key.join(", "))
+    }
+
+    fn state_name(&self) -> &'static str {
+        "rows"
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Consolidate {
+    grouping: Grouping,
+}
+
+/// The step before a sink with this key, which may be empty.
+pub(crate) fn consolidate(key: Vec<String>, input: &SchemaRef) -> Op {
+    let partitioning = if key.is_empty() {
+        input.fields().iter().map(|field| field.name().clone()).collect()
+    } else {
+        key.clone()
+    };
+    let mut op = Op::extension(
+        CONSOLIDATE,
+        &Consolidate { grouping: by(key, DEFAULT_RETENTION) },
+        properties(partitioning),
+    );
+    op.set(Incremental::SETTING, Incremental::default());
+    op
+}
+
+impl Operation for Consolidate {
+    fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
+        let change = arrow_schema::Field::new(CHANGE, DataType::Utf8View, true)
+            .with_metadata([(RESULT.to_owned(), "true".to_owned())].into());
+        schema_of(input.schema.fields().iter().cloned().chain([Arc::new(change)]))
+    }
+
+    fn needs(&self, columns: &mut BTreeSet<String>, input: &SchemaRef) {
+        columns.extend(input.fields().iter().map(|field| field.name().clone()));
+    }
+
+    fn describe(&self) -> String {
+        match &self.grouping.key[..] {
+            [] => "inserts and deletes of whole rows".to_owned(),
+            key => format!("updates and deletes by {}", key.join(", ")),
+        }
+    }
+
+    fn state_name(&self) -> &'static str {
+        "written keys"
+    }
+}

@@ -1,0 +1,122 @@
+//! Turns an SQL script into the document of a job: a source for each path, and a step and a sink for each result.
+
+use std::collections::BTreeSet;
+
+use conveyor_query::{Outline, Output, TableName};
+use serde_json::{Value as Json, json};
+
+use super::{Entry, Node, Value};
+use crate::codes;
+use crate::diagnostic::{At, Diagnostics, Document};
+use crate::names::{name_of_path, source_name};
+
+/// `None` after a mistake.
+pub(super) fn job(file: usize, Document { name, text }: &Document, diags: &mut Diagnostics) -> Option<Node> {
+    let (start, files) = (At { file, line: 1, column: 1, length: 1, ..At::default() }, diags.files().clone());
+    let at = |offset: Option<usize>| files.within(&start, text, offset.unwrap_or(0));
+    let outline = Outline::of(text)
+        .map_err(|error| diags.error_help(error.code, &at(error.offset), error.message, error.help))
+        .ok()?;
+    let (mut sources, mut steps, mut sinks, mut names) =
+        (Vec::new(), Vec::new(), Vec::new(), BTreeSet::new());
+    for (table, offset) in &outline.tables {
+        let TableName::Files(paths, format) = table else { continue };
+        let settings =
+            json!({"path": paths[0], "paths": paths.get(1).map(|_| &paths[1..]), "format": format});
+        sources.push(Node::of(&json!({"name": source_name(paths, *format), "file": settings}), &at(*offset)));
+    }
+    if sources.is_empty()
+        || outline.outputs.is_empty()
+        || outline.outputs.iter().filter(|output| output.path.is_none()).count() > 1
+    {
+        let message = "a script must read files and have a result, and can print only one";
+        diags.error_help(
+            codes::MISSING_KEY,
+            &start,
+            message,
+            "write COPY (SELECT … FROM 'in.csv') TO 'out.parquet'".to_owned(),
+        );
+        return None;
+    }
+    for output in &outline.outputs {
+        let stem = output.path.as_ref().map_or("result".to_owned(), |(path, _)| name_of_path(path));
+        let name = [stem.clone()]
+            .into_iter()
+            .chain((2..).map(|n| format!("{stem}-{n}")))
+            .find(|name| names.insert(name.clone()))?;
+        let statement = at(Some(output.statement.start));
+        steps.push(Node::of(&json!({"name": name, "sql": only(output, &outline, text)}), &statement));
+        sinks.push(match &output.path {
+            None => Node::of(&json!({"name": name, "from": name, "stdout": {"format": "csv"}}), &statement),
+            Some((path, offset)) => Node::of(
+                &json!({"name": name, "from": name, "file": target(path, output, &at, diags)}),
+                &at(*offset),
+            ),
+        });
+    }
+    let mut spec =
+        Node::of(&json!({"mode": "job", "laterRuns": "separate", "checkpoint": {"interval": "10s"}}), &start);
+    for (key, items) in [("sources", sources), ("steps", steps), ("sinks", sinks)] {
+        spec = with(spec, key, Value::List(items));
+    }
+    let head =
+        json!({"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": name_of_path(name)}});
+    Some(with(Node::of(&head, &start), "spec", spec.value))
+}
+
+fn with(mut map: Node, key: &str, value: Value) -> Node {
+    if let Value::Map(entries) = &mut map.value {
+        entries.push(Entry {
+            key: key.to_owned(),
+            at: map.at.clone(),
+            node: Node { at: map.at.clone(), value },
+        });
+    }
+    map
+}
+
+/// The script up to this result, with spaces for the earlier ones, so that all places stay.
+fn only(output: &Output, outline: &Outline, text: &str) -> String {
+    let mut kept = text[..output.statement.end].to_owned();
+    for earlier in outline.outputs.iter().rev().filter(|other| other.statement.start < output.statement.start)
+    {
+        kept.replace_range(
+            earlier.statement.clone(),
+            &text[earlier.statement.clone()].replace(|c| c != '\n', " "),
+        );
+    }
+    kept
+}
+
+/// The settings of the sink for a `COPY`.
+fn target(path: &str, output: &Output, at: &impl Fn(Option<usize>) -> At, diags: &mut Diagnostics) -> Json {
+    let mut settings = json!({"path": path, "existing": "replace"});
+    for (option, values, offset) in &output.options {
+        let text = values.first().map_or("true", String::as_str);
+        let (key, value) = match (option.as_str(), text.to_lowercase().as_str()) {
+            ("format", "json") => ("format", json!("ndjson")),
+            ("format", format) => ("format", json!(format)),
+            ("compression" | "codec", codec) => ("compression", json!(codec.replace("uncompressed", "none"))),
+            ("header", flag @ ("true" | "1" | "false" | "0")) => {
+                ("header", json!(matches!(flag, "true" | "1")))
+            }
+            ("delimiter" | "delim" | "sep", _) => ("delimiter", json!(text.replace("\\t", "\t"))),
+            ("quote", _) => ("quote", json!(text)),
+            ("null" | "nullstr", _) => ("nullValue", json!(text)),
+            ("partition_by", _) => ("partitionBy", json!(values)),
+            ("overwrite" | "overwrite_or_ignore", "true" | "1") => continue,
+            _ => {
+                let help = "the options are FORMAT, COMPRESSION, HEADER, DELIMITER, QUOTE, NULLSTR and PARTITION_BY; a sink in a manifest has more";
+                diags.error_help(
+                    codes::UNKNOWN_KEY,
+                    &at(*offset),
+                    format!("COPY does not support this `{option}`"),
+                    help.to_owned(),
+                );
+                continue;
+            }
+        };
+        settings[key] = value;
+    }
+    settings
+}

@@ -21,7 +21,7 @@ if sys.argv[1] == "input":
             judge.run(f"COPY (FROM {table} ORDER BY date_time) TO '{data}/{file}' (HEADER {header}, TIMESTAMPFORMAT '%Y-%m-%d %H:%M:%S.%g')")
     facts = {
         "columns": {table: {row[0]: row[1] for row in judge.run(f"DESCRIBE {table}").fetchall()} for table in nexmark.TABLES},
-        "rows": {query: judge.run(f"SELECT count(*) FROM ({sql})").fetchone()[0] for query, sql in nexmark.answers().items()},
+        "rows": {query: judge.run(f"SELECT count(*) FROM ({sql})").fetchone()[0] for query, sql in nexmark.answers().items() if query != "q6"},
     }
     (data / "facts.json").write_text(json.dumps(facts))
 else:

@@ -32,10 +32,12 @@ def written(out: Path, query: str) -> str:
 
 
 def main(example: Path, out: Path) -> None:
-    assert {path.stem for path in example.glob("q*.yaml")} == set(answers())
+    assert {path.stem for path in example.glob("q*.yaml")} == set(answers()) - {"q6"}
     judge = with_events(example, out)
     for query, sql in answers().items():
-        judge.same(query, written(out, query), sql)
+        judge.same(f"{query} in SQL", written(out / "sql", query), sql)
+        if query != "q6":
+            judge.same(query, written(out, query), sql)
     judge.end()
 
 

@@ -24,6 +24,12 @@ SELECT auction, count(*) AS bids, time_bucket(INTERVAL 2 SECOND, date_time) + to
 FROM bids, range(1, 6) hops(hop) GROUP BY auction, window_end
 QUALIFY rank() OVER (PARTITION BY window_end ORDER BY count(*) DESC) = 1;
 
+-- q6
+SELECT seller, id, avg(price) OVER (PARTITION BY seller ORDER BY expires, id ROWS 9 PRECEDING) AS average FROM (
+  SELECT a.seller, a.id, a.expires, max(b.price) AS price FROM auctions a JOIN bids b ON a.id = b.auction
+  WHERE b.date_time BETWEEN a.date_time AND a.expires GROUP BY ALL
+);
+
 -- q7
 SELECT auction, bidder, price, date_time, extra FROM bids
 QUALIFY rank() OVER (PARTITION BY time_bucket(INTERVAL 10 SECOND, date_time) ORDER BY price DESC) = 1;

@@ -27,7 +27,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("connectors", &["model", "objects", "formats", "connector-sdk", "connector-*"]),
     ("epoch", &["model"]),
     ("net", &["model"]),
-    ("planner", &["model", "expr"]),
+    ("query", &["model", "sql", "expr"]),
+    ("planner", &["model", "expr", "query"]),
     ("compile", &["model", "api", "planner", "epoch", "store"]),
     ("operators", &["model", "expr", "epoch", "formats"]),
     ("engine", &["model", "expr", "epoch", "formats", "operators"]),
@@ -97,7 +98,7 @@ const DOORS: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that never block, and so have no runtime.
-const WITHOUT_TOKIO: &[&str] = &["model", "formats", "sql", "expr", "planner"];
+const WITHOUT_TOKIO: &[&str] = &["model", "formats", "sql", "expr", "query", "planner"];
 
 /// Dependencies of all kinds, by crate, names without `conveyor-` for ours.
 fn dependencies() -> BTreeMap<String, Vec<(String, String)>> {

@@ -1,4 +1,4 @@
-//! ClickHouse, the queues, repairs and the gRPC API: the cases in `tests/scenarios`, and the SDK's conformance suite for each broker.
+//! ClickHouse, the queues, repairs, SQL and the gRPC API: the cases in `tests/scenarios`, and the SDK's conformance suite for each broker.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
@@ -40,12 +40,27 @@ fn queues() {
 
 #[test]
 fn clickhouse_examples_and_grpc() {
-    pytest(&["--ignore=test_kills.py", "--ignore=test_queues.py", "--ignore-glob=test_repair*"]);
+    pytest(&[
+        "--ignore=test_kills.py",
+        "--ignore=test_queues.py",
+        "--ignore-glob=test_repair*",
+        "--ignore-glob=test_sql*",
+    ]);
 }
 
 #[test]
 fn repairs() {
     pytest(&["test_repair.py", "test_repair_state.py"]);
+}
+
+#[test]
+fn queries() {
+    pytest(&["test_sql.py"]);
+}
+
+#[test]
+fn results_that_follow_changes() {
+    pytest(&["test_sql_changes.py"]);
 }
 
 async fn conforms(kind: &str) {

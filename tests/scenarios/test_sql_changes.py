@@ -1,0 +1,157 @@
+"""Results that follow changes, against PostgreSQL's own answer. CHANGE_SEEDS sets the number of sequences."""
+
+import json
+import os
+import time
+import urllib.request
+
+import pytest
+from answers import difference
+from confluent_kafka import Consumer, TopicPartition
+from queries import COLUMNS, Queries
+from rigs import PASSWORD, SEED, reserved_port
+
+TOTALS = "SELECT k, count(*) AS n, max(v) AS most FROM a GROUP BY k"
+
+
+@pytest.fixture
+def source(pg):
+    pg.execute(f"CREATE SCHEMA shop; SET search_path = shop, public; CREATE TABLE a (id int PRIMARY KEY, {COLUMNS}); CREATE TABLE b (LIKE a INCLUDING ALL)")
+    return pg
+
+
+def target(pg, table, key):
+    return {"postgres": {"url": pg.url, "password": PASSWORD, "table": f"public.{table}", "mode": "changes", "key": list(key), "create": True}}
+
+
+def define(job, pg, results, tables="a", **spec):
+    """`results` has a query and a sink for each name."""
+    sources = [{"name": f"{t}-changes", "postgres": pg.changes(f"shop.{t}")["postgres"] | {"slot": pg.info.dbname + t}} for t in tables]
+    steps = [{"name": t, "from": f"{t}-changes", "table": {"key": ["id"]}} for t in tables] + [{"name": name, "sql": sql} for name, (sql, _) in results.items()]
+    sinks = [{"name": name, "from": name, **sink} for name, (_, sink) in results.items()]
+    job.spec = {"sources": sources, "steps": steps, "sinks": sinks, "checkpoint": {"interval": "200ms"}, **spec}
+    return job
+
+
+def write(pg, dice, count):
+    for _ in range(count):
+        table, key, kind = dice.choice(dice.tables), dice.randrange(30), dice.random()
+        if kind < 0.7:
+            row = dice.row()
+            pg.execute(f"INSERT INTO {table} VALUES ({key}, %s, %s, %s, %s) ON CONFLICT (id) DO UPDATE SET (k, v, s, d) = (%s, %s, %s, %s)", row * 2)
+        else:
+            pg.execute(f"TRUNCATE {table}" if kind > 0.99 else dice.pick(
+                f"DELETE FROM {table} WHERE id % 1000 = {key}",
+                f"DELETE FROM {table} WHERE v = (SELECT max(v) FROM {table})",
+                f"UPDATE {table} SET v = v + 1 WHERE k = {key % 8}",
+                f"UPDATE {table} SET id = id + 1000 * {dice.randrange(1, 10**6)} WHERE id = {key}",
+            ))
+
+
+def reaches(job, pg, sql, rows):
+    expected, end = pg.execute(sql.replace("%", "%%"), []).fetchall(), time.monotonic() + 60
+    job.until(lambda: not difference(rows(), expected) or time.monotonic() > end)
+    assert time.monotonic() <= end, (difference(rows(), expected), sql)
+
+
+def table_rows(pg, name):
+    return lambda: pg.execute(f"SELECT * FROM {name}").fetchall() if pg.execute(f"SELECT to_regclass('{name}')").fetchone()[0] else []
+
+
+@pytest.mark.parametrize("seed", range(SEED, SEED + int(os.environ.get("CHANGE_SEEDS", 2))))
+def test_writes_kills_edits_and_rescaling(seed, source, job):
+    dice = Queries(seed, ["a", "b"], for_changes=True)
+    counted = "SELECT k::bigint AS k, v::bigint AS v, s, d::decimal(12, 2) AS d, count(*) AS n FROM ({}) x GROUP BY 1, 2, 3, 4"
+    # The first keeps all columns in the `table` steps, so that an edit can use any.
+    queries = {"whole": "SELECT * FROM a UNION ALL SELECT * FROM b", "one": dice.query(1), "two": dice.query(0)}
+    for _ in range(5):
+        write(source, dice, 40)
+        if dice.random() < 0.6:
+            queries[dice.pick("one", "two", "three")] = dice.query(dice.randrange(2))
+        results = {name: (counted.format(sql), target(source, name, "kvsd")) for name, sql in queries.items()}
+        define(job, source, results, "ab", parallelism=dice.randint(1, 3)).start()
+        for _ in range(dice.choice([0, 2, 3, 3])):
+            write(source, dice, dice.choice([2, 20]))
+            for name, (sql, _) in results.items():
+                reaches(job, source, sql, table_rows(source, name))
+        write(source, dice, 10)
+        time.sleep(dice.random())
+        job.kill()
+
+
+def test_deleting_all_rows_leaves_no_state(source, job):
+    sql = "SELECT a.k, min(b.v) AS v, count(DISTINCT a.id) AS n, sum(a.d) AS d FROM a LEFT JOIN b ON a.v = b.v GROUP BY 1 ORDER BY 3 DESC, 1 LIMIT 3"
+    address = f"127.0.0.1:{reserved_port()}"
+
+    def state():
+        lines = urllib.request.urlopen(f"http://{address}/metrics").read().decode().splitlines()
+        return sum(float(line.split()[-1]) for line in lines if "state_bytes{" in line)
+
+    source.execute("INSERT INTO a SELECT n, n % 4, n % 1500, '', n FROM generate_series(1, 6000) n; INSERT INTO b SELECT * FROM a WHERE id < 1000")
+    define(job, source, {"best": (sql, target(source, "best", "k"))}, "ab").start("run", "--metrics", address)
+    for change in "DELETE FROM a WHERE v < 700", "DELETE FROM b WHERE id % 7 > 0", "DELETE FROM a; TRUNCATE b":
+        reaches(job, source, sql, table_rows(source, "best"))
+        job.until(state)
+        source.execute(change)
+    reaches(job, source, sql, table_rows(source, "best"))
+    job.until(lambda: state() == 0)
+
+
+def test_clickhouse_and_kafka_follow(source, ch, server, job):
+    brokers, dice = f"127.0.0.1:{server('kafka').port}", Queries(SEED, ["a"])
+
+    def topic_rows(topic, row_of):
+        consumer, rows = Consumer({"bootstrap.servers": brokers, "group.id": topic, "topic.metadata.refresh.interval.ms": 500}), {}
+        consumer.assign([TopicPartition(topic, 0, 0)])
+
+        def read():
+            for record in consumer.consume(1000, 0.1):
+                if not record.error():
+                    rows[record.key()] = record.value() and row_of(json.loads(record.value()))
+            return [tuple(map(row.get, ["k", "n", "most"])) for row in rows.values() if row]
+
+        return read
+
+    kafka = {"brokers": [brokers], "keyColumns": ["k"], "partitions": 1}
+    sinks = {
+        "house": ch.at(mode="changes", key=["k"], create=True),
+        "plain": {"kafka": kafka | {"topic": "totals", "tombstoneColumn": "gone"}},
+        "events": {"kafka": kafka | {"topic": "total-changes", "envelope": "debezium"}},
+    }
+    readers = [topic_rows("totals", dict), topic_rows("total-changes", lambda event: event.get("payload", event)["after"])]
+    define(job, source, {name: (TOTALS, sink) for name, sink in sinks.items()})
+    for last in "INSERT INTO a VALUES (99)", "DELETE FROM a WHERE k IS NULL OR k < 3", "UPDATE a SET k = NULL WHERE k > 4":
+        write(source, dice, 30)
+        source.execute(last)
+        job.start()
+        for rows in lambda: ch("SELECT k, n, most FROM t FINAL") if ch.count() else [], *readers:
+            reaches(job, source, TOTALS, rows)
+        job.kill()
+
+
+def test_what_would_leave_wrong_rows_is_refused(source, job):
+    def totals(sql=TOTALS):
+        return define(job, source, {"totals": (sql, target(source, "totals", "k"))})
+
+    totals(TOTALS + ", s").fails("key-not-unique")
+    totals(TOTALS.replace("FROM a", "FROM a_changes")).fails("changes-as-rows")
+    totals("SELECT id AS k, lag(v) OVER (ORDER BY id) FROM a").fails("not-on-changes")
+    totals().spec["steps"][0]["from"] = "some"
+    job.spec["steps"].insert(0, {"name": "some", "filter": "v > 0"})
+    job.fails("would hide updates")
+    write(source, Queries(SEED, ["a"]), 20)
+    totals().start()
+    reaches(job, source, TOTALS, table_rows(source, "totals"))
+    job.stop()
+    totals(TOTALS.replace("count(*)", "count(s)")).fails("has not kept a column")
+    job.fails("already has rows", "run", "--reset")
+
+
+def test_the_top_of_running_counts_over_the_runs_of_a_job(pg, job):
+    steps = [{"aggregate": {"key": ["k"], "emit": "updates", "compute": {"n": "count(*)"}}}, {"top": {"orderBy": ["n DESC"], "limit": 2}}]
+    for keys, expected in ("aaabbc", [("a", 3), ("b", 2)]), ("ccc", [("a", 3), ("c", 4)]):
+        job.add({"k": k} for k in keys)
+        job.define(sink=target(pg, "best", "k"), steps=steps).run()
+        assert sorted(table_rows(pg, "best")()) == expected
+    steps[1]["top"]["limit"] = 3
+    job.fails("no `table` step has kept its input")

@@ -1,0 +1,28 @@
+-- Forms that the generator lacks, and mistakes that other engines have made. One query to a line.
+SELECT k, (SELECT count(*) + 1 FROM b WHERE b.k = a.k) FROM a;
+SELECT k, (SELECT count(*) FROM b WHERE b.k = a.k HAVING count(*) > 1) FROM a;
+SELECT k, (SELECT v FROM b WHERE b.k = a.k ORDER BY v DESC LIMIT 1) FROM a;
+SELECT k FROM a WHERE k NOT IN (SELECT k FROM b WHERE v > 100);
+SELECT k, v FROM a WHERE (k, v) IN (SELECT k, max(v) FROM a GROUP BY k);
+SELECT * FROM a FULL JOIN b USING (k, s);
+SELECT * FROM a NATURAL JOIN (SELECT DISTINCT k FROM b) x;
+SELECT a.k, b.v FROM a JOIN b ON a.k IS NOT DISTINCT FROM b.k;
+SELECT a.k FROM a ANTI JOIN b ON a.k = b.k;
+SELECT a.k, one FROM a LEFT JOIN (SELECT k, 1 AS one FROM b) x ON a.k = x.k WHERE one IS NULL;
+SELECT DISTINCT ON (k) k, v FROM a ORDER BY k, v DESC;
+SELECT k, v FROM a QUALIFY dense_rank() OVER (PARTITION BY k ORDER BY v) <= 2;
+SELECT k, sum(v) * 100.0 / sum(sum(v)) OVER () AS share FROM a GROUP BY k;
+SELECT k + 1 AS n, n * 2 AS m FROM a WHERE n > 2;
+SELECT * EXCLUDE (s) REPLACE (v / 2 AS v) FROM a;
+SELECT v // 2, CAST(d AS INTEGER), round(d / 3, 2), d * 0.1 FROM a;
+SELECT count(*), sum(v), median(v), string_agg(s, ',') FROM a WHERE v > 100;
+SELECT k, count_if(v > 2), bool_or(v > 2), avg(DISTINCT v), arg_max(v, v), list(DISTINCT s ORDER BY s) FROM a GROUP BY k;
+SELECT corr(k, v), stddev_pop(v + 1e3), quantile_disc(d, 0.25), mode(k > 1) FROM a;
+SELECT k, NULL AS x FROM a UNION ALL SELECT NULL, s FROM b;
+SELECT k, d FROM a UNION SELECT d, k FROM b;
+SELECT k, unnest([v, k]) FROM a;
+SELECT k FROM a ORDER BY k LIMIT 0;
+SELECT k FROM a ORDER BY k OFFSET 20;
+SELECT (SELECT count(*) FROM a) AS x, (SELECT max(v) FROM b) AS y;
+WITH x AS (SELECT k, DATE '2026-01-01' + CAST(v AS INTEGER) AS t FROM a), y AS (SELECT DISTINCT k, DATE '2026-01-01' + CAST(v AS INTEGER) AS t FROM b) SELECT x.k, x.t, y.t AS u FROM x ASOF JOIN y ON x.k = y.k AND x.t >= y.t;
+WITH x AS (SELECT k, DATE '2026-01-01' + CAST(v AS INTEGER) AS t FROM a), y AS (SELECT DISTINCT k, DATE '2026-01-01' + CAST(v AS INTEGER) AS t FROM b) SELECT x.k, x.t, y.t AS u FROM x ASOF LEFT JOIN y ON x.k = y.k AND x.t >= y.t;

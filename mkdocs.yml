@@ -84,6 +84,8 @@ nav:
       - troubleshooting.md
   - Concepts:
       - manifests.md
+      - sql.md
+      - changes.md
       - concepts/guarantees.md
       - concepts/event-time.md
       - schemas.md

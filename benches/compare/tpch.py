@@ -3,7 +3,7 @@
     python3 benches/compare/tpch.py FOLDER_WITH_q1.sql
 
 Runs the engines in turn, and fails if their results differ. With `--cluster` it measures nothing: each query runs on a router and
-two sidecars, one of which is killed meanwhile.
+two sidecars, and two of the three are killed meanwhile.
 """
 
 import argparse
@@ -18,6 +18,7 @@ from pathlib import Path
 
 from harness import ROOT, build, free_port, fresh, machine, measure, peers, ratio, say, span, table, target_dir
 
+NAMES = ["first", "second"]
 DUCKDB = "import duckdb, sys; duckdb.execute(open(sys.argv[1]).read())"
 COMPARE = """import duckdb, sys; from answers import difference
 sys.exit(difference(*(duckdb.read_parquet(path).fetchall() for path in sys.argv[1:]), is_ordered=True) or None)"""
@@ -36,32 +37,32 @@ def on_cluster(program: Path, path: Path, seconds: float) -> int:
     """Returns the number of kills before the result was there. `seconds` is about what the query takes."""
     grpc, http, dice, kills = free_port(), free_port(), random.Random(path.name), 0
     router = {"RAFT_NODE_ID": 1, "RAFT_PEERS": f"1=127.0.0.1:{grpc}", "DATA_DIR": "router", "GRPC_PORT": grpc, "HTTP_PORT": http}
-    sidecars = [{"SIDECAR_ID": name, "CLUSTER_ENDPOINT": f"127.0.0.1:{grpc}", "GRPC_PORT": free_port(), "HTTP_PORT": free_port()} for name in "ab"]
+    sidecars = [{"SIDECAR_ID": name, "CLUSTER_ENDPOINT": f"127.0.0.1:{grpc}", "GRPC_PORT": free_port(), "HTTP_PORT": free_port()} for name in NAMES]
 
     def start(number: int) -> subprocess.Popen[bytes]:
         settings = {name: str(value) for name, value in [router, *sidecars][number].items()} | {"CONVEYOR_STORE": str(path.parent / "store")}
         with (path.parent / f"{number}.log").open("a") as log:
             return subprocess.Popen([program, "sidecar" if number else "router"], cwd=path.parent, env=os.environ | settings, stderr=log)
 
-    def wait(word: str, count: int, *words: str) -> None:
-        end, command = time.monotonic() + 300, [str(program), *words, "--endpoint", f"http://127.0.0.1:{http}"]
-        while len(re.findall(word, (done := subprocess.run(command, capture_output=True, text=True)).stdout + done.stderr)) < count or done.returncode:
+    def wait(pattern: str, *words: str) -> None:
+        end, command = time.monotonic() + 40 + 20 * seconds, [str(program), *words, "--endpoint", f"http://127.0.0.1:{http}"]
+        while (done := subprocess.run(command, capture_output=True, text=True)).returncode or not re.search(pattern, done.stdout):
             if time.monotonic() > end or "failed" in done.stdout.lower():
                 raise SystemExit(f"{command}: {done.stdout}{done.stderr}")
             time.sleep(0.05)
 
     processes = [start(number) for number in range(3)]
     try:
-        wait("|".join(f":{one['GRPC_PORT']}" for one in sidecars), 2, "cluster", "status")
-        wait("", 0, "apply", str(path), "--parallelism", "2")
+        wait("(?s)" + ".*".join(NAMES), "cluster", "status")
+        wait("", "apply", str(path))
         for victim in dice.sample(range(3), 2):
-            wait("(?i)running|finished", 1, "get", "pipelines")
+            wait("(?i)running|finished", "get", "pipelines")
             time.sleep(dice.random() * seconds)
             kills += not path.with_suffix(".parquet").exists()
             processes[victim].kill()
             processes[victim].wait()
             processes[victim] = start(victim)
-        wait("(?i)finished", 1, "get", "pipelines")
+        wait("(?i)finished", "get", "pipelines")
     finally:
         for process in processes:
             process.kill()

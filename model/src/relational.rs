@@ -24,6 +24,13 @@ pub const RETRACTION: i64 = i64::MAX;
 /// The key in the metadata of the column `_change` that [`is_result`] looks for.
 pub const RESULT: &str = "conveyor.result";
 
+/// In the metadata of a discovered schema: a JSON list of the text columns whose own type has another order, such as numbers.
+pub const UNORDERED: &str = "conveyor.unordered";
+/// In the metadata of a discovered schema of changes: a JSON list of each table's key, which is empty if it has none.
+pub const KEYS: &str = "conveyor.keys";
+/// In the metadata of a planned source's schema: only `table` steps get its changes, so an update may come as a delete and an insert.
+pub const ONLY_TABLES: &str = "conveyor.only-tables";
+
 /// Ends the names of the edges into the sinks of an SQL script.
 pub const SCRIPT: &str = "#script";
 

@@ -13,6 +13,7 @@ pub(crate) mod optimize;
 pub(crate) mod order;
 mod results;
 pub(crate) mod services;
+mod source_facts;
 pub(crate) mod typing;
 pub(crate) mod union;
 mod unique_key;

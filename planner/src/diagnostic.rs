@@ -87,9 +87,20 @@ struct Segment {
 enum PathStep {
     Key(String),
     Index(usize),
+    /// Anywhere in an SQL script whose text starts at this line and column.
+    Script(usize, usize),
 }
 
 impl Path {
+    pub(crate) fn of_script(line: usize, column: usize) -> Path {
+        Path(Some(Arc::new(Segment { parent: Path::default(), step: PathStep::Script(line, column) })))
+    }
+
+    /// Where its script starts, if it is in one.
+    pub(crate) fn script(&self) -> Option<(usize, usize)> {
+        if let PathStep::Script(line, column) = self.0.as_ref()?.step { Some((line, column)) } else { None }
+    }
+
     pub(crate) fn key(&self, key: &str) -> Path {
         let key = key.chars().take(KEY_SHOWN).collect();
         Path(Some(Arc::new(Segment { parent: self.clone(), step: PathStep::Key(key) })))
@@ -107,6 +118,7 @@ impl fmt::Display for Path {
         match &segment.step {
             PathStep::Key(key) if segment.parent.0.is_none() => f.write_str(key),
             PathStep::Key(key) => write!(f, ".{key}"),
+            PathStep::Script(..) => Ok(()),
             PathStep::Index(index) => write!(f, "[{index}]"),
         }
     }
@@ -193,20 +205,16 @@ impl Files {
         Some(whole.trim().to_owned())
     }
 
-    /// Whether a place is in an SQL script.
-    pub(crate) fn is_script(&self, at: &At) -> bool {
-        self.0.get(at.file).is_some_and(Document::is_script)
-    }
-
     /// The location of the word at byte `offset` of a scalar's text, if the scalar is written like that apart from white space.
     pub(crate) fn within(&self, at: &At, text: &str, offset: usize) -> At {
         let found = || {
             let (before, rest) = text.split_at_checked(offset)?;
             let length = rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').count().max(1);
-            // The text of a script's step starts where the file does.
-            if self.is_script(at) {
-                let (line, column) =
-                    (before.split('\n').count(), before.rsplit('\n').next()?.chars().count() + 1);
+            if let Some((line, column)) = at.path.script() {
+                let (line, column) = (
+                    line + before.matches('\n').count(),
+                    column + before.rsplit('\n').next()?.chars().count(),
+                );
                 return Some(At { line, column, length, ..at.clone() }).filter(|found| {
                     self.line(found).is_some_and(|of| of.contains(rest.lines().next().unwrap_or_default()))
                 });

@@ -393,6 +393,15 @@ fn states(old: &Plan, new: &Plan, registry: &Registry) -> Vec<StateChange> {
     for (name, (_, before)) in sinks(old) {
         let parts = parts_of(before, old.mode, registry);
         let (verdict, reason) = ledger(before, new_sinks.get(name).map(|(_, sink)| *sink), parts, registry);
+        let is_result =
+            new_sinks.get(name).is_some_and(|(node, _)| conveyor_model::relational::is_result(&node.schema));
+        let reason = match verdict {
+            StateVerdict::Rebuild if is_result => {
+                "the old target is no longer updated, and the new one keeps outdated rows unless it is empty"
+                    .to_owned()
+            }
+            _ => reason,
+        };
         let what = format!("ledger of the sink {name}");
         all.push(StateChange { of: ObjectKind::Sink, name: name.to_owned(), what, verdict, reason });
     }

@@ -13,7 +13,7 @@ use crate::objects::{ObjectId, Objects};
 pub struct ManifestText {
     /// The file, as [`crate::Document::name`].
     pub name: String,
-    /// The line of the file that it begins at, from 1.
+    /// The line of the file that it begins at, from 1; 0 for the document around an SQL script.
     pub line: usize,
     /// The YAML.
     pub text: String,
@@ -48,10 +48,10 @@ impl Objects {
 
     /// The document that defines each object, including Schemas.
     pub fn texts(&self) -> BTreeMap<ObjectId, ManifestText> {
-        let files: Vec<Vec<(usize, &str)>> = self.files.0.iter().map(documents).collect();
+        let files: Vec<_> = self.files.0.iter().map(documents).collect();
         let text = |(id, at): (ObjectId, &At)| {
-            let (line, text) = *files[at.file].iter().rfind(|(line, _)| *line <= at.line)?;
-            Some((id, ManifestText { name: self.files.0[at.file].name.clone(), line, text: text.to_owned() }))
+            let (line, text) = files[at.file].iter().rfind(|(line, _)| *line <= at.line)?.clone();
+            Some((id, ManifestText { name: self.files.0[at.file].name.clone(), line, text }))
         };
         let objects = self.all().into_iter().filter_map(|id| Some((id.clone(), self.place(&id)?)));
         let schema =
@@ -62,14 +62,14 @@ impl Objects {
 
     /// For each pipeline, the documents that define it and all objects it references, in manifest order.
     pub fn parts(&self) -> BTreeMap<PipelineId, Vec<ManifestText>> {
-        let files: Vec<Vec<(usize, &str)>> = self.files.0.iter().map(documents).collect();
+        let files: Vec<_> = self.files.0.iter().map(documents).collect();
         let place = |at: &At| {
             let nth = files[at.file].iter().rposition(|(line, _)| *line <= at.line)?;
             Some((at.file, nth))
         };
         let part = |(file, nth): (usize, usize)| {
-            let (line, text) = files[file][nth];
-            ManifestText { name: self.files.0[file].name.clone(), line, text: text.to_owned() }
+            let (line, text) = files[file][nth].clone();
+            ManifestText { name: self.files.0[file].name.clone(), line, text }
         };
         let of = |(id, graph): (&PipelineId, &crate::graph::Graph)| {
             let own = ObjectId { kind: "Pipeline", namespace: id.namespace.clone(), name: id.name.clone() };
@@ -84,8 +84,11 @@ impl Objects {
     }
 }
 
-fn documents(file: &crate::diagnostic::Document) -> Vec<(usize, &str)> {
-    if file.is_script() { vec![(1, &file.text)] } else { cut(&file.text) }
+fn documents(file: &crate::diagnostic::Document) -> Vec<(usize, String)> {
+    if file.is_script() {
+        return vec![(0, crate::yaml::script::wrapped(file))];
+    }
+    cut(&file.text).into_iter().map(|(line, text)| (line, text.to_owned())).collect()
 }
 
 /// Splits a text into documents, without separators, each with its first line number. A line starting with

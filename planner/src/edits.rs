@@ -15,6 +15,10 @@ use crate::types::type_name;
 /// Short descriptions of what processes rows differently in `new` than in `old`. Empty if rows are
 /// unaffected.
 pub fn edits(old: &Plan, new: &Plan, registry: &Registry) -> Vec<String> {
+    // The results of changes are computed again.
+    if new.sinks().all(|(node, _)| conveyor_model::relational::is_result(&node.schema)) {
+        return Vec::new();
+    }
     let mut found = sources(old, new, registry);
     found.extend(steps(old, new));
     found.extend(lookups(old, new));

@@ -31,11 +31,11 @@ pub(crate) fn name_of_path(path: &str) -> String {
 }
 
 /// The name of the source that reads these files for a script.
-pub(crate) fn source_name(paths: &[String], format: Option<&str>) -> String {
+pub(crate) fn source_name(paths: &[String], settings: &serde_json::Value) -> String {
     format!(
         "{}-{}",
         name_of_path(&paths[0]),
-        short_hash(&Vec::from_iter(paths.iter().map(String::as_str).chain(format)))
+        short_hash(&Vec::from_iter(paths.iter().map(String::as_str).chain([settings.to_string().as_str()])))
     )
 }
 

@@ -120,7 +120,7 @@ fn pin_types(before: &SourcePlan, found: &mut Examined) {
     }
     let new = now.fields().iter().filter(|field| !had.has(field.name()));
     let fields: Vec<FieldRef> = discovered(before).chain(new).cloned().collect();
-    found.discovered.schema = Arc::new(Schema::new(fields));
+    found.discovered.schema = Arc::new(Schema::new_with_metadata(fields, now.metadata().clone()));
     found.config.clone_from(&before.config);
 }
 

@@ -3,7 +3,7 @@
 
 mod commas;
 mod fixes;
-mod script;
+pub(crate) mod script;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 use std::sync::Arc;
@@ -411,13 +411,22 @@ pub(crate) fn read_roots(documents: &[Document]) -> (Vec<Node>, Diagnostics) {
         name: d.name.clone(),
         text: d.text.strip_prefix('\u{feff}').unwrap_or(&d.text).to_owned(),
     };
-    let documents: Vec<_> = documents.iter().map(bare).collect();
+    let mut documents: Vec<_> = documents.iter().map(bare).collect();
+    // The SQL parser ends a comment only at a line feed.
+    documents
+        .iter_mut()
+        .filter(|one| one.is_script())
+        .for_each(|one| one.text = one.text.replace("\r\n", "\n").replace('\r', "\n"));
     let files = Files(Arc::new(documents.clone()));
     let (mut roots, mut diags) = (Vec::new(), Diagnostics::new(files));
     for (file, document) in documents.iter().enumerate() {
         match document.is_script() && document.text.len() <= MAX_BYTES {
-            true => roots.extend(script::job(file, document, &mut diags)),
-            false => roots.extend(parse(file, &document.text, &mut diags)),
+            true => roots.extend(script::job((file, 1, 1), &document.name, &document.text, &mut diags)),
+            false => roots.extend(
+                parse(file, &document.text, &mut diags)
+                    .into_iter()
+                    .filter_map(|root| script::unwrapped(root, &mut diags)),
+            ),
         }
     }
     (roots, diags)

@@ -61,6 +61,9 @@ def test_written_queries(job, db):
     ("SELECT k FROM a LIMIT 3", "4:"),
     ("SELECT k FROM a GROUP BY ROLLUP (k)", "4:"),
     ("WITH RECURSIVE r AS (SELECT k FROM a UNION SELECT k + 1 FROM r) FROM r", "4:"),
+    ("SELECT 2 * k ^ 2 FROM a", "4:"),
+    ("SELECT lag(v) OVER () FROM (FROM a ORDER BY k)", "4:8"),
+    ("-- A comment ends here:\rSELECT nothing FROM a", "5:8"),
     ("DELETE FROM a", "4:1"),
 ])
 def test_a_refusal_has_its_place_and_help(sql, place, job, db):

@@ -7,7 +7,7 @@ import urllib.request
 
 import pytest
 from answers import difference
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, Producer, TopicPartition
 from queries import COLUMNS, Queries
 from rigs import PASSWORD, SEED, reserved_port
 
@@ -136,6 +136,12 @@ def test_what_would_leave_wrong_rows_is_refused(source, job):
     totals(TOTALS + ", s").fails("key-not-unique")
     totals(TOTALS.replace("FROM a", "FROM a_changes")).fails("changes-as-rows")
     totals("SELECT id AS k, lag(v) OVER (ORDER BY id) FROM a").fails("not-on-changes")
+    source.execute("ALTER TABLE a ADD wide numeric")
+    totals(TOTALS.replace("max(v)", "max(wide)")).fails("another order")
+    totals().spec["steps"][0]["table"]["key"] = ["k"]
+    job.fails("key: [id]")
+    totals("SELECT b.id AS k, b.s, max(a.wide::int) FROM a JOIN a b ON a.k = b.id GROUP BY b.id, b.s").run("plan")
+    totals("SELECT DISTINCT ON (k) k, id FROM a ORDER BY k, id DESC").run("plan")
     totals().spec["steps"][0]["from"] = "some"
     job.spec["steps"].insert(0, {"name": "some", "filter": "v > 0"})
     job.fails("would hide updates")
@@ -155,3 +161,13 @@ def test_the_top_of_running_counts_over_the_runs_of_a_job(pg, job):
         assert sorted(table_rows(pg, "best")()) == expected
     steps[1]["top"]["limit"] = 3
     job.fails("no `table` step has kept its input")
+
+
+def test_a_debezium_update_of_the_key_without_a_record_key(server, job):
+    brokers, old = f"127.0.0.1:{server('kafka').port}", {"id": 1, "v": 1}
+    producer = Producer({"bootstrap.servers": brokers})
+    for event in {"op": "c", "after": old}, {"op": "u", "before": old, "after": old | {"id": 9}}:
+        producer.produce("moved", json.dumps(event), partition=0)
+    assert producer.flush(120) == 0
+    job.define({"kafka": {"brokers": [brokers], "topics": ["moved"], "envelope": "debezium"}}, steps=[{"table": {"key": ["id"]}}]).run()
+    assert job.rows() == [{"id": 9, "v": 1, "_change": "insert"}]

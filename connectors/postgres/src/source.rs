@@ -11,6 +11,7 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::settings::{Setting as _, Settings, names};
 use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
 use conveyor_model::connector::Probe;
+use conveyor_model::relational::{KEYS, UNORDERED};
 use conveyor_model::source::{DiscoverRequest, Examined, Rereader, Source, SourceContext, Survival};
 use conveyor_model::{Error, Positions, Result};
 use serde_json::{Value, json};
@@ -119,14 +120,26 @@ impl TypedSource for PostgresSource {
         if let Some(of) = config.changes.as_ref().filter(|of| of.is_separate()) {
             return of.examine_separate(&Connection::open(&server).await?, request).await;
         }
-        let (columns, added, warnings) = match config.reading() {
+        let (columns, added, warnings, keys) = match config.reading() {
             Settings::Changes(of) | Settings::Preview(of) => {
-                let (columns, warnings) = of.examine(&Connection::open(&server).await?, request).await?;
-                (columns, of.added_fields(), warnings)
+                let (columns, warnings, keys) =
+                    of.examine(&Connection::open(&server).await?, request).await?;
+                (columns, of.added_fields(), warnings, keys)
             }
-            Settings::Query(of) => (of.columns(&server).await?, Vec::new(), of.warnings()),
+            Settings::Query(of) => (of.columns(&server).await?, Vec::new(), of.warnings(), Vec::new()),
         };
-        let schema = Arc::new(Schema::new([types::fields(&columns, &request.declared)?, added].concat()));
+        let unordered = columns.iter().filter(|(name, kind)| {
+            kind.loses_order() && request.declared.iter().all(|field| field.name() != name)
+        });
+        let facts = [
+            (UNORDERED, serde_json::json!(Vec::from_iter(unordered.map(|(name, _)| name)))),
+            (KEYS, keys.into()),
+        ];
+        let facts = facts.map(|(key, value)| (key.to_owned(), value.to_string())).into();
+        let schema = Arc::new(Schema::new_with_metadata(
+            [types::fields(&columns, &request.declared)?, added].concat(),
+            facts,
+        ));
         let is_text =
             |name: &str| schema.field_with_name(name).is_ok_and(|field| !field.data_type().is_numeric());
         let numbers = columns.iter().filter(|(name, kind)| {

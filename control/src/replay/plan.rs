@@ -183,7 +183,7 @@ pub fn derive(plan: &Plan, entry: &Entry, id: PipelineId, file: String, registry
         )
         .at(&step.name)
         .help(
-            "correct them in the source table; an edit of the steps after `table` computes all results again",
+            "correct the source table or the target; an edit of the steps after `table` computes all results again",
         ));
     }
     if let Some(step) = at.steps.get(entry.skip)

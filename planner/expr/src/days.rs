@@ -1,10 +1,13 @@
-//! A date plus an interval is a date, so an interval with a fraction of a day fails its row.
+//! The days of intervals: they compare as 24 hours, and a fraction of one cannot be added to a date.
+
+use std::sync::{Arc, LazyLock};
 
 use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::IntervalMonthDayNanoType;
 use arrow_schema::{DataType, IntervalUnit};
+use datafusion_common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion_common::{DFSchema, Result, exec_err};
-use datafusion_expr::{Expr as Logical, ExprSchemable};
+use datafusion_expr::{Expr as Logical, ExprSchemable, ScalarUDF, Volatility, create_udf};
 
 use crate::guard::Rule;
 
@@ -18,14 +21,54 @@ pub(crate) fn checked(mut node: Logical, schema: &DFSchema) -> Logical {
         && let Logical::BinaryExpr(binary) = &mut node
     {
         for side in [&mut *binary.left, &mut *binary.right] {
-            if !matches!(side, Logical::Literal(..))
-                && is(side, DataType::Interval(IntervalUnit::MonthDayNano))
-            {
+            if !matches!(side, Logical::Literal(..)) && is(side, INTERVAL) {
                 *side = WholeDays.guard(side.clone());
             }
         }
     }
     node
+}
+
+const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
+
+/// Arrow compares months, then days, then the rest, so 240 hours would be less than 2 days. In SQL, a month counts as 30 days.
+pub(crate) fn comparable(node: Logical, schema: &DFSchema) -> Result<Logical> {
+    static IN_DAYS: LazyLock<ScalarUDF> = LazyLock::new(|| {
+        create_udf(
+            "in_days",
+            vec![INTERVAL],
+            INTERVAL,
+            Volatility::Immutable,
+            Arc::new(|all| crate::udf::unary(&all[0], |all| Ok(in_days(all)))),
+        )
+    });
+    let compares = match &node {
+        Logical::BinaryExpr(binary) => crate::numbers::compares(binary.op),
+        Logical::ScalarFunction(call) => {
+            ["greatest", "least"].contains(&call.name())
+                && call.args.iter().any(|one| matches!(one, Logical::Cast(_)))
+        }
+        other => matches!(other, Logical::Between(_) | Logical::InList(_)),
+    };
+    node.map_children(|operand| {
+        Ok(Transformed::yes(if compares && operand.get_type(schema)? == INTERVAL {
+            IN_DAYS.call(vec![operand])
+        } else {
+            operand
+        }))
+    })
+    .data()
+}
+
+fn in_days(all: &ArrayRef) -> ArrayRef {
+    Arc::new(all.as_primitive::<IntervalMonthDayNanoType>().unary::<_, IntervalMonthDayNanoType>(|span| {
+        let days = span
+            .months
+            .saturating_mul(30)
+            .saturating_add(span.days)
+            .saturating_add(span.nanoseconds.div_euclid(DAY) as i32);
+        IntervalMonthDayNanoType::make_value(0, days, span.nanoseconds.rem_euclid(DAY))
+    }))
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]

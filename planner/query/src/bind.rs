@@ -205,8 +205,9 @@ impl Binder<'_> {
         };
         self.views.truncate(known);
         let is_limited = self.limit(query, &selected.order, &mut selected.rel)?;
+        let chooses_rows = matches!(&*query.body, SetExpr::Select(of) if matches!(of.distinct, Some(conveyor_sql::ast::Distinct::On(_))));
         if !selected.order.is_empty() {
-            selected.rel.push(Op::Sort(selected.order, is_limited));
+            selected.rel.push(Op::Sort(selected.order, is_limited || chooses_rows));
         }
         Ok(self.project(selected.rel, selected.items))
     }

@@ -7,6 +7,7 @@ mod bind;
 mod interval;
 mod lower;
 mod optimize;
+mod ordering;
 mod outline;
 mod relation;
 mod steps;
@@ -14,8 +15,9 @@ mod trees;
 
 use conveyor_sql::parse::planning;
 
+pub use crate::ordering::ordered_columns;
 pub use crate::outline::{Outline, Output, TableName};
-pub use crate::steps::{Arithmetic, REPORTED, Step, Steps, Table};
+pub use crate::steps::{Dialect, REPORTED, Step, Steps, Table};
 
 /// Adds the steps of a text's last query, and returns the last of them.
 ///
@@ -23,12 +25,12 @@ pub use crate::steps::{Arithmetic, REPORTED, Step, Steps, Table};
 /// The first mistake, or the first clause that cannot be run.
 pub fn plan(
     sql: &str,
-    arithmetic: Arithmetic,
+    dialect: Dialect,
     steps: &mut (dyn Steps + Send),
 ) -> Result<usize, conveyor_expr::ExprError> {
     planning(|| {
         let (mut result, mut shared) = bind::script(sql, steps)?;
         result.rel = optimize::optimize(result.rel, &mut shared, !steps.is_stream());
-        lower::lower(sql, arithmetic, result, shared, steps)
+        lower::lower(sql, dialect, result, shared, steps)
     })
 }

@@ -1,5 +1,6 @@
 //! Adds the steps of a relation. Only what is needed is computed, and a projection of columns costs no step.
 
+mod dialect;
 mod expression;
 mod groups;
 mod join;
@@ -17,7 +18,7 @@ use serde_json::{Value, json};
 
 use self::expression::{cast, common_type, unused_name};
 use crate::relation::{Named, Op, Rel, Window};
-use crate::steps::{Arithmetic, REPORTED, Step, Steps, Table};
+use crate::steps::{Dialect, REPORTED, Step, Steps, Table};
 use crate::trees::{Id, Ids, Place, Result, Text, chain, column, ids, refused};
 
 /// The output of a step, which may have more columns than the relation.
@@ -38,7 +39,7 @@ const PENDING: [&str; 2] = ["#window_start", "#window_end"];
 
 struct Lowering<'a> {
     text: Text<'a>,
-    arithmetic: Arithmetic,
+    dialect: Dialect,
     steps: &'a mut dyn Steps,
     shared: Vec<Rel>,
     done: BTreeMap<usize, Rows>,
@@ -47,7 +48,7 @@ struct Lowering<'a> {
 
 pub(crate) fn lower(
     sql: &str,
-    arithmetic: Arithmetic,
+    dialect: Dialect,
     mut result: Named,
     mut shared: Vec<Rel>,
     steps: &mut dyn Steps,
@@ -55,7 +56,7 @@ pub(crate) fn lower(
     remove_sorts(&mut result.rel, true);
     shared.iter_mut().for_each(|rel| remove_sorts(rel, false));
     let mut lowering =
-        Lowering { text: Text(sql), arithmetic, steps, shared, done: BTreeMap::new(), scope: None };
+        Lowering { text: Text(sql), dialect, steps, shared, done: BTreeMap::new(), scope: None };
     let mut rows = lowering.settled(&result.rel, &result.columns.iter().map(|(_, id)| *id).collect())?;
     let columns = Vec::from_iter(result.columns.iter().map(|(name, id)| json!({name: rows.names[id]})));
     lowering.add(&mut rows, "select", columns.into(), None).map(|()| rows.step)
@@ -105,7 +106,7 @@ impl Lowering<'_> {
     ) -> Result<usize> {
         self.steps
             .add(Step { scope: self.scope.clone(), keyword, settings, inputs, right, offset })
-            .ok_or_else(|| ExprError::new(REPORTED, ""))
+            .ok_or_else(|| ExprError::new(codes::UNSUPPORTED, REPORTED))
     }
 
     /// As [`Self::rel`], without windows that are still to be applied.

@@ -7,6 +7,8 @@ use conveyor_sql::script::{self, Statement};
 use conveyor_sql::tree::{any, unnamed};
 use conveyor_sql::{parse, walk};
 
+use serde_json::{Value as Json, json};
+
 use crate::trees::{Result, Text};
 
 /// The table functions that assign windows.
@@ -17,8 +19,8 @@ pub(crate) const WINDOWS: [&str; 3] = ["tumble", "hop", "session"];
 pub enum TableName {
     /// A source, lookup, step or view.
     Name(String),
-    /// Paths or globs, and the format if a function such as `read_csv` says it.
-    Files(Vec<String>, Option<&'static str>),
+    /// Paths or globs, and the settings of the file source that a function such as `read_csv` gives.
+    Files(Vec<String>, Json),
 }
 
 /// The tables and results of a text.
@@ -119,6 +121,24 @@ fn paths(tree: &Tree) -> Option<Vec<String>> {
     }
 }
 
+/// `None` if an option is not supported.
+fn settings(format: &str, options: &[conveyor_sql::ast::FunctionArg]) -> Option<Json> {
+    let mut all = json!({"format": format});
+    for option in options.iter().map(ToString::to_string) {
+        let (name, value) = option.split_once(" = ").or(option.split_once(" := "))?;
+        let text =
+            || Some(value.strip_prefix('\'')?.strip_suffix('\'')?.replace("\\t", "\t").replace("''", "'"));
+        match (name.to_lowercase().as_str(), value) {
+            ("auto_detect" | "union_by_name" | "hive_partitioning", "true") => {}
+            ("header", "true") => all["header"] = true.into(),
+            ("delim" | "sep" | "delimiter", _) => all["delimiter"] = text()?.into(),
+            ("nullstr", _) => all["nullValues"] = json!([text()?]),
+            _ => return None,
+        }
+    }
+    Some(all)
+}
+
 impl TableName {
     /// The table that a name or a table function reads, and its offset.
     pub(crate) fn of(table: &TableFactor, text: Text<'_>) -> Result<(Self, Option<usize>)> {
@@ -128,22 +148,28 @@ impl TableName {
         let (function, Some(args)) = (name.to_string().to_lowercase(), args) else {
             return Ok(match first.filter(|_| name.0.len() == 1) {
                 Some(path) if path.quote_style == Some('\'') => {
-                    (Self::Files(vec![path.value.clone()], None), at)
+                    (Self::Files(vec![path.value.clone()], Json::Null), at)
                 }
                 only => (Self::Name(only.map_or_else(|| name.to_string(), |only| only.value.clone())), at),
             });
         };
-        let files = |tree, format| Some(Self::Files(paths(tree)?, format));
-        let found = match (function.trim_end_matches("_auto"), unnamed(&args.args).as_deref()) {
-            (window, Some([Tree::Identifier(table), ..])) if WINDOWS.contains(&window) => {
-                Some(Self::Name(table.value.clone()))
-            }
-            (window, Some([path, ..])) if WINDOWS.contains(&window) => files(path, None),
-            ("read_csv", Some([path])) => files(path, Some("csv")),
-            ("read_parquet" | "parquet_scan", Some([path])) => files(path, Some("parquet")),
-            ("read_json" | "read_ndjson", Some([path])) => files(path, Some("ndjson")),
-            _ => None,
+        let files = |tree, format: Option<&str>| {
+            Some(Self::Files(
+                paths(tree)?,
+                format.map_or(Some(Json::Null), |format| settings(format, &args.args[1..]))?,
+            ))
         };
+        let found =
+            match (function.trim_end_matches("_auto"), args.args.get(..1).and_then(unnamed).as_deref()) {
+                (window, Some([Tree::Identifier(table), ..])) if WINDOWS.contains(&window) => {
+                    Some(Self::Name(table.value.clone()))
+                }
+                (window, Some([path, ..])) if WINDOWS.contains(&window) => files(path, None),
+                ("read_csv", Some([path])) => files(path, Some("csv")),
+                ("read_parquet" | "parquet_scan", Some([path])) => files(path, Some("parquet")),
+                ("read_json" | "read_ndjson", Some([path])) => files(path, Some("ndjson")),
+                _ => None,
+            };
         let help = "write a table, 'path', read_csv('path'), tumble(table, INTERVAL '1 hour'), or UNNEST(range(1, 10)); for other settings, use a source in a manifest";
         Ok((found.ok_or_else(|| crate::trees::refused(&format!("this call of `{function}`"), at, help))?, at))
     }

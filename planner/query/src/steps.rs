@@ -6,15 +6,15 @@ use serde_json::Value;
 
 use crate::outline::TableName;
 
-/// The code of an error that [`Steps::add`] has reported already.
-pub const REPORTED: &str = "";
+/// The message of an error that [`Steps::add`] should have reported already.
+pub const REPORTED: &str = "the query cannot be planned";
 
-/// Whose rules division and casts to integers follow.
+/// Whose rules apply where DuckDB's differ from those of other steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Arithmetic {
-    /// Both truncate, as in all other steps.
+pub enum Dialect {
+    /// Dividing integers truncates, and so does a cast to one.
     Steps,
-    /// `/` gives a float, and a cast rounds.
+    /// `/` gives a float, a cast rounds, and some functions of text and lists differ.
     DuckDb,
 }
 

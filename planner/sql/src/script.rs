@@ -51,7 +51,7 @@ pub fn parse(sql: &str) -> Result<Vec<(Statement, Range<usize>)>, ExprError> {
             ExprError {
                 offset: error.offset.filter(|at| Some(*at) < end).or(parse::offset(sql, last)),
                 // The usual hints are for a single expression.
-                help: Some("look for a missing comma, parenthesis or semicolon before this; a name that is a keyword needs double quotes".to_owned()),
+                help: Some("look for a missing comma, parenthesis or semicolon before this; a keyword as a name needs double quotes; PIVOT, EXCLUDE in frames and lambdas are not supported".to_owned()),
                 ..error
             }
         })?;
@@ -165,7 +165,7 @@ fn statement(parser: &mut Parser<'_>) -> Result<Option<Statement>, ParserError> 
     let found = if parser.parse_keyword(Keyword::CREATE) {
         _ = parser.parse_keywords(&[Keyword::OR, Keyword::REPLACE]);
         _ = parser.parse_one_of_keywords(&[Keyword::TEMP, Keyword::TEMPORARY]);
-        if !parser.parse_keyword(Keyword::VIEW) {
+        if parser.parse_one_of_keywords(&[Keyword::VIEW, Keyword::TABLE]).is_none() {
             return Ok(None);
         }
         let (name, columns) = (

@@ -8,6 +8,7 @@ use conveyor_expr::Expr;
 use conveyor_model::changes::{CHANGE, LSN, SEQ, TABLE};
 use conveyor_model::plan::{Edge, Node, NodeInput, Plan};
 use conveyor_model::predicate::{Comparison, Condition, Literal};
+use conveyor_model::relational::ONLY_TABLES;
 use conveyor_model::replica::{INSERTS_ONLY, applies_changes, unchanged_columns};
 use conveyor_model::step::{OnFail, Op, Rule};
 use conveyor_model::windows::TimeCondition;
@@ -171,6 +172,13 @@ pub(super) fn pass_unchanged(plan: &mut Plan, catalog: &Catalog) {
                 let is_whole = edge.projection.is_none() && edge.when.iter().all(by_table);
                 is_whole && applies(plan.node(edge.to)) && plan.inputs(edge.to).count() == 1
             });
+        let mut reached = BTreeSet::from([id]);
+        for edge in
+            plan.edges.iter().filter(|edge| !edge.carries_dead_letters() && !has_table(plan.node(edge.to)))
+        {
+            reached.extend(reached.contains(&edge.from).then_some(edge.to));
+        }
+        let only_tables = reached.iter().all(|node| plan.node(*node).sink().is_none());
         let NodeInput::Source(source) = &mut plan.nodes[at].input else { continue };
         let replica =
             registry.sources.get(source.connector.as_str()).and_then(|connector| connector.replica());
@@ -182,6 +190,9 @@ pub(super) fn pass_unchanged(plan: &mut Plan, catalog: &Catalog) {
             continue;
         }
         add(&mut source.full_schema);
+        if only_tables {
+            Arc::make_mut(&mut source.full_schema).metadata.insert(ONLY_TABLES.to_owned(), "true".to_owned());
+        }
         if is_direct {
             source.projection.push(column.name().clone());
             add(&mut plan.nodes[at].schema);

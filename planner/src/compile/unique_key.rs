@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use arrow_schema::SchemaRef;
 use conveyor_model::step::Op;
 use conveyor_model::windows::Join;
 
@@ -14,45 +15,73 @@ use crate::steps::windowed::Windowed;
 
 type Columns = BTreeSet<String>;
 
-/// A key column that `known` lacks, with the id of its step. `None` also where no key can be derived.
-pub(super) fn missing<'f>(flow: &'f [Vertex], ports: &[Port], known: Columns) -> Option<(String, &'f str)> {
-    ports.iter().find_map(|port| of_vertex(flow, &flow[port.from], &known))
+/// A key column that `known` lacks, with the id of its step.
+type Missing<'f> = Option<(String, &'f str)>;
+
+/// Why the `known` columns do not identify a row, or at least determine the `wanted` one. `None` also where no key can be derived.
+pub(super) fn missing<'f>(
+    flow: &'f [Vertex],
+    ports: &[Port],
+    known: &Columns,
+    wanted: Option<&String>,
+) -> Missing<'f> {
+    ports
+        .iter()
+        .filter(|_| wanted.is_none_or(|wanted| !known.contains(wanted)))
+        .find_map(|port| of_vertex(flow, &flow[port.from], known, wanted))
 }
 
-fn of_vertex<'f>(flow: &'f [Vertex], vertex: &'f Vertex, known: &Columns) -> Option<(String, &'f str)> {
-    let input = &flow[vertex.inputs.first().filter(|_| vertex.has_changes)?.from].schema;
+fn of_vertex<'f>(
+    flow: &'f [Vertex],
+    vertex: &'f Vertex,
+    known: &Columns,
+    wanted: Option<&String>,
+) -> Missing<'f> {
+    if !vertex.has_changes {
+        return wanted.map(|wanted| (wanted.clone(), vertex.id.as_str()));
+    }
+    let (inputs, input) = (&vertex.inputs, &flow[vertex.inputs[0].from].schema);
     let lacks = |key: &[String]| {
-        Some((key.iter().find(|column| !known.contains(*column))?.clone(), vertex.id.as_str()))
+        Some((
+            key.iter().find(|column| missing(flow, inputs, known, Some(column)).is_some())?.clone(),
+            vertex.id.as_str(),
+        ))
     };
-    let earlier = match (vertex.windowed(), vertex.op()) {
-        (Some(Windowed::Join(join)), _) => return of_join(flow, vertex, &join, known),
-        (Some(Windowed::Top(top)), _) => {
+    match vertex.windowed() {
+        Some(Windowed::Join(join)) => of_join(flow, vertex, &join, known, wanted),
+        Some(Windowed::Top(top)) => {
             let has_rank = top.limit == 1 || top.rank.is_some_and(|rank| known.contains(&rank));
-            (top.ties || !has_rank || lacks(&top.grouping.key).is_some()).then(|| known.clone())?
+            missing(flow, inputs, known, wanted)
+                .filter(|_| top.ties || !has_rank || lacks(&top.grouping.key).is_some())
         }
-        (Some(step), _) => return lacks(&step.grouping()?.key),
-        (_, Some(Op::Compute { columns })) => {
-            let read = |name: &String| {
-                columns
-                    .iter()
-                    .find(|made| made.name == *name)
-                    .map_or([name.clone()].into(), |made| columns_of(&made.expr, input))
-            };
-            known.iter().flat_map(read).collect()
-        }
-        (_, Some(Op::Sql { query })) => {
-            let select = conveyor_expr::Select::compile(query, input).ok()?;
-            let kept = vertex
-                .schema
-                .fields()
+        Some(step) => lacks(&step.grouping()?.key),
+        None => {
+            let known = known.iter().flat_map(|name| read_for(vertex, name, input)).collect();
+            let Some(wanted) = wanted else { return missing(flow, inputs, &known, None) };
+            read_for(vertex, wanted, input)
                 .iter()
-                .zip(select.outputs())
-                .filter(|(field, _)| known.contains(field.name()));
-            kept.flat_map(|(_, (expr, _))| expr.columns().clone()).collect()
+                .find_map(|wanted| missing(flow, inputs, &known, Some(wanted)))
         }
-        _ => before(&vertex.kind, known, input),
-    };
-    missing(flow, &vertex.inputs, earlier)
+    }
+}
+
+/// The input columns that a stateless step makes a column of.
+fn read_for(vertex: &Vertex, name: &String, input: &SchemaRef) -> Columns {
+    let same = Columns::from([name.clone()]);
+    match vertex.op() {
+        Some(Op::Compute { columns }) => {
+            columns.iter().find(|made| made.name == *name).map_or(same, |made| columns_of(&made.expr, input))
+        }
+        Some(Op::Sql { query }) => {
+            let select =
+                conveyor_expr::Select::compile(query, input).ok().zip(vertex.schema.index_of(name).ok());
+            select
+                .and_then(|(select, at)| Some(select.outputs().nth(at)?.0.columns().clone()))
+                .unwrap_or_default()
+        }
+        Some(Op::Filter { .. }) => same,
+        _ => before(&vertex.kind, &same, input),
+    }
 }
 
 fn of_join<'f>(
@@ -60,22 +89,28 @@ fn of_join<'f>(
     vertex: &Vertex,
     join: &Join,
     known: &Columns,
-) -> Option<(String, &'f str)> {
+    wanted: Option<&String>,
+) -> Missing<'f> {
     let (right, left): (Vec<_>, Vec<_>) = vertex.inputs.iter().cloned().partition(|port| port.right);
-    let taken = join.select.iter().filter(|(new, _)| known.contains(&prefixed(&join.result, new)));
-    let (mut ours, mut theirs) = (known.clone(), Columns::from_iter(taken.map(|(_, from)| from.clone())));
+    let taken = |name: &String| {
+        join.select.iter().find(|(new, _)| prefixed(&join.result, new) == *name).map(|(_, from)| from)
+    };
+    let (mut ours, mut theirs) = (known.clone(), Columns::from_iter(known.iter().filter_map(taken).cloned()));
     for (a, b) in &join.on {
-        if ours.contains(a) || theirs.contains(b) {
+        if missing(flow, &left, &ours, Some(a)).is_none() || missing(flow, &right, &theirs, Some(b)).is_none()
+        {
             ours.insert(a.clone());
             theirs.insert(b.clone());
         }
     }
-    // A row of one side gives the whole key of the other.
-    let (left_key, right_key): (Columns, Columns) = join.on.iter().cloned().unzip();
-    match missing(flow, &left, ours.clone()) {
-        lacking if vertex.op()?.only().is_some() => lacking,
-        None => missing(flow, &right, &theirs | &right_key),
-        Some(_) if missing(flow, &right, theirs).is_none() => missing(flow, &left, &ours | &left_key),
-        lacking => lacking,
+    match wanted.map(taken) {
+        Some(Some(wanted)) => missing(flow, &right, &theirs, Some(wanted)),
+        // Rows that are only added have no known key.
+        None if vertex.op()?.only().is_none() => vertex
+            .inputs
+            .iter()
+            .all(|port| flow[port.from].has_changes)
+            .then(|| missing(flow, &left, &ours, None).or_else(|| missing(flow, &right, &theirs, None)))?,
+        _ => missing(flow, &left, &ours, wanted),
     }
 }

@@ -48,7 +48,7 @@ impl Resolver<'_> {
         }
         for table in &query.tables {
             let name = match table {
-                TableName::Files(paths, format) => source_name(paths, *format),
+                TableName::Files(paths, settings) => source_name(paths, settings),
                 TableName::Name(_) if query.is_script || is_input(table) => continue,
                 TableName::Name(name) => name.to_lowercase().replace('_', "-"),
             };

@@ -15,12 +15,15 @@ pub(super) const KIND: StepKind = StepKind {
         Some(query) => Some(Arc::new(query)),
         None => Some(Arc::new(Written::read(cx, node)?)),
     },
-    ..StepKind::fixed::<Written>(key(
-        "sql",
-        Shape::Sql,
-        "A query over the previous step (`input`), and over any source, lookup or earlier step by name.",
-    ))
+    ..SELECT
 };
+
+/// Only the single SELECT.
+pub(crate) const SELECT: StepKind = StepKind::fixed::<Written>(key(
+    "sql",
+    Shape::Sql,
+    "A query over the previous step (`input`), and over any source, lookup or earlier step by name.",
+));
 
 /// A query that becomes a graph of steps.
 #[derive(Debug)]
@@ -33,14 +36,16 @@ pub(crate) struct Query {
 
 impl Definition for Query {
     fn read(cx: &mut Checker<'_>, node: &Node) -> Option<Self> {
-        let (sql, is_script) = (located(node)?, cx.diags.files().is_script(&node.at));
+        let (sql, is_script) = (located(node)?, node.at.path.script().is_some());
+        let lower = sql.value.to_lowercase();
         let outline = match Outline::of(&sql.value) {
-            Ok(outline) if outline.is_simple => return None,
+            Ok(outline) if outline.is_simple && !is_script => return None,
             Ok(outline) => outline,
             // `check` explains it with the names of the columns.
             Err(error)
-                if Select::compile(&sql.value, &Schema::empty().into())
-                    .is_err_and(|same| same.message == error.message) =>
+                if (lower.contains("input") || !lower.contains("from"))
+                    && Select::compile(&sql.value, &Schema::empty().into())
+                        .is_err_and(|same| same.message == error.message) =>
             {
                 return None;
             }

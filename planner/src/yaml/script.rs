@@ -7,12 +7,31 @@ use serde_json::{Value as Json, json};
 
 use super::{Entry, Node, Value};
 use crate::codes;
-use crate::diagnostic::{At, Diagnostics, Document};
+use crate::diagnostic::{At, Diagnostics, Document, Path};
 use crate::names::{name_of_path, source_name};
 
-/// `None` after a mistake.
-pub(super) fn job(file: usize, Document { name, text }: &Document, diags: &mut Diagnostics) -> Option<Node> {
-    let (start, files) = (At { file, line: 1, column: 1, length: 1, ..At::default() }, diags.files().clone());
+/// A script as a YAML document, in which it is sent to a cluster. Its first line comes before that of the script.
+pub(crate) fn wrapped(Document { name, text }: &Document) -> String {
+    format!("script: |2\n  {}\nname: '{}'\n", text.replace('\n', "\n  "), name_of_path(name))
+}
+
+/// The job of a [`wrapped`] script, and any other document as it is.
+pub(super) fn unwrapped(root: Node, diags: &mut Diagnostics) -> Option<Node> {
+    match (root.get("name").and_then(Node::scalar), root.get("script").and_then(Node::text), root.entries()) {
+        (Some(name), Some(text), [first, _]) => job((root.at.file, first.at.line + 1, 3), name, text, diags),
+        _ => Some(root),
+    }
+}
+
+/// Takes the place where the text starts. `None` after a mistake.
+pub(super) fn job(
+    (file, line, column): (usize, usize, usize),
+    name: &str,
+    text: &str,
+    diags: &mut Diagnostics,
+) -> Option<Node> {
+    let (start, files) =
+        (At { file, line, column, length: 1, path: Path::of_script(line, column) }, diags.files().clone());
     let at = |offset: Option<usize>| files.within(&start, text, offset.unwrap_or(0));
     let outline = Outline::of(text)
         .map_err(|error| diags.error_help(error.code, &at(error.offset), error.message, error.help))
@@ -20,10 +39,10 @@ pub(super) fn job(file: usize, Document { name, text }: &Document, diags: &mut D
     let (mut sources, mut steps, mut sinks, mut names) =
         (Vec::new(), Vec::new(), Vec::new(), BTreeSet::new());
     for (table, offset) in &outline.tables {
-        let TableName::Files(paths, format) = table else { continue };
-        let settings =
-            json!({"path": paths[0], "paths": paths.get(1).map(|_| &paths[1..]), "format": format});
-        sources.push(Node::of(&json!({"name": source_name(paths, *format), "file": settings}), &at(*offset)));
+        let TableName::Files(paths, given) = table else { continue };
+        let mut settings = given.clone();
+        (settings["path"], settings["paths"]) = (json!(paths[0]), json!(paths.get(1).map(|_| &paths[1..])));
+        sources.push(Node::of(&json!({"name": source_name(paths, given), "file": settings}), &at(*offset)));
     }
     if sources.is_empty()
         || outline.outputs.is_empty()

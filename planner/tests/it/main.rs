@@ -7,6 +7,7 @@ mod kubectl;
 mod laws;
 mod named_schemas;
 mod plans;
+mod queries;
 mod schema;
 mod services;
 mod slips;

@@ -16,7 +16,7 @@ from ._errors import InvalidError
 from ._functions import Servers, locate
 from ._process import Json, PathLike
 
-_STEP_KEYS = ("name", "from", "parallelism", "capacity")
+_STEP_KEYS = ("name", "from", "parallelism", "capacity", "changes")
 # The keys of a source or sink other than its connector.
 _PART_KEYS = {"name", "from", "parallelism", "retry", "schema", "schemaRef", "eventTime", "when", "otherwise"}
 _TYPE_NAMES = {"float": "float32", "double": "float64", "date32[day]": "date", "time64[us]": "time", "time64[ns]": "time(ns)"}

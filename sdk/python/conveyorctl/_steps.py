@@ -68,12 +68,24 @@ class Steps(Manifest):
         """Pairs the rows of two inputs by key, and by event time if wanted."""
         return self._settings_step("join", settings, keys, [])
 
+    def sort(self, *terms: str | Sequence[str], **keys: Unpack[s.StepKeys]) -> Self:
+        """Orders all rows of a job: `[delay DESC, id]`. Later steps and sinks get one subtask."""
+        return self._list_step("sort", terms, keys)
+
+    def over(self, settings: Mapping[str, Any] | None = None, /, **keys: Unpack[s.OverKeys]) -> Self:
+        """Adds ranks, running totals and values of neighbouring rows, as SQL's `OVER` does."""
+        return self._settings_step("over", settings, keys, [])
+
+    def table(self, settings: Mapping[str, Any] | None = None, /, **keys: Unpack[s.TableKeys]) -> Self:
+        """Keeps the newest row of each key, so that the steps after it follow inserts, updates and deletes."""
+        return self._settings_step("table", settings, keys, [])
+
     def rate_limit(self, settings: Mapping[str, Any] | None = None, /, **keys: Unpack[s.RateLimitKeys]) -> Self:
         """Limits the rate of rows."""
         return self._settings_step("rate_limit", settings, keys, [])
 
     def sql(self, text: str, /, **keys: Unpack[s.StepKeys]) -> Self:
-        """A SELECT over the table `input`: projection, WHERE, UNNEST, GROUP BY, HAVING and DISTINCT."""
+        """A query over the previous step (`input`), and over any source, lookup or earlier step by name."""
         return self._value_step("sql", text, keys)
 
     def use(self, text: str, /, **keys: Unpack[s.StepKeys]) -> Self:

@@ -801,6 +801,7 @@ class StepKeys(TypedDict, total=False):
     from_: str | Sequence[str]
     parallelism: int
     capacity: int | str
+    changes: Literal["rows"]
 
 
 class MaskSecret(TypedDict, total=False):
@@ -818,6 +819,7 @@ class ParseKeys(TypedDict, total=False):
     from_: str | Sequence[str]
     parallelism: int
     capacity: int | str
+    changes: Literal["rows"]
     column: str
     format: Literal["json", "csv", "regex", "key_value"]
     fields: Sequence[Mapping[str, str]] | Mapping[str, str]
@@ -832,6 +834,7 @@ class FlattenKeys(TypedDict, total=False):
     from_: str | Sequence[str]
     parallelism: int
     capacity: int | str
+    changes: Literal["rows"]
     columns: str | Sequence[str]
     separator: str
     explode: str
@@ -847,6 +850,7 @@ class ValidateKeys(TypedDict, total=False):
     from_: str | Sequence[str]
     parallelism: int
     capacity: int | str
+    changes: Literal["rows"]
     rules: Sequence[str | float | bool | ValidateRules] | Mapping[str, str | float | bool]
     onFail: Literal["dlq", "drop", "fail"]
 
@@ -958,6 +962,7 @@ class LookupKeys(TypedDict, total=False):
     from_: str | Sequence[str]
     parallelism: int
     capacity: int | str
+    changes: Literal["rows"]
     table: str
     schema: Sequence[Mapping[str, str]] | Mapping[str, str] | pa.Schema
     schemaRef: str | SourceSchemaRef
@@ -984,6 +989,7 @@ class DedupeKeys(TypedDict, total=False):
     from_: str | Sequence[str]
     parallelism: int
     capacity: int | str
+    changes: Literal["rows"]
     key: str | Sequence[str]
     within: str
     eventTime: str
@@ -1003,6 +1009,7 @@ class AggregateKeys(TypedDict, total=False):
     from_: str | Sequence[str]
     parallelism: int
     capacity: int | str
+    changes: Literal["rows"]
     key: str | Sequence[str]
     window: AggregateWindow
     compute: Sequence[Mapping[str, str | float | bool]] | Mapping[str, str | float | bool]
@@ -1017,6 +1024,7 @@ class TopKeys(TypedDict, total=False):
     from_: str | Sequence[str]
     parallelism: int
     capacity: int | str
+    changes: Literal["rows"]
     key: str | Sequence[str]
     window: AggregateWindow
     orderBy: str | Sequence[str]
@@ -1039,12 +1047,14 @@ class JoinKeys(TypedDict, total=False):
     from_: str | Sequence[str]
     parallelism: int
     capacity: int | str
+    changes: Literal["rows"]
     with_: str
     on: str | Sequence[str | Mapping[str, str]] | Mapping[str, str]
     match: str | Sequence[str | Mapping[str, str]] | Mapping[str, str]
-    type: Literal["inner", "left", "full"]
+    type: Literal["inner", "left", "full", "semi", "anti"]
     within: str | JoinWithin
     asOf: bool
+    eventTime: str | Sequence[str | Mapping[str, str]] | Mapping[str, str]
     where: str | float | bool
     select: Sequence[str | Mapping[str, str]] | Mapping[str, str]
     result: Literal["merge", "nest", "prefix"]
@@ -1053,11 +1063,35 @@ class JoinKeys(TypedDict, total=False):
     maxBytes: int | str
 
 
+class OverKeys(TypedDict, total=False):
+    name: str
+    from_: str | Sequence[str]
+    parallelism: int
+    capacity: int | str
+    changes: Literal["rows"]
+    key: str | Sequence[str]
+    orderBy: str | Sequence[str]
+    compute: Sequence[Mapping[str, str | float | bool]] | Mapping[str, str | float | bool]
+    onLate: Literal["dlq", "drop"]
+    maxBytes: int | str
+
+
+class TableKeys(TypedDict, total=False):
+    name: str
+    from_: str | Sequence[str]
+    parallelism: int
+    capacity: int | str
+    changes: Literal["rows"]
+    key: str | Sequence[str]
+    maxBytes: int | str
+
+
 class RateLimitKeys(TypedDict, total=False):
     name: str
     from_: str | Sequence[str]
     parallelism: int
     capacity: int | str
+    changes: Literal["rows"]
     rowsPerSecond: float
     burst: int
 
@@ -1067,6 +1101,7 @@ class CommandKeys(TypedDict, total=False):
     from_: str | Sequence[str]
     parallelism: int
     capacity: int | str
+    changes: Literal["rows"]
     schema: Sequence[Mapping[str, str]] | Mapping[str, str] | pa.Schema
     schemaRef: str | SourceSchemaRef
     run: Sequence[str]
@@ -1084,6 +1119,7 @@ class GrpcKeys(TypedDict, total=False):
     from_: str | Sequence[str]
     parallelism: int
     capacity: int | str
+    changes: Literal["rows"]
     schema: Sequence[Mapping[str, str]] | Mapping[str, str] | pa.Schema
     schemaRef: str | SourceSchemaRef
     endpoint: str
@@ -1108,6 +1144,7 @@ class PythonKeys(TypedDict, total=False):
     from_: str | Sequence[str]
     parallelism: int
     capacity: int | str
+    changes: Literal["rows"]
     schema: Sequence[Mapping[str, str]] | Mapping[str, str] | pa.Schema
     schemaRef: str | SourceSchemaRef
     file: str
@@ -1125,6 +1162,7 @@ class WasmKeys(TypedDict, total=False):
     from_: str | Sequence[str]
     parallelism: int
     capacity: int | str
+    changes: Literal["rows"]
     schema: Sequence[Mapping[str, str]] | Mapping[str, str] | pa.Schema
     schemaRef: str | SourceSchemaRef
     module: str

@@ -146,7 +146,7 @@ impl Follow for Table {
                 // The source could not fetch the values, because the row's delete follows.
                 "insert" | "update" if missing.is_some_and(|missing| missing.is_valid(row)) => {}
                 kind @ ("insert" | "update" | "delete") => {
-                    drop(changes.insert(keys.get(row), (row, kind != "delete")))
+                    changes.insert(keys.get(row), (row, kind != "delete"));
                 }
                 "create" => {}
                 "truncate" if !self.has_one_log && store.state.fact(SPLIT_HASH) == Some(SEVERAL) => {

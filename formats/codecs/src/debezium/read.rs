@@ -80,6 +80,8 @@ pub struct EventReader {
     keeps_tombstones: bool,
     /// A sink applies the changes to a table.
     is_applied: bool,
+    /// A needless delete before an update does no harm.
+    splits_updates: bool,
     /// Rows have the column of [`unchanged_columns`].
     lists_unchanged: bool,
     stops_at_incomplete_insert: bool,
@@ -129,6 +131,10 @@ impl EventReader {
             options.full_schema.field_with_name(MISSING).is_ok_and(|field| *field == unchanged_columns());
         Ok(Self {
             is_applied,
+            splits_updates: options
+                .full_schema
+                .metadata()
+                .contains_key(conveyor_model::relational::ONLY_TABLES),
             lists_unchanged: is_applied && options.projection.iter().any(|name| name == MISSING),
             stops_at_incomplete_insert: is_applied && stops_at_incomplete_insert,
             declared: Arc::new(declared.collect()),
@@ -234,7 +240,9 @@ impl EventReader {
             (row.ok_or_else(|| no_event(format!("the {change} has no row")))?, source.unwrap_or_default());
         let mut old = None;
         // A needless delete would cascade in the destination, so the record or the sink has to know that the key has changed.
-        let may_delete = self.is_applied && op == "u" && (self.lists_unchanged || record.key().is_some());
+        let may_delete = self.is_applied
+            && op == "u"
+            && (self.lists_unchanged || self.splits_updates || record.key().is_some());
         if let Some(before) = before.as_ref().filter(|of| may_delete && may_change_key(record, of, row)) {
             let mut line = source.clone().head("delete", false);
             self.write_values(&mut line, before, None, &types)?;

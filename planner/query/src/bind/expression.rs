@@ -52,6 +52,18 @@ impl Binder<'_> {
                         "compare with the subquery's min() or max()",
                     ));
                 }
+                Tree::AnyOp { left, .. } | Tree::AllOp { left, .. } => {
+                    return Err(refused(
+                        "ANY or ALL of a list",
+                        self.text.place(left),
+                        "write list_contains(list, x), or IN (…)",
+                    ));
+                }
+                // The parser gives it the low precedence of an exclusive or.
+                Tree::BinaryOp { left, op: BinaryOperator::BitwiseXor, .. } => {
+                    return Err(refused("`^`", self.text.place(left), "write power(x, y)"));
+                }
+                interval if let Some(same) = synonyms::computed_interval(interval)? => same,
                 Tree::Rollup(_) | Tree::Cube(_) | Tree::GroupingSets(_) => {
                     return Err(several_groupings(self.text.place(node)));
                 }

@@ -48,7 +48,9 @@ impl Binder<'_> {
     fn place(&self, table: &TableFactor) -> Place {
         match table {
             TableFactor::Table { name, .. } => self.text.of(name.0[0].as_ident()?),
-            TableFactor::Derived { alias, .. } => self.text.of(&alias.as_ref()?.name),
+            TableFactor::Derived { alias, subquery, .. } => alias
+                .as_ref()
+                .map_or_else(|| self.start_of(&subquery.body), |alias| self.text.of(&alias.name)),
             _ => None,
         }
     }

@@ -46,6 +46,30 @@ impl Binder<'_> {
         )
     }
 
+    /// Refuses a call that relies on the order of a subquery, which DuckDB and PostgreSQL keep in practice.
+    fn check_order(&self, rel: &Rel, node: &Tree) -> Result<()> {
+        let Tree::Function(call) = node else { return Ok(()) };
+        let (name, text) = (name_of(call), node.to_string());
+        let by_order = ["row_number", "ntile", "lag", "lead", "list", "group_concat"]
+            .contains(&name.as_str())
+            || name.ends_with("agg")
+            || name.ends_with("_value");
+        match rel {
+            Rel::Shared(at, ..) => self.check_order(&self.shared[*at], node),
+            Rel::Unary(input, Op::Project(_) | Op::Filter(_) | Op::Named(_)) => self.check_order(input, node),
+            Rel::Unary(_, Op::Sort(..))
+                if (by_order || text.contains("ROWS ")) && !text.contains("ORDER BY") =>
+            {
+                Err(refused(
+                    "relying on the order of a subquery",
+                    self.text.place(node),
+                    "write ORDER BY inside this call, or its OVER",
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Groups the relation, and rewrites the trees over the groups. They begin with the `items` of the SELECT.
     pub(super) fn group(
         &mut self,
@@ -72,6 +96,7 @@ impl Binder<'_> {
                 if let Some((_, id)) = known.iter().find(|(key, _)| *key == normal) {
                     replace(node, &column(*id));
                 } else if is_aggregate(node) {
+                    self.check_order(rel, node)?;
                     let used = self.reads(node);
                     if !used.is_empty() && used.is_disjoint(&input) && ids([&*node]) == used {
                         return Err(refused(
@@ -124,6 +149,7 @@ impl Binder<'_> {
                         "compute the inner one in a WITH query",
                     ));
                 }
+                self.check_order(rel, node)?;
                 self.attach(rel, node)?;
                 let Tree::Function(call) = node else { return Ok(()) };
                 let (partition, order) = match &mut call.over {

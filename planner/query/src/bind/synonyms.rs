@@ -1,8 +1,9 @@
 //! Functions of DuckDB that are short expressions here.
 
-use conveyor_sql::ast::{Expr as Tree, Function};
-use conveyor_sql::tree::{arguments, name_of, template};
+use conveyor_sql::ast::{BinaryOperator, Expr as Tree, Function};
+use conveyor_sql::tree::{arguments, bare, integer, name_of, template};
 
+use crate::interval::length;
 use crate::trees::Result;
 
 /// The expression that a call stands for.
@@ -22,6 +23,41 @@ pub(super) fn of(call: &Function) -> Result<Option<Tree>> {
         {
             "to_char($1, $2)"
         }
+        ("strptime", [_, format @ Tree::Value(_)])
+            if format
+                .to_string()
+                .split('%')
+                .skip(1)
+                .all(|part| part.starts_with(['Y', 'm', 'd', 'H', 'M', 'S', 'b', 'B'])) =>
+        {
+            if format.to_string().contains("%H") {
+                "CAST(to_timestamp_micros($1, $2) AS TIMESTAMP)"
+            } else {
+                "CAST(to_date($1, $2) AS TIMESTAMP)"
+            }
+        }
+        ("dayname", [_]) => "to_char($1, '%A')",
+        ("monthname", [_]) => "to_char($1, '%B')",
+        ("last_day", [_]) => "CAST(date_trunc('month', $1) + INTERVAL '1 month' - INTERVAL '1 day' AS DATE)",
+        // Longer buckets have another origin here.
+        ("time_bucket", [size, _]) if matches!(length(size), Some((0, ms @ 1..)) if 86_400_000 % ms == 0) => {
+            "cast_to_type(date_bin($1, $2), $2)"
+        }
+        ("len", [_]) => "length($1)",
+        ("string_split" | "str_split" | "split", [_, _]) => "string_to_array($1, $2)",
+        ("regexp_extract", [_, _, group @ ..])
+            if group.len() < 2
+                && let Some(group @ 0..10) = group.first().map_or(Some(0), |group| integer(group)) =>
+        {
+            // Unlike `regexp_match`, this keeps the numbers of groups that do not take part.
+            &format!(
+                "CASE WHEN NOT regexp_like($1, $2) THEN '' ELSE regexp_replace($1, '(?s:^.*?)(' || $2 || ')(?s:.*)', chr(92) || '{}') END",
+                group + 1
+            )
+        }
+        ("date_diff" | "datediff", [unit, _, _]) if unit.to_string().to_lowercase().starts_with("'week") => {
+            "date_diff('day', $2, $3) // 7"
+        }
         ("if", [_, _, _]) => "CASE WHEN $1 THEN $2 ELSE $3 END",
         ("mod", [_, _]) => "$1 % $2",
         ("regexp_matches", [_, _]) => "regexp_like($1, $2)",
@@ -35,10 +71,34 @@ pub(super) fn of(call: &Function) -> Result<Option<Tree>> {
     template(form, &arguments).map(Some)
 }
 
+/// The expression for `INTERVAL (n) DAY` or `n * INTERVAL '1 day'`.
+pub(super) fn computed_interval(node: &Tree) -> Result<Option<Tree>> {
+    let (count, factor, unit) = match node {
+        Tree::Interval(of) if let (Tree::Nested(count), Some(unit)) = (&*of.value, &of.leading_field) => {
+            return template(
+                &format!("CAST(CAST(trunc(CAST($1 AS DOUBLE)) AS BIGINT) || ' {unit}' AS INTERVAL)"),
+                &[bare(count)],
+            )
+            .map(Some);
+        }
+        Tree::BinaryOp { left, op: BinaryOperator::Multiply, right } => {
+            match length(left).zip(Some(right)).or(length(right).zip(Some(left))) {
+                Some(((months, 0), count)) => (count, months.into(), "months"),
+                Some(((0, ms), count)) if ms % 86_400_000 == 0 => (count, ms / 86_400_000, "days"),
+                Some(((0, ms), count)) => (count, ms, "milliseconds"),
+                _ => return Ok(None),
+            }
+        }
+        _ => return Ok(None),
+    };
+    template(&format!("CAST(CAST($1 * {factor} AS VARCHAR) || ' {unit}' AS INTERVAL)"), &[count]).map(Some)
+}
+
 /// How many boundaries of a unit lie before a time.
 fn boundaries(unit: &str) -> Option<&'static str> {
     Some(match unit.trim_matches('\'').trim_end_matches('s') {
         "year" => "date_part('year', $1)",
+        "quarter" => "4 * date_part('year', $1) + date_part('quarter', $1)",
         "month" => "12 * date_part('year', $1) + date_part('month', $1)",
         "day" => "floor(date_part('epoch', $1) / 86400)",
         "hour" => "floor(date_part('epoch', $1) / 3600)",

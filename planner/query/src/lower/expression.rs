@@ -7,14 +7,14 @@ use conveyor_expr::{Expr, ExprError, keys};
 use conveyor_model::advice::literal;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::types::type_name;
-use conveyor_sql::ast::{BinaryOperator, Expr as Tree, Ident, Value};
+use conveyor_sql::ast::{Expr as Tree, Ident, Value};
 use conveyor_sql::codes;
 use conveyor_sql::tree::{bare, is_keyword, template, text};
 use conveyor_sql::walk::{change_each, try_change};
 use serde_json::Map;
 
+use super::dialect::adapt;
 use super::{Lowering, PENDING, Rows, ungrouped};
-use crate::steps::Arithmetic;
 use crate::trees::{Id, Result, correlated, each, id_of};
 
 /// Longer SQL is hashed to name its column.
@@ -61,7 +61,7 @@ pub(super) fn common_type(a: &DataType, b: &DataType) -> std::result::Result<Dat
     }
 }
 
-fn compile(tree: &Tree, schema: &SchemaRef) -> Result<DataType> {
+pub(super) fn compile(tree: &Tree, schema: &SchemaRef) -> Result<DataType> {
     let typed = Expr::compile(&text(tree), schema)?;
     typed
         .doubt()
@@ -93,39 +93,8 @@ impl Lowering<'_> {
             };
             Ok(())
         })?;
-        change_each(&mut tree, |node| _ = self.adapt(node, schema));
+        change_each(&mut tree, |node| _ = adapt(node, schema, self.dialect));
         Ok(tree)
-    }
-
-    /// Applies the rules of [`Arithmetic`] to a node, and divides decimals without truncating. Mistakes are found later.
-    fn adapt(&self, node: &mut Tree, schema: &SchemaRef) -> Result<()> {
-        let is_duckdb = self.arithmetic == Arithmetic::DuckDb;
-        let rounds = is_duckdb && matches!(node, Tree::Cast { .. }) && compile(node, schema)?.is_integer();
-        match node {
-            Tree::BinaryOp { op: op @ BinaryOperator::DuckIntegerDivide, .. } => *op = BinaryOperator::Divide,
-            Tree::BinaryOp { left, op: BinaryOperator::Divide, right } => {
-                let types = [compile(left, schema)?, compile(right, schema)?];
-                if types.iter().all(DataType::is_numeric)
-                    && (types.iter().any(DataType::is_decimal)
-                        || (is_duckdb && types.iter().all(DataType::is_integer)))
-                {
-                    *node = template("CAST($1 AS DOUBLE) / CAST($2 AS DOUBLE)", &[left, right])?;
-                }
-            }
-            Tree::Cast { expr, .. } if rounds => match compile(expr, schema)? {
-                of if of.is_decimal() || (of.is_floating() && matches!(bare(expr), Tree::Value(_))) => {
-                    **expr = template("round($1)", &[expr])?
-                }
-                // Halves of floats go to the even neighbour.
-                of if of.is_floating() => {
-                    **expr =
-                        template("CASE WHEN abs($1 % 2) = 0.5 THEN trunc($1) ELSE round($1) END", &[expr])?
-                }
-                _ => {}
-            },
-            _ => {}
-        }
-        Ok(())
     }
 
     /// Moves an error to the innermost part of a named tree that causes it.

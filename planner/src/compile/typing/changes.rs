@@ -130,7 +130,7 @@ impl Typing<'_> {
                 "select that column, or change `key`".into(),
             ));
         }
-        let (column, step) = unique_key::missing(&self.flow, ports, key.iter().cloned().collect())
+        let (column, step) = unique_key::missing(&self.flow, ports, &key.iter().cloned().collect(), None)
             .filter(|_| !key.is_empty())?;
         let why = format!("its key does not identify a row: it lacks `{column}` of the step `{step}`");
         Some((

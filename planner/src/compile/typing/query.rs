@@ -3,7 +3,7 @@
 use arrow_schema::SchemaRef;
 use conveyor_model::plan::Mode;
 use conveyor_model::windows::TimeColumn;
-use conveyor_query::{Arithmetic, REPORTED, Step, Steps, Table, TableName};
+use conveyor_query::{Dialect, REPORTED, Step, Steps, Table, TableName};
 
 use super::steps::Part;
 use super::{Typed, Typing};
@@ -14,7 +14,7 @@ use crate::graph::{From, GraphStep, Input};
 use crate::manifest::check::Checker;
 use crate::names::{name_of_path, short_hash};
 use crate::steps::KINDS;
-use crate::steps::sql::Query;
+use crate::steps::sql::{Query, SELECT};
 use crate::yaml::Node;
 
 struct Planning<'t, 'a> {
@@ -41,11 +41,11 @@ impl Typing<'_> {
         let mut planning = Planning { typing: self, step, query, id };
         match conveyor_query::plan(
             &query.sql.value,
-            if query.is_script { Arithmetic::DuckDb } else { Arithmetic::Steps },
+            if query.is_script { Dialect::DuckDb } else { Dialect::Steps },
             &mut planning,
         ) {
             Ok(last) => return Some(planning.typed(last).clone()),
-            Err(error) if error.code == REPORTED => {}
+            Err(error) if error.message == REPORTED && planning.typing.diags.errors() > 0 => {}
             Err(error) => {
                 let at = planning.at(error.offset);
                 self.diags.error_help(error.code, &at, error.message, error.help);
@@ -107,9 +107,13 @@ impl Steps for Planning<'_, '_> {
     }
 
     fn add(&mut self, Step { scope, keyword, settings, inputs, right, offset }: Step) -> Option<usize> {
-        let (at, errors) = (self.at(offset), self.typing.diags.errors());
+        let (at, errors, select) = (self.at(offset), self.typing.diags.errors(), SELECT);
         let (kind, node) = (
-            KINDS.iter().find(|kind| kind.key.name == keyword).expect("a query adds known steps"),
+            [&select]
+                .into_iter()
+                .chain(KINDS)
+                .find(|kind| kind.key.name == keyword)
+                .expect("a query adds known steps"),
             Node::of(&settings, &at),
         );
         let mut checker = Checker {
@@ -136,7 +140,8 @@ impl Steps for Planning<'_, '_> {
             input,
             right.as_ref(),
         );
-        (self.typing.diags.errors() == errors).then(|| self.number(output.typed()))
+        (self.typing.diags.errors() == errors && output.rows.is_complete())
+            .then(|| self.number(output.typed()))
     }
 
     fn schema(&self, step: usize) -> SchemaRef {

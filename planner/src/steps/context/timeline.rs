@@ -150,7 +150,7 @@ pub(crate) fn is_constant(op: &Op, column: &str) -> bool {
 }
 
 /// The output columns that have the values of `column`, if they exist and have its type.
-fn copies(op: &Op, column: &str, input: &SchemaRef) -> Vec<String> {
+pub(crate) fn copies(op: &Op, column: &str, input: &SchemaRef) -> Vec<String> {
     let unless = |overwritten: bool| Vec::from_iter((!overwritten).then(|| column.to_owned()));
     if let Some(masks) = Masks::of(op) {
         return unless(masks.targets.iter().any(|masked| masked.column == column));

@@ -1,0 +1,179 @@
+//! Rewrites expressions for which DataFusion would give another value than the dialect of the query, or none.
+
+use arrow::datatypes::{DataType, SchemaRef};
+use conveyor_sql::ast::{
+    self, BinaryOperator as Operator, CastKind, ExactNumberInfo, Expr as Tree, FunctionArg, FunctionArgExpr,
+    FunctionArguments,
+};
+use conveyor_sql::tree::{arguments, bare, integer, name_of, template};
+
+use super::expression::{cast, compile};
+use crate::interval::length;
+use crate::steps::Dialect;
+use crate::trees::Result;
+
+/// Rewrites a node whose operands are done. A mistake in it is found again when it is compiled.
+pub(super) fn adapt(node: &mut Tree, schema: &SchemaRef, dialect: Dialect) -> Result<()> {
+    if dialect == Dialect::DuckDb {
+        as_duckdb(node, schema)?;
+    }
+    let midnight = if dialect == Dialect::DuckDb {
+        "to_local_time(CAST($1 AS TIMESTAMP))"
+    } else {
+        "CAST($1 AS TIMESTAMP)"
+    };
+    let type_of = |tree: &Tree| compile(tree, schema);
+    match node {
+        Tree::BinaryOp { op: op @ Operator::DuckIntegerDivide, .. } => *op = Operator::Divide,
+        Tree::BinaryOp { left, op: Operator::Divide, right } => {
+            let types = [type_of(left)?, type_of(right)?];
+            let is_float = types.iter().any(DataType::is_decimal)
+                || (dialect == Dialect::DuckDb && types.iter().all(DataType::is_integer));
+            if is_float && types.iter().all(DataType::is_numeric) {
+                *node = template("CAST($1 AS DOUBLE) / CAST($2 AS DOUBLE)", &[left, right])?;
+            }
+        }
+        Tree::BinaryOp { left, op: Operator::Plus | Operator::Minus, right }
+            if length(right).is_some_and(|(_, ms)| ms % 86_400_000 != 0)
+                && type_of(left)? == DataType::Date32 =>
+        {
+            wrap(left, midnight)?
+        }
+        Tree::Extract { field, expr, .. } if matches!(type_of(expr)?, DataType::Duration(_)) => {
+            *node = part_of_duration(&field.to_string(), expr)?
+        }
+        Tree::Function(call) => match (name_of(call).as_str(), &arguments(call).unwrap_or_default()[..]) {
+            ("date_part" | "datepart", [unit, of]) if matches!(type_of(of)?, DataType::Duration(_)) => {
+                *node = part_of_duration(&unit.to_string(), of)?
+            }
+            ("date_trunc" | "datetrunc", [_, day]) if type_of(day)? == DataType::Date32 => {
+                wrap(operands(node).remove(1), midnight)?
+            }
+            ("sum", [flag]) if type_of(flag)? == DataType::Boolean => {
+                operands(node).into_iter().try_for_each(|flag| wrap(flag, "CAST($1 AS BIGINT)"))?
+            }
+            ("regexp_replace", [_, _, _, ..]) => wrap(operands(node).remove(2), "replace($1, '$', '$$')")?,
+            ("coalesce" | "ifnull", [first, .., Tree::Value(_)])
+                if let time @ (DataType::Date32 | DataType::Timestamp(..)) = type_of(first)? =>
+            {
+                operands(node)
+                    .pop()
+                    .into_iter()
+                    .try_for_each(|last| cast(Some(last), &time).map(|typed| *last = typed))?;
+            }
+            _ => {}
+        },
+        _ => {}
+    }
+    Ok(())
+}
+
+fn as_duckdb(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
+    let target = matches!(node, Tree::Cast { .. })
+        .then(|| compile(node, schema))
+        .transpose()?
+        .unwrap_or(DataType::Null);
+    match node {
+        Tree::Cast {
+            data_type:
+                ast::DataType::Numeric(digits @ ExactNumberInfo::None)
+                | ast::DataType::Decimal(digits @ ExactNumberInfo::None),
+            ..
+        } => {
+            *digits = ExactNumberInfo::PrecisionAndScale(18, 3);
+        }
+        // In other steps, such a time is in UTC.
+        Tree::Cast { data_type, .. } | Tree::TypedString(ast::TypedString { data_type, .. })
+            if ["TIMESTAMP", "TIMESTAMP WITHOUT TIME ZONE", "DATETIME"]
+                .contains(&data_type.to_string().as_str()) =>
+        {
+            wrap(node, "to_local_time($1)")?
+        }
+        Tree::Cast { expr, .. } if target.is_string() => print_time(expr, schema)?,
+        Tree::Cast { expr, kind, .. } if target.is_integer() => match compile(expr, schema)? {
+            of if of.is_decimal() || (of.is_floating() && matches!(bare(expr), Tree::Value(_))) => {
+                wrap(expr, "round($1)")?
+            }
+            // Halves of floats go to the even neighbour.
+            of if of.is_floating() => {
+                wrap(expr, "CASE WHEN abs($1 % 2) = 0.5 THEN trunc($1) ELSE round($1) END")?
+            }
+            of if of.is_string() && *kind == CastKind::TryCast => {
+                wrap(expr, "round(TRY_CAST(nullif(trim($1), '') AS DECIMAL(38, 12)))")?
+            }
+            _ => {}
+        },
+        Tree::BinaryOp { left, op: Operator::StringConcat, right } => {
+            [left, right].into_iter().try_for_each(|side| print_time(side, schema))?
+        }
+        Tree::Substring { expr, substring_from: Some(start), .. } if integer(start) < Some(0) => {
+            **start = template("CASE WHEN $2 < 0 THEN length($1) + $2 + 1 ELSE $2 END", &[expr, start])?;
+        }
+        Tree::Like { pattern, escape_char: None, .. } | Tree::ILike { pattern, escape_char: None, .. }
+            if !matches!(**pattern, Tree::Value(_)) || pattern.to_string().contains('\\') =>
+        {
+            wrap(pattern, "replace($1, chr(92), repeat(chr(92), 2))")?
+        }
+        Tree::Function(call) => match (
+            name_of(call).replace("array_", "list_").as_str(),
+            &arguments(call).unwrap_or_default()[..],
+        ) {
+            ("sha256", _) => wrap(node, "encode($1, 'hex')")?,
+            ("list_distinct", _) => wrap(node, "array_compact($1)")?,
+            ("list_sort", all @ [_]) => *node = template("array_sort($1, 'ASC', 'NULLS LAST')", all)?,
+            ("list_sort", all @ [_, _]) => *node = template("array_sort($1, $2, 'NULLS LAST')", all)?,
+            ("string_to_array", all @ [_, empty]) if empty.to_string() == "''" => {
+                *node = template("string_to_array($1, NULL)", all)?
+            }
+            ("concat" | "concat_ws" | "string_agg", _) => {
+                operands(node).into_iter().try_for_each(|part| print_time(part, schema))?
+            }
+            _ => {}
+        },
+        _ => {}
+    }
+    Ok(())
+}
+
+fn wrap(tree: &mut Tree, form: &str) -> Result<()> {
+    template(form, &[tree]).map(|wrapped| *tree = wrapped)
+}
+
+fn operands(call: &mut Tree) -> Vec<&mut Tree> {
+    let Tree::Function(ast::Function { args: FunctionArguments::List(list), .. }) = call else {
+        return Vec::new();
+    };
+    list.args
+        .iter_mut()
+        .filter_map(|one| {
+            if let FunctionArg::Unnamed(FunctionArgExpr::Expr(tree)) = one { Some(tree) } else { None }
+        })
+        .collect()
+}
+
+/// Turns a timestamp into text with a space, and without trailing zeros.
+fn print_time(value: &mut Tree, schema: &SchemaRef) -> Result<()> {
+    let DataType::Timestamp(_, zone) = compile(value, schema)? else { return Ok(()) };
+    wrap(
+        value,
+        &format!(
+            "regexp_replace(to_char($1, '%Y-%m-%d %H:%M:%S%.9f'), '[.]?0*$', '{}')",
+            zone.map_or("", |_| "+00")
+        ),
+    )
+}
+
+/// A field of the difference of two times. DataFusion gives the whole length in that unit.
+fn part_of_duration(unit: &str, duration: &Tree) -> Result<Tree> {
+    let form = match unit.trim_matches('\'').to_lowercase().trim_end_matches('s') {
+        "epoch" => "(CAST($1 AS DOUBLE) / 1e6)",
+        "day" => "($1 / 86400000000)",
+        "hour" => "($1 / 3600000000 % 24)",
+        "minute" => "($1 / 60000000 % 60)",
+        "second" => "($1 / 1000000 % 60)",
+        "millisecond" => "($1 / 1000 % 60000)",
+        "microsecond" => "($1 % 60000000)",
+        _ => return Err(crate::trees::refused(unit, None, "use `epoch`")),
+    };
+    template(form, &[&template("arrow_cast(arrow_cast($1, 'Duration(Microsecond)'), 'Int64')", &[duration])?])
+}

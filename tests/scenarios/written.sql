@@ -32,3 +32,7 @@ SELECT dayname(t), last_day(t), time_bucket(INTERVAL 15 MINUTE, t), date_diff('w
 SELECT length([k, v, 1]), len(s), len(list_distinct([k, k])), list_sort([k, v]), string_split(nullif(s, ''), 'b'), substr(s, -2), sha256(s), d::numeric FROM a;
 SELECT regexp_replace(s, '(a)', '$x\1', 'g'), regexp_extract(s, '(x)?(a.)', 2), regexp_extract(s, 'e.'), s || '\' LIKE 'a\%', try_cast(d::varchar AS int), try_cast(s AS int) FROM a;
 WITH w AS (FROM a WHERE k > 1) FROM w WHERE v > (SELECT sum(v > 9) FROM b) UNION ALL FROM b WHERE k = 1;
+SELECT round(57 * r, 2), (v * 0.5)::int, (v + -.5)::int, (d * 1.1)::text, floor(d)::text, power(1 + r, k), r * v::double, sign(d), CASE WHEN k > 2 THEN 0.1 WHEN k > 1 THEN r ELSE v / 3 END FROM (SELECT *, 0.075 AS r FROM a);
+SELECT k, sum(v * .1) = sum(v) * .1, sum(CASE WHEN v > 2 THEN 0.1 ELSE 0 END)::text, max(round(72.46 * r, 2)) FROM a JOIN (VALUES (1, 0.5), (2, 0.25)) x(k, r) USING (k) GROUP BY k;
+SELECT t::text FROM (SELECT DATE '2024-01-01' + k::int AS t FROM a UNION ALL SELECT TIMESTAMP '2024-01-01 10:00:00' FROM b);
+SELECT n, count(v) FROM generate_series(1, (SELECT max(v) FROM a)) g(n) LEFT JOIN a ON v = n GROUP BY n;

@@ -14,6 +14,9 @@ use crate::trees::{Result, Text};
 /// The table functions that assign windows.
 pub(crate) const WINDOWS: [&str; 3] = ["tumble", "hop", "session"];
 
+/// Those that count.
+pub(crate) const SERIES: [&str; 2] = ["range", "generate_series"];
+
 /// A table as a query names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TableName {
@@ -165,12 +168,13 @@ impl TableName {
                     Some(Self::Name(table.value.clone()))
                 }
                 (window, Some([path, ..])) if WINDOWS.contains(&window) => files(path, None),
+                (series, _) if SERIES.contains(&series) => Some(Self::Name(format!("{series}()"))),
                 ("read_csv", Some([path])) => files(path, Some("csv")),
                 ("read_parquet" | "parquet_scan", Some([path])) => files(path, Some("parquet")),
                 ("read_json" | "read_ndjson", Some([path])) => files(path, Some("ndjson")),
                 _ => None,
             };
-        let help = "write a table, 'path', read_csv('path'), tumble(table, INTERVAL '1 hour'), or UNNEST(range(1, 10)); for other settings, use a source in a manifest";
+        let help = "write a table, 'path', read_csv('path'), tumble(table, INTERVAL '1 hour'), or range(1, 10); for other settings, use a source in a manifest";
         Ok((found.ok_or_else(|| crate::trees::refused(&format!("this call of `{function}`"), at, help))?, at))
     }
 }

@@ -64,6 +64,15 @@ impl Binder<'_> {
                     return Err(refused("`^`", self.text.place(left), "write power(x, y)"));
                 }
                 interval if let Some(same) = synonyms::computed_interval(interval)? => same,
+                Tree::Extract { field, expr, .. }
+                    if ["DECADE", "CENTURY", "MILLENNIUM"].contains(&field.to_string().as_str()) =>
+                {
+                    return Err(refused(
+                        &field.to_string(),
+                        self.text.place(expr),
+                        "compute it from the year",
+                    ));
+                }
                 Tree::Rollup(_) | Tree::Cube(_) | Tree::GroupingSets(_) => {
                     return Err(several_groupings(self.text.place(node)));
                 }
@@ -81,7 +90,14 @@ impl Binder<'_> {
                         Err(_) => return Ok(()),
                     }
                 }
-                Tree::Function(call) if let Some(same) = synonyms::of(call)? => Tree::Nested(Box::new(same)),
+                Tree::Function(call)
+                    if let Some(same) = synonyms::of(
+                        call,
+                        call.name.0[0].as_ident().and_then(|name| self.text.of(name)),
+                    )? =>
+                {
+                    Tree::Nested(Box::new(same))
+                }
                 _ => return Ok(()),
             };
             Ok(())

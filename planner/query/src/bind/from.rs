@@ -13,7 +13,7 @@ use serde_json::json;
 use super::Binder;
 use super::scope::{Column, Scope, find, unknown};
 use crate::interval::{length, period};
-use crate::outline::{TableName, WINDOWS};
+use crate::outline::{SERIES, TableName, WINDOWS};
 use crate::relation::{Join, Kind, Named, Op, Rel, Window};
 use crate::steps::Table;
 use crate::trees::{Place, Result, column, equal, id_of, refused, split, truth};
@@ -59,6 +59,13 @@ impl Binder<'_> {
         self.count_part()?;
         let refuse = |clause, help| Err(self.text.refuse(clause, help));
         match table {
+            TableFactor::Table { name, alias, args: Some(args), with_ordinality: false, .. }
+                if let Some(name) =
+                    SERIES.into_iter().find(|known| name.to_string().eq_ignore_ascii_case(known))
+                    && let Some(bounds) = unnamed(&args.args) =>
+            {
+                self.series(name, &bounds, alias.as_ref(), outer)
+            }
             TableFactor::Table {
                 name: function,
                 alias,
@@ -112,6 +119,26 @@ impl Binder<'_> {
                 "write a table or a subquery, with at most an alias",
             )),
         }
+    }
+
+    fn series(
+        &mut self,
+        name: &str,
+        bounds: &[&Tree],
+        alias: Option<&TableAlias>,
+        outer: &Scope<'_>,
+    ) -> Result<Tables> {
+        let call = template(
+            &format!("{name}({})", Vec::from_iter((1..=bounds.len()).map(|at| format!("${at}"))).join(", ")),
+            bounds,
+        )?;
+        let (mut rel, mut list, id) = (self.one_row()?, self.expression(&call, outer)?, self.fresh(name));
+        self.attach(&mut rel, &mut list)?;
+        self.aliased(
+            Named { rel: rel.then(Op::Unnest(id, Box::new(list))), columns: vec![(name.to_owned(), id)] },
+            alias,
+            Some(name),
+        )
     }
 
     fn aliased(&self, mut table: Named, alias: Option<&TableAlias>, own: Option<&str>) -> Result<Tables> {

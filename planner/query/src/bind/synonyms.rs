@@ -4,10 +4,10 @@ use conveyor_sql::ast::{BinaryOperator, Expr as Tree, Function};
 use conveyor_sql::tree::{arguments, bare, integer, name_of, template};
 
 use crate::interval::length;
-use crate::trees::Result;
+use crate::trees::{Place, Result, refused};
 
 /// The expression that a call stands for.
-pub(super) fn of(call: &Function) -> Result<Option<Tree>> {
+pub(super) fn of(call: &Function, at: Place) -> Result<Option<Tree>> {
     let (name, Some(arguments)) = (name_of(call), arguments(call)) else { return Ok(None) };
     let form = match (name.as_str(), &arguments[..]) {
         ("year" | "quarter" | "month" | "week" | "day" | "hour" | "minute" | "second", [_]) => {
@@ -65,6 +65,16 @@ pub(super) fn of(call: &Function) -> Result<Option<Tree>> {
             if let Some(count) = boundaries(&unit.to_string().to_lowercase()) =>
         {
             &format!("CAST({} - ({}) AS BIGINT)", count.replace("$1", "$3"), count.replace("$1", "$2"))
+        }
+        ("sign", [_]) => "CAST(signum($1) AS BIGINT)",
+        ("weekofyear", [_]) => "week($1)",
+        ("date_add", [_, _]) => "$1 + $2",
+        ("strftime" | "strptime" | "time_bucket" | "date_diff" | "datediff", _) => {
+            return Err(refused(
+                &format!("this format or unit of `{name}`"),
+                at,
+                "write to_char, to_timestamp, date_trunc or date_part",
+            ));
         }
         _ => return Ok(None),
     };

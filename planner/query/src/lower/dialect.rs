@@ -14,6 +14,7 @@ use crate::trees::Result;
 
 /// Rewrites a node whose operands are done. A mistake in it is found again when it is compiled.
 pub(super) fn adapt(node: &mut Tree, schema: &SchemaRef, dialect: Dialect) -> Result<()> {
+    exact_operands(node, schema)?;
     if dialect == Dialect::DuckDb {
         as_duckdb(node, schema)?;
     }
@@ -39,6 +40,9 @@ pub(super) fn adapt(node: &mut Tree, schema: &SchemaRef, dialect: Dialect) -> Re
         {
             wrap(left, midnight)?
         }
+        Tree::Floor { expr, .. } | Tree::Ceil { expr, .. } if type_of(expr)?.is_decimal() => {
+            wrap(node, "CAST($1 AS DECIMAL(38, 0))")?
+        }
         Tree::Extract { field, expr, .. } if matches!(type_of(expr)?, DataType::Duration(_)) => {
             *node = part_of_duration(&field.to_string(), expr)?
         }
@@ -48,6 +52,9 @@ pub(super) fn adapt(node: &mut Tree, schema: &SchemaRef, dialect: Dialect) -> Re
             }
             ("date_trunc" | "datetrunc", [_, day]) if type_of(day)? == DataType::Date32 => {
                 wrap(operands(node).remove(1), midnight)?
+            }
+            ("power" | "pow" | "log" | "sqrt", _) => {
+                operands(node).into_iter().try_for_each(|number| wrap(number, "CAST($1 AS DOUBLE)"))?
             }
             ("sum", [flag]) if type_of(flag)? == DataType::Boolean => {
                 operands(node).into_iter().try_for_each(|flag| wrap(flag, "CAST($1 AS BIGINT)"))?
@@ -66,6 +73,54 @@ pub(super) fn adapt(node: &mut Tree, schema: &SchemaRef, dialect: Dialect) -> Re
         _ => {}
     }
     Ok(())
+}
+
+/// Makes a number with a point a decimal, as in SQL. In other steps it is a float once it leaves its expression.
+pub(super) fn make_exact(value: &mut Tree) -> Result<()> {
+    decimal_type(value).map_or(Ok(()), |(digits, scale)| {
+        template(&format!("CAST($1 AS DECIMAL({digits}, {scale}))"), &[bare(value)])
+            .map(|exact| *value = exact)
+    })
+}
+
+fn decimal_type(value: &Tree) -> Option<(usize, usize)> {
+    match bare(value) {
+        Tree::UnaryOp { expr, .. } => decimal_type(expr),
+        Tree::Value(ast::ValueWithSpan { value: ast::Value::Number(text, _), .. })
+            if text.len() <= 39 && !text.contains(['e', 'E', '_']) =>
+        {
+            Some((text.len() - 1, text.split_once('.')?.1.len()))
+        }
+        _ => None,
+    }
+}
+
+/// Does that to the operands that decide a node's type, unless another is a float.
+fn exact_operands(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
+    let all = match node {
+        Tree::BinaryOp {
+            left,
+            op: Operator::Plus | Operator::Minus | Operator::Multiply | Operator::Modulo,
+            right,
+        } => vec![&mut **left, right],
+        Tree::Case { conditions, else_result, .. } => {
+            conditions.iter_mut().map(|when| &mut when.result).chain(else_result.as_deref_mut()).collect()
+        }
+        Tree::Function(call)
+            if ["coalesce", "ifnull", "greatest", "least", "round", "sum"]
+                .contains(&name_of(call).as_str()) =>
+        {
+            operands(node)
+        }
+        _ => return Ok(()),
+    };
+    let (numbers, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| decimal_type(one).is_some());
+    if numbers.is_empty()
+        || others.iter().any(|other| compile(other, schema).is_ok_and(|of| of.is_floating()))
+    {
+        return Ok(());
+    }
+    numbers.into_iter().try_for_each(make_exact)
 }
 
 fn as_duckdb(node: &mut Tree, schema: &SchemaRef) -> Result<()> {

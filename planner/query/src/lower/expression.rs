@@ -13,7 +13,7 @@ use conveyor_sql::tree::{bare, is_keyword, template, text};
 use conveyor_sql::walk::{change_each, try_change};
 use serde_json::Map;
 
-use super::dialect::adapt;
+use super::dialect::{adapt, make_exact};
 use super::{Lowering, PENDING, Rows, ungrouped};
 use crate::trees::{Id, Result, correlated, each, id_of};
 
@@ -33,10 +33,16 @@ pub(super) fn unused_name(sql: &str, taken: &mut BTreeSet<String>) -> String {
 
 /// A value, or null, as this type.
 pub(super) fn cast(value: Option<&Tree>, to: &DataType) -> Result<Tree> {
-    template(
+    let typed = template(
         &format!("arrow_cast($1, {})", literal(&to.to_string())),
         &[value.unwrap_or(&Tree::value(Value::Null))],
-    )
+    )?;
+    // An expression would give it a zone.
+    if value.is_some() && matches!(to, DataType::Timestamp(_, None)) {
+        template("to_local_time($1)", &[&typed])
+    } else {
+        Ok(typed)
+    }
 }
 
 /// The type that values of both can be compared and mixed in, or else their names.
@@ -94,7 +100,7 @@ impl Lowering<'_> {
             Ok(())
         })?;
         change_each(&mut tree, |node| _ = adapt(node, schema, self.dialect));
-        Ok(tree)
+        make_exact(&mut tree).map(|()| tree)
     }
 
     /// Moves an error to the innermost part of a named tree that causes it.

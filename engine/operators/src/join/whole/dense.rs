@@ -9,6 +9,8 @@ use crate::groups::ABSENT;
 
 /// Most bits for each row. That makes 16 bytes, still less than a hash index takes.
 const SPREAD: u64 = 64;
+/// A bitmap of fewer bits stays in the cache, so it is faster even for the sparse keys of a filtered table.
+const SMALL: u64 = 1 << 23;
 
 pub(super) struct DenseKeys {
     least: i64,
@@ -31,7 +33,8 @@ impl DenseKeys {
         let parts = Vec::from_iter(parts.iter().map(numbers));
         let least = parts.iter().filter_map(min).min()?;
         let span = parts.iter().filter_map(max).max()?.abs_diff(least);
-        if span / SPREAD > parts.iter().map(|part| part.len() as u64).sum()
+        if span / if span < SMALL { 64 * SPREAD } else { SPREAD }
+            > parts.iter().map(|part| part.len() as u64).sum()
             || parts.iter().any(|part| part.null_count() > 0)
         {
             return None;

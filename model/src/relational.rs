@@ -77,7 +77,7 @@ pub enum Only {
 
 impl Only {
     /// Its key among the settings of a join.
-    pub const SETTING: &str = "only";
+    pub const SETTING: &str = crate::step::ONLY;
 }
 
 /// What a stateful step that follows changes knows of its plan.
@@ -97,7 +97,7 @@ pub struct Incremental {
 
 impl Incremental {
     /// Its key among the settings of a step.
-    pub const SETTING: &str = "incremental";
+    pub const SETTING: &str = crate::step::INCREMENTAL;
 }
 
 impl Op {

@@ -7,7 +7,6 @@ use arrow_schema::{DataType, FieldRef, SchemaRef};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::relational::{Incremental, Only};
 use crate::secret::SecretRef;
 use crate::{Error, Result, codes};
 
@@ -271,6 +270,9 @@ pub struct Extension {
     pub properties: Properties,
 }
 
+pub(crate) const ONLY: &str = "only";
+pub(crate) const INCREMENTAL: &str = "incremental";
+
 impl Extension {
     /// The settings as a `T`, which should deny unknown fields.
     ///
@@ -280,9 +282,7 @@ impl Extension {
         let mut settings = self.settings.clone();
         if let Some(all) = settings.as_object_mut() {
             // They are read on their own.
-            all.retain(|key, _| {
-                ![crate::runs::SETTING, Only::SETTING, Incremental::SETTING].contains(&key.as_str())
-            });
+            all.retain(|key, _| ![crate::runs::SETTING, ONLY, INCREMENTAL].contains(&key.as_str()));
         }
         T::deserialize(settings).map_err(|error| {
             Error::runtime(codes::PLAN_MISMATCH, format!("the settings of `{}` cannot be read", self.keyword))

@@ -6,7 +6,7 @@ mod data_warnings;
 pub(crate) mod dlq_sink;
 pub(crate) mod emit;
 pub(crate) mod flow;
-mod incremental;
+pub(crate) mod incremental;
 pub(crate) mod needs;
 mod omitted;
 pub(crate) mod optimize;

@@ -236,6 +236,26 @@ fn own_fields(plan: &Plan) -> Json {
     own
 }
 
+fn step_fields(step: &Step) -> Json {
+    // The operation's own key comes first and says what kind of step it is.
+    let mut shown = match &step.op {
+        Op::Extension(extension) => json!({ &extension.keyword: extension.settings }),
+        fixed => serde_json::to_value(fixed).expect("a step is JSON with text keys"),
+    };
+    // A remote transform stores its output in Arrow's form; it is shown below, as for every step.
+    if let Some(Json::Object(settings)) = shown.get_mut(RemoteStep::KEYWORD) {
+        settings.retain(|name, _| name != "output");
+    }
+    if step.op.incremental().is_some() {
+        shown[step.op.keyword()][conveyor_model::relational::Incremental::SETTING] = true.into();
+    }
+    if let Some(Windowed::Join(join)) = Windowed::of(&step.op) {
+        shown[step.op.keyword()]["right"] = types(&join.right);
+    }
+    shown["output"] = types(&step.output);
+    shown
+}
+
 /// Every object of a plan, as its user-visible fields.
 fn objects(plan: &Plan) -> BTreeMap<(ObjectKind, String), Json> {
     let mut all = BTreeMap::new();
@@ -255,22 +275,7 @@ fn objects(plan: &Plan) -> BTreeMap<(ObjectKind, String), Json> {
             all.insert((ObjectKind::Source, source.name.clone()), shown);
         }
         for step in &node.steps {
-            // The operation's own key comes first and says what kind of step it is.
-            let mut shown = match &step.op {
-                Op::Extension(extension) => json!({ &extension.keyword: extension.settings }),
-                fixed => serde_json::to_value(fixed).expect("a step is JSON with text keys"),
-            };
-            // A remote transform stores its output in Arrow's form; it is shown below, as for every step.
-            if let Some(Json::Object(settings)) = shown.get_mut(RemoteStep::KEYWORD) {
-                settings.retain(|name, _| name != "output");
-            }
-            if step.op.incremental().is_some() {
-                shown[step.op.keyword()][conveyor_model::relational::Incremental::SETTING] = true.into();
-            }
-            if let Some(Windowed::Join(join)) = Windowed::of(&step.op) {
-                shown[step.op.keyword()]["right"] = types(&join.right);
-            }
-            shown["output"] = types(&step.output);
+            let mut shown = step_fields(step);
             shown["parallelism"] = node.parallelism.into();
             if let Some(capacity) =
                 plan.inputs(node.id).find_map(|edge| edge.capacity()).filter(|_| step.id == node.name)

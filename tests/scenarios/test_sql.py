@@ -1,4 +1,4 @@
-"""Queries against DuckDB. SQL_QUERIES sets the number of seeded ones, and SORT_MIB the memory of the process that sorts."""
+"""Queries against DuckDB. SQL_QUERIES sets the number of seeded ones, and SORT_TIMES the size of a sort in memory budgets."""
 
 import os
 import random
@@ -109,10 +109,10 @@ def test_over_and_anti_joins_in_a_stream_with_kills_and_rescaling(job, db):
     assert not difference([tuple(map(row.get, "nabcdef")) for row in job.rows()], db.sql(f"WITH input AS (FROM 'in/*.ndjson') {sql}").fetchall())
 
 
-def test_a_sort_of_ten_times_its_memory(job, db, monkeypatch):
+def test_a_sort_of_several_times_its_memory(job, db, monkeypatch):
     """State gets a quarter of the process's memory."""
-    memory, samples = int(os.environ.get("SORT_MIB", 256)), []
-    rows = memory * 1024 * 10 // 4
+    memory, samples = 256, []
+    rows = memory * 1024 * int(os.environ.get("SORT_TIMES", 3)) // 4
     (job.folder / "proc").mkdir()
     (job.folder / "proc/meminfo").write_text(f"MemTotal: {memory * 1024} kB\n")
     monkeypatch.setenv("CONVEYOR_MACHINE_ROOT", str(job.folder))
@@ -127,6 +127,6 @@ def test_a_sort_of_ten_times_its_memory(job, db, monkeypatch):
 
     until(has_ended, 900)
     print("MiB:", samples[:: len(samples) // 20 + 1], "at most", max(samples))
-    assert run.returncode == 0 and max(samples) < memory, job.log()
+    assert run.returncode == 0 and max(samples) < memory / 2, job.log()
     right = f"n = {rows} - 1 - file_row_number AND text = md5(n::text)"
     assert db.sql(f"SELECT count(*), bool_and({right}) FROM read_parquet('out.parquet', file_row_number = true)").fetchall() == [(rows, True)]

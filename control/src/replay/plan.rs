@@ -134,6 +134,21 @@ fn similar(plan: &Plan, operator: &str) -> Option<usize> {
     }
 }
 
+fn refuse_changes(derived: &Plan) -> Result<()> {
+    if let Some(node) = derived.nodes.iter().find(|node| conveyor_model::relational::is_result(&node.schema))
+    {
+        return Err(Error::bad_input(
+            codes::NOT_ON_CHANGES,
+            "these rows cannot be replayed, because their table may have changed since",
+        )
+        .at(&node.name)
+        .help(
+            "correct the source table or the target; an edit of the steps after `table` computes all results again",
+        ));
+    }
+    Ok(())
+}
+
 /// Derives the plan of one replay.
 ///
 /// # Errors
@@ -175,17 +190,7 @@ pub fn derive(plan: &Plan, entry: &Entry, id: PipelineId, file: String, registry
         ..at.clone()
     };
     let mut derived = below(plan, first, entry.branch.as_ref());
-    if let Some(step) = derived.nodes.iter().find(|node| conveyor_model::relational::is_result(&node.schema))
-    {
-        return Err(Error::bad_input(
-            codes::NOT_ON_CHANGES,
-            "these rows cannot be replayed, because their table may have changed since",
-        )
-        .at(&step.name)
-        .help(
-            "correct the source table or the target; an edit of the steps after `table` computes all results again",
-        ));
-    }
+    refuse_changes(&derived)?;
     if let Some(step) = at.steps.get(entry.skip)
         && (step.folds_rows() || RemoteStep::of(&step.op)?.is_some())
     {

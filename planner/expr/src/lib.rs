@@ -35,6 +35,7 @@ mod growth;
 mod guard;
 mod json;
 pub mod keys;
+mod length;
 mod lints;
 mod lists;
 mod maps;

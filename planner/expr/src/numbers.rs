@@ -120,7 +120,7 @@ impl Settling<'_> {
         }
         let type_of = |expr: &Logical| self.type_of(expr);
         let node = if zones::are_labels(self.schema) { node } else { zones::rewrite(node, &type_of) };
-        let node = match times::rewrite(crate::workarounds::list_length(node, type_of), type_of) {
+        let node = match times::rewrite(crate::length::rewrite(node, type_of), type_of) {
             Logical::BinaryExpr(BinaryExpr { left, op, right }) if compares(op) => {
                 self.compare(*left, op, *right)
             }

@@ -46,21 +46,6 @@ pub(crate) fn rewrite(logical: Logical, schema: &DFSchema) -> Result<Logical> {
     logical.transform_up(one).data()
 }
 
-/// `length` of a list would count the characters of its text. This must precede type coercion.
-pub(crate) fn list_length(mut node: Logical, type_of: impl Fn(&Logical) -> DataType) -> Logical {
-    if let Logical::ScalarFunction(ScalarFunction { func, args }) = &mut node
-        && func.name() == "character_length"
-        && matches!(
-            args.first().map(type_of),
-            Some(DataType::List(_) | DataType::LargeList(_) | DataType::FixedSizeList(..))
-        )
-    {
-        *func = datafusion_functions_nested::length::array_length_udf();
-        return datafusion_expr::cast(node, DataType::Int32);
-    }
-    node
-}
-
 /// Two lists of one value that have nothing in common are simplified to true or false, also for null. A chain of `=` or `<>` becomes a list.
 fn sets_apart(node: Logical) -> Logical {
     fn may_be_list(expr: &Logical, within: Operator) -> bool {

@@ -58,27 +58,7 @@ pub(super) fn check(flow: &[Vertex], catalog: &Catalog, diags: &mut Diagnostics)
                 );
                 diags.error_help(codes::BAD_ORDER, &vertex.at, message, help);
             }
-            if let Some(Windowed::Other(table)) =
-                vertex.windowed().filter(|_| vertex.is(TABLE) && !keys.is_empty())
-            {
-                let key: Option<BTreeSet<_>> = table
-                    .key
-                    .iter()
-                    .filter(|name| *name != changes::TABLE)
-                    .map(|name| input.get(name).map(|of| (*of).clone()))
-                    .collect();
-                if !keys.iter().any(|own| own.is_empty() || Some(own) == key.as_ref()) {
-                    let message = format!(
-                        "the key is not that of a table of `{}`, so an update of it would leave the old row",
-                        source.id
-                    );
-                    let help = format!(
-                        "write `key: [{}]`; for the newest row by another key, add `top` after this",
-                        Vec::from_iter(keys[0].clone()).join(", ")
-                    );
-                    diags.error_help(codes::KEY_NOT_UNIQUE, &vertex.at, message, help);
-                }
-            }
+            check_key(vertex, &input, (source, &keys), diags);
             let before = &flow[vertex.inputs[0].from].schema;
             let is_kept = |name: &str, from| {
                 vertex
@@ -92,6 +72,34 @@ pub(super) fn check(flow: &[Vertex], catalog: &Catalog, diags: &mut Diagnostics)
                     .flat_map(|(name, from)| copies(op, name, before).into_iter().map(|copy| (copy, *from)))
                     .filter(|(name, from)| is_kept(name, *from)),
             );
+        }
+    }
+}
+
+/// A `table` step must have one of the source's `keys`. `input` has the source's name of each column.
+fn check_key(
+    vertex: &Vertex,
+    input: &BTreeMap<String, &String>,
+    (source, keys): (&Vertex, &[BTreeSet<String>]),
+    diags: &mut Diagnostics,
+) {
+    if let Some(Windowed::Other(table)) = vertex.windowed().filter(|_| vertex.is(TABLE) && !keys.is_empty()) {
+        let key: Option<BTreeSet<_>> = table
+            .key
+            .iter()
+            .filter(|name| *name != changes::TABLE)
+            .map(|name| input.get(name).map(|of| (*of).clone()))
+            .collect();
+        if !keys.iter().any(|own| own.is_empty() || Some(own) == key.as_ref()) {
+            let message = format!(
+                "the key is not that of a table of `{}`, so an update of it would leave the old row",
+                source.id
+            );
+            let help = format!(
+                "write `key: [{}]`; for the newest row by another key, add `top` after this",
+                Vec::from_iter(keys[0].clone()).join(", ")
+            );
+            diags.error_help(codes::KEY_NOT_UNIQUE, &vertex.at, message, help);
         }
     }
 }

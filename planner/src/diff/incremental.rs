@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use conveyor_model::NodeId;
 use conveyor_model::plan::{Node, Plan};
 use conveyor_model::relational::{CONSOLIDATE, TABLE};
 use conveyor_model::step::{Op, Step};
@@ -10,29 +9,8 @@ use conveyor_model::step::{Op, Step};
 use super::StateVerdict::{self, Drop, Keep, Migrate, Rebuild};
 use super::window_edits::Upstream;
 use super::{ObjectKind, StateChange, sources};
+use crate::compile::incremental::{changing, first, starts_with};
 use crate::steps::operation;
-
-/// The nodes from the first step that follows changes to `consolidate`.
-pub(crate) fn changing(plan: &Plan) -> BTreeSet<NodeId> {
-    let mut all = BTreeSet::new();
-    for node in &plan.nodes {
-        let gets_changes = plan.inputs(node.id).any(|edge| {
-            all.contains(&edge.from)
-                && !starts_with(plan.node(edge.from), CONSOLIDATE)
-                && !edge.carries_dead_letters()
-        });
-        all.extend((gets_changes || first(node).is_some()).then_some(node.id));
-    }
-    all
-}
-
-fn first(node: &Node) -> Option<&Step> {
-    node.steps.first().filter(|step| step.op.incremental().is_some())
-}
-
-fn starts_with(node: &Node, keyword: &str) -> bool {
-    first(node).is_some_and(|step| step.op.keyword() == keyword)
-}
 
 /// The step of this id, if it follows changes.
 pub(crate) fn find<'p>(plan: &'p Plan, id: &str) -> Option<&'p Step> {

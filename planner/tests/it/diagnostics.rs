@@ -187,7 +187,7 @@ fn columns_and_types() {
     - drop: [nothing]
     - rename: {dest: origin, carier: c}
     - mask: {tailnum: hsah, dest: tokenize}
-    - sql: SELECT dest FROM input ORDER BY dest
+    - sql: SELECT dest FROM input GROUP dest
     - filter: anything > 1
     - filter: a >";
     expect_file!["snapshots/columns-and-types.txt"].assert_eq(&findings(&pipeline(steps)));

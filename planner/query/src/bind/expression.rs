@@ -43,46 +43,8 @@ impl Binder<'_> {
                 {
                     membership(left, self.set_aside(query, Use::In(false), scope)?)
                 }
-                Tree::AnyOp { left, right, .. } | Tree::AllOp { left, right, .. }
-                    if matches!(bare(right), Tree::Subquery(_)) =>
-                {
-                    return Err(refused(
-                        "this comparison with ANY or ALL",
-                        self.text.place(left),
-                        "compare with the subquery's min() or max()",
-                    ));
-                }
-                Tree::AnyOp { left, .. } | Tree::AllOp { left, .. } => {
-                    return Err(refused(
-                        "ANY or ALL of a list",
-                        self.text.place(left),
-                        "write list_contains(list, x), or IN (…)",
-                    ));
-                }
-                // The parser gives it the low precedence of an exclusive or.
-                Tree::BinaryOp { left, op: BinaryOperator::BitwiseXor, .. } => {
-                    return Err(refused("`^`", self.text.place(left), "write power(x, y)"));
-                }
+                other if let Some(error) = self.unsupported(other) => return Err(error),
                 interval if let Some(same) = synonyms::computed_interval(interval)? => same,
-                Tree::Extract { field, expr, .. }
-                    if ["DECADE", "CENTURY", "MILLENNIUM"].contains(&field.to_string().as_str()) =>
-                {
-                    return Err(refused(
-                        &field.to_string(),
-                        self.text.place(expr),
-                        "compute it from the year",
-                    ));
-                }
-                Tree::Rollup(_) | Tree::Cube(_) | Tree::GroupingSets(_) => {
-                    return Err(several_groupings(self.text.place(node)));
-                }
-                Tree::Function(call) if matches!(call.args, FunctionArguments::Subquery(_)) => {
-                    return Err(refused(
-                        "a subquery as a list",
-                        self.text.place(node),
-                        "write (SELECT array_agg(x ORDER BY y) FROM …)",
-                    ));
-                }
                 // Keywords such as `user` are parsed as calls.
                 Tree::Function(call) if call.args == FunctionArguments::None => {
                     match self.path(&[Ident::new(name_of(call))], Vec::new(), scope) {
@@ -103,6 +65,34 @@ impl Binder<'_> {
             Ok(())
         })?;
         Ok(tree)
+    }
+
+    fn unsupported(&self, node: &Tree) -> Option<conveyor_expr::ExprError> {
+        let (what, help) = match node {
+            Tree::AnyOp { right, .. } | Tree::AllOp { right, .. }
+                if matches!(bare(right), Tree::Subquery(_)) =>
+            {
+                ("this comparison with ANY or ALL", "compare with the subquery's min() or max()")
+            }
+            Tree::AnyOp { .. } | Tree::AllOp { .. } => {
+                ("ANY or ALL of a list", "write list_contains(list, x), or IN (…)")
+            }
+            // The parser gives it the low precedence of an exclusive or.
+            Tree::BinaryOp { op: BinaryOperator::BitwiseXor, .. } => ("`^`", "write power(x, y)"),
+            Tree::Extract { field, .. }
+                if ["DECADE", "CENTURY", "MILLENNIUM"].contains(&field.to_string().as_str()) =>
+            {
+                ("this part of a date", "compute it from the year")
+            }
+            Tree::Rollup(_) | Tree::Cube(_) | Tree::GroupingSets(_) => {
+                return Some(several_groupings(self.text.place(node)));
+            }
+            Tree::Function(call) if matches!(call.args, FunctionArguments::Subquery(_)) => {
+                ("a subquery as a list", "write (SELECT array_agg(x ORDER BY y) FROM …)")
+            }
+            _ => return None,
+        };
+        Some(refused(what, self.text.place(node), help))
     }
 
     /// A column, and then members of it.

@@ -262,24 +262,7 @@ impl Binder<'_> {
         outer: &Scope<'_>,
     ) -> Result<Tables> {
         let at = self.place(&join.relation);
-        let (kind, constraint) = match &join.join_operator {
-            Operator::Join(on) | Operator::Inner(on) | Operator::CrossJoin(on) => (Kind::Inner, on),
-            Operator::Left(on) | Operator::LeftOuter(on) => (Kind::Left, on),
-            _ if join.global => {
-                return Err(refused("this kind of ASOF join", at, "write ASOF JOIN or ASOF LEFT JOIN"));
-            }
-            Operator::Right(on) | Operator::RightOuter(on) => (Kind::Left, on),
-            Operator::FullOuter(on) => (Kind::Full, on),
-            Operator::Semi(on) | Operator::LeftSemi(on) => (Kind::Semi, on),
-            Operator::Anti(on) | Operator::LeftAnti(on) => (Kind::Anti, on),
-            _ => {
-                return Err(refused(
-                    "this kind of join",
-                    at,
-                    "write INNER, LEFT, RIGHT, FULL, SEMI, ANTI or ASOF JOIN",
-                ));
-            }
-        };
+        let (kind, constraint) = kind_of(join, at)?;
         if matches!(join.relation, TableFactor::UNNEST { .. })
             && kind == Kind::Inner
             && [JoinConstraint::None, JoinConstraint::On(truth(true))].contains(constraint)
@@ -345,4 +328,25 @@ fn merged_names(constraint: &JoinConstraint, left: &[Column], right: &[Column]) 
         }
         JoinConstraint::On(_) | JoinConstraint::None => Vec::new(),
     }
+}
+
+fn kind_of(join: &ast::Join, at: Place) -> Result<(Kind, &JoinConstraint)> {
+    Ok(match &join.join_operator {
+        Operator::Join(on) | Operator::Inner(on) | Operator::CrossJoin(on) => (Kind::Inner, on),
+        Operator::Left(on) | Operator::LeftOuter(on) => (Kind::Left, on),
+        _ if join.global => {
+            return Err(refused("this kind of ASOF join", at, "write ASOF JOIN or ASOF LEFT JOIN"));
+        }
+        Operator::Right(on) | Operator::RightOuter(on) => (Kind::Left, on),
+        Operator::FullOuter(on) => (Kind::Full, on),
+        Operator::Semi(on) | Operator::LeftSemi(on) => (Kind::Semi, on),
+        Operator::Anti(on) | Operator::LeftAnti(on) => (Kind::Anti, on),
+        _ => {
+            return Err(refused(
+                "this kind of join",
+                at,
+                "write INNER, LEFT, RIGHT, FULL, SEMI, ANTI or ASOF JOIN",
+            ));
+        }
+    })
 }

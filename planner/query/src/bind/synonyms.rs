@@ -6,6 +6,20 @@ use conveyor_sql::tree::{arguments, bare, integer, name_of, template};
 use crate::interval::length;
 use crate::trees::{Place, Result, refused};
 
+/// Those of one argument.
+const UNARY: &[(&str, &str)] = &[
+    ("epoch", "date_part('epoch', $1)"),
+    ("dayofweek", "date_part('dow', $1)"),
+    ("dayofyear", "date_part('doy', $1)"),
+    ("date", "CAST($1 AS DATE)"),
+    ("dayname", "to_char($1, '%A')"),
+    ("monthname", "to_char($1, '%B')"),
+    ("last_day", "CAST(date_trunc('month', $1) + INTERVAL '1 month' - INTERVAL '1 day' AS DATE)"),
+    ("len", "length($1)"),
+    ("sign", "CAST(signum($1) AS BIGINT)"),
+    ("weekofyear", "week($1)"),
+];
+
 /// The expression that a call stands for.
 pub(super) fn of(call: &Function, at: Place) -> Result<Option<Tree>> {
     let (name, Some(arguments)) = (name_of(call), arguments(call)) else { return Ok(None) };
@@ -13,10 +27,6 @@ pub(super) fn of(call: &Function, at: Place) -> Result<Option<Tree>> {
         ("year" | "quarter" | "month" | "week" | "day" | "hour" | "minute" | "second", [_]) => {
             &format!("CAST(date_part('{name}', $1) AS BIGINT)")
         }
-        ("epoch", [_]) => "date_part('epoch', $1)",
-        ("dayofweek", [_]) => "date_part('dow', $1)",
-        ("dayofyear", [_]) => "date_part('doy', $1)",
-        ("date", [_]) => "CAST($1 AS DATE)",
         // `%f` has other digits here.
         ("strftime", [_, format @ Tree::Value(_)])
             if !format.to_string().contains(['f', 'g', 'n', 'c', 'x', 'z', 'Z']) =>
@@ -36,14 +46,10 @@ pub(super) fn of(call: &Function, at: Place) -> Result<Option<Tree>> {
                 "CAST(to_date($1, $2) AS TIMESTAMP)"
             }
         }
-        ("dayname", [_]) => "to_char($1, '%A')",
-        ("monthname", [_]) => "to_char($1, '%B')",
-        ("last_day", [_]) => "CAST(date_trunc('month', $1) + INTERVAL '1 month' - INTERVAL '1 day' AS DATE)",
         // Longer buckets have another origin here.
         ("time_bucket", [size, _]) if matches!(length(size), Some((0, ms @ 1..)) if 86_400_000 % ms == 0) => {
             "cast_to_type(date_bin($1, $2), $2)"
         }
-        ("len", [_]) => "length($1)",
         ("string_split" | "str_split" | "split", [_, _]) => "string_to_array($1, $2)",
         ("regexp_extract", [_, _, group @ ..])
             if group.len() < 2
@@ -58,6 +64,7 @@ pub(super) fn of(call: &Function, at: Place) -> Result<Option<Tree>> {
         ("date_diff" | "datediff", [unit, _, _]) if unit.to_string().to_lowercase().starts_with("'week") => {
             "date_diff('day', $2, $3) // 7"
         }
+        (name, [_]) if let Some(&(_, form)) = UNARY.iter().find(|(known, _)| *known == name) => form,
         ("if", [_, _, _]) => "CASE WHEN $1 THEN $2 ELSE $3 END",
         ("mod", [_, _]) => "$1 % $2",
         ("regexp_matches", [_, _]) => "regexp_like($1, $2)",
@@ -66,8 +73,6 @@ pub(super) fn of(call: &Function, at: Place) -> Result<Option<Tree>> {
         {
             &format!("CAST({} - ({}) AS BIGINT)", count.replace("$1", "$3"), count.replace("$1", "$2"))
         }
-        ("sign", [_]) => "CAST(signum($1) AS BIGINT)",
-        ("weekofyear", [_]) => "week($1)",
         ("date_add", [_, _]) => "$1 + $2",
         ("strftime" | "strptime" | "time_bucket" | "date_diff" | "datediff", _) => {
             return Err(refused(

@@ -103,6 +103,7 @@ fn exact_operands(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
             op: Operator::Plus | Operator::Minus | Operator::Multiply | Operator::Modulo,
             right,
         } => vec![&mut **left, right],
+        Tree::Array(list) => list.elem.iter_mut().collect(),
         Tree::Case { conditions, else_result, .. } => {
             conditions.iter_mut().map(|when| &mut when.result).chain(else_result.as_deref_mut()).collect()
         }

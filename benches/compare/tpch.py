@@ -57,7 +57,7 @@ def on_cluster(program: Path, path: Path, seconds: float) -> int:
         wait("", "apply", str(path))
         for victim in dice.sample(range(3), 2):
             wait("(?i)running|finished", "get", "pipelines")
-            time.sleep(dice.random() * seconds)
+            time.sleep(dice.random() * seconds / 3)
             kills += not path.with_suffix(".parquet").exists()
             processes[victim].kill()
             processes[victim].wait()

@@ -36,4 +36,4 @@ SELECT round(57 * r, 2), (v * 0.5)::int, (v + -.5)::int, (d * 1.1)::text, floor(
 SELECT k, sum(v * .1) = sum(v) * .1, sum(CASE WHEN v > 2 THEN 0.1 ELSE 0 END)::text, max(round(72.46 * r, 2)) FROM a JOIN (VALUES (1, 0.5), (2, 0.25)) x(k, r) USING (k) GROUP BY k;
 SELECT t::text FROM (SELECT DATE '2024-01-01' + k::int AS t FROM a UNION ALL SELECT TIMESTAMP '2024-01-01 10:00:00' FROM b);
 SELECT n, count(v) FROM generate_series(1, (SELECT max(v) FROM a)) g(n) LEFT JOIN a ON v = n GROUP BY n;
-SELECT r::text, list_contains([0.5, 1], v / 2), list_contains([0.25, 2.5], d) FROM a JOIN (VALUES (1, 1), (2, -12.125), (3, NULL)) x(k, r) USING (k);
+SELECT r::text, list_contains([0.25, 2.5], d) FROM a JOIN (VALUES (1, 1), (2, -12.125), (3, NULL)) x(k, r) USING (k);

@@ -58,7 +58,8 @@ def test_equal_inserts_both_arrive(ch, job):
 
 
 def test_a_repeat_completes_an_insert_into_many_partitions_and_a_view(ch, job):
-    ch(f"CREATE TABLE t (n Int64) ENGINE = MergeTree PARTITION BY n % 120 ORDER BY n {WINDOW} = 1000")
+    # Dropping partitions imitates a partial insert. Their empty parts must stay, or the gaps in block numbers stop the sink.
+    ch(f"CREATE TABLE t (n Int64) ENGINE = MergeTree PARTITION BY n % 120 ORDER BY n {WINDOW} = 1000, remove_empty_parts = 0")
     ch("CREATE TABLE sums (n Int64) ENGINE = SummingMergeTree ORDER BY tuple() SETTINGS allow_suspicious_primary_key = 1")
     ch("CREATE MATERIALIZED VIEW v TO sums AS SELECT sum(n) AS n FROM t")
     left = intercept(ch, "deduplication_token", lambda send: send() and ch("ALTER TABLE t DROP PARTITION 5, DROP PARTITION 77") or None)

@@ -170,7 +170,7 @@ impl Window {
     /// The current mark, and the time of the newest part.
     pub(super) async fn mark(&self, client: &Client) -> Result<(Mark, u64)> {
         let query = format!(
-            "SELECT {0}(block), sum(live), toUInt32(now()), toUInt32(max(time)), countIf(live > 0), (SELECT count() FROM system.detached_parts WHERE {1} AND reason = ''), (SELECT sum(CRC32(mutation_id)) FROM system.mutations WHERE {1}), (SELECT sum(value) FROM system.events WHERE event IN ('OtherQueryTimeMicroseconds', 'FailedQuery')), uptime() FROM (SELECT max(max_block_number) + 1 AS block, sumIf(rows, active) AS live, max(modification_time) AS time FROM system.parts WHERE {1} GROUP BY partition_id)",
+            "SELECT {0}(block), sum(live), toUInt32(now()), toUInt32(max(time)), countIf(live > 0), (SELECT count() FROM system.detached_parts WHERE {1} AND reason = ''), (SELECT sum(CRC32(mutation_id)) FROM system.mutations WHERE {1}), (SELECT toUInt64(sumIf(value, event IN ('OtherQueryTimeMicroseconds', 'FailedQuery')) - sumIf(value, event IN ('FailedSelectQuery', 'FailedInsertQuery'))) FROM system.events), uptime() FROM (SELECT max(max_block_number) + 1 AS block, sumIf(rows, active) AS live, max(modification_time) AS time FROM system.parts WHERE {1} GROUP BY partition_id)",
             if self.seconds.is_some() { "sum" } else { "max" },
             self.table.condition("table")
         );
@@ -235,7 +235,7 @@ impl Window {
         let had_statement = self.seconds.is_some()
             || now.statements != then.statements
             || then.precedes_restart(client).await?;
-        if !had_statement || !self.parts_since(client, then, &now).await?.1 {
+        if !had_statement || !self.parts_since(client, [then, &now], "active").await?.1 {
             return Ok(false);
         }
         let columns = || rows.schema_ref().fields().iter().filter_map(|field| table.column(field.name()));
@@ -263,7 +263,13 @@ impl Window {
     }
 
     /// Whether a partition has lost all its parts from before a mark, and whether there are more new blocks than of one insert.
-    async fn parts_since(&self, client: &Client, then: &Mark, now: &Mark) -> Result<(bool, bool)> {
+    /// `parts` is the condition for those that count.
+    async fn parts_since(
+        &self,
+        client: &Client,
+        [then, now]: [&Mark; 2],
+        parts: &str,
+    ) -> Result<(bool, bool)> {
         let is_plain = self.seconds.is_none();
         let is_new = if is_plain {
             format!("max_block_number >= {}", then.blocks)
@@ -271,7 +277,7 @@ impl Window {
             format!("modification_time >= {}", then.time)
         };
         let query = format!(
-            "SELECT uniqExactIf(partition_id, min_block_number < {}), uniqExactIf(partition_id, {is_new}) FROM system.parts WHERE {} AND active AND rows > 0",
+            "SELECT uniqExactIf(partition_id, min_block_number < {}), uniqExactIf(partition_id, {is_new}) FROM system.parts WHERE {} AND {parts}",
             then.blocks,
             self.table.condition("table")
         );
@@ -311,7 +317,8 @@ impl Window {
         } else if is_old || now.blocks.saturating_sub(then.blocks) > self.blocks / 2 {
             Some("other inserts have used half of its deduplication window")
         } else {
-            let (is_renewed, has_others) = self.parts_since(client, then, &now).await?;
+            let (is_renewed, has_others) =
+                self.parts_since(client, [then, &now], "active AND rows > 0").await?;
             (is_renewed || (has_others && (self.is_view_target || self.aggregates)))
                 .then_some("parts may have been replaced")
         })

@@ -161,6 +161,7 @@ def test_the_top_of_running_counts_over_the_runs_of_a_job(pg, job):
         assert sorted(table_rows(pg, "best")()) == expected
     steps[1]["top"]["limit"] = 3
     job.fails("no `table` step has kept its input")
+    job.define(sink={"file": {"path": "out.csv", "existing": "replace"}}, steps=steps).fails("log of changes")
 
 
 def test_a_debezium_update_of_the_key_without_a_record_key(server, job):

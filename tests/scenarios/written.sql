@@ -37,3 +37,4 @@ SELECT k, sum(v * .1) = sum(v) * .1, sum(CASE WHEN v > 2 THEN 0.1 ELSE 0 END)::t
 SELECT t::text FROM (SELECT DATE '2024-01-01' + k::int AS t FROM a UNION ALL SELECT TIMESTAMP '2024-01-01 10:00:00' FROM b);
 SELECT n, count(v) FROM generate_series(1, (SELECT max(v) FROM a)) g(n) LEFT JOIN a ON v = n GROUP BY n;
 SELECT r::text, list_contains([0.25, 2.5], d) FROM a JOIN (VALUES (1, 1), (2, -12.125), (3, NULL)) x(k, r) USING (k);
+SELECT coalesce(r, 0.0) = 0.1, r * 100.0 > 10, r + 0.1 <= 0.2, ceil(r * 10.0), DATE '2024-01-01' + INTERVAL (v) HOUR FROM (SELECT (k / 10)::float AS r FROM a) x JOIN b ON r = b.k * 0.1;

@@ -35,8 +35,9 @@ pub(super) fn adapt(node: &mut Tree, schema: &SchemaRef, dialect: Dialect) -> Re
             }
         }
         Tree::BinaryOp { left, op: Operator::Plus | Operator::Minus, right }
-            if length(right).is_some_and(|(_, ms)| ms % 86_400_000 != 0)
-                && type_of(left)? == DataType::Date32 =>
+            if has_hours(right)
+                && type_of(left)? == DataType::Date32
+                && matches!(type_of(right)?, DataType::Interval(_)) =>
         {
             wrap(left, midnight)?
         }
@@ -95,9 +96,9 @@ fn decimal_type(value: &Tree) -> Option<(usize, usize)> {
     }
 }
 
-/// Does that to the operands that decide a node's type, unless another is a float.
-fn exact_operands(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
-    let all = match node {
+/// The operands that decide a node's type together.
+fn mixed_operands(node: &mut Tree) -> Vec<&mut Tree> {
+    match node {
         Tree::BinaryOp {
             left,
             op: Operator::Plus | Operator::Minus | Operator::Multiply | Operator::Modulo,
@@ -113,8 +114,32 @@ fn exact_operands(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
         {
             operands(node)
         }
-        _ => return Ok(()),
+        _ => Vec::new(),
+    }
+}
+
+/// DuckDB mixes a 32-bit float with decimals as 32-bit floats.
+fn narrow_operands(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
+    let all = match node {
+        Tree::BinaryOp { op: Operator::StringConcat | Operator::And | Operator::Or, .. } => return Ok(()),
+        Tree::BinaryOp { left, right, .. } => vec![&mut **left, right],
+        Tree::Between { expr, low, high, .. } => vec![&mut **expr, low, high],
+        other => mixed_operands(other),
     };
+    let type_of = |one: &Tree| {
+        decimal_type(one).map_or_else(|| compile(one, schema).ok(), |_| Some(DataType::Decimal128(38, 0)))
+    };
+    let types = Vec::from_iter(all.iter().map(|one| type_of(one).unwrap_or(DataType::Null)));
+    let is_narrow = types.contains(&DataType::Float32) && !types.contains(&DataType::Float64);
+    all.into_iter()
+        .zip(types)
+        .filter(|(_, of)| is_narrow && of.is_decimal())
+        .try_for_each(|(one, _)| wrap(one, "CAST($1 AS REAL)"))
+}
+
+/// Makes the numbers among the mixed operands exact, unless another is a float.
+fn exact_operands(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
+    let all = mixed_operands(node);
     let (numbers, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| decimal_type(one).is_some());
     if numbers.is_empty()
         || others.iter().any(|other| compile(other, schema).is_ok_and(|of| of.is_floating()))
@@ -125,6 +150,10 @@ fn exact_operands(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
 }
 
 fn as_duckdb(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
+    let has_cast = ["FLOAT", "REAL"].iter().any(|name| node.to_string().contains(name));
+    if has_cast || schema.fields().iter().any(|field| *field.data_type() == DataType::Float32) {
+        narrow_operands(node, schema)?;
+    }
     let target = matches!(node, Tree::Cast { .. })
         .then(|| compile(node, schema))
         .transpose()?
@@ -189,6 +218,13 @@ fn as_duckdb(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
         _ => {}
     }
     Ok(())
+}
+
+/// Whether an interval may have a part of a day.
+fn has_hours(interval: &Tree) -> bool {
+    let has_unit =
+        || ["hour", "minute", "second"].iter().any(|unit| interval.to_string().to_lowercase().contains(unit));
+    length(interval).map_or_else(has_unit, |(_, ms)| ms % 86_400_000 != 0)
 }
 
 fn wrap(tree: &mut Tree, form: &str) -> Result<()> {

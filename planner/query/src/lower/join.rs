@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::expression::{cast, common_type, unused_name};
 use super::{BOUNDS, Lowering, Rows};
 use crate::relation::{Join, Kind, Op, Rel};
-use crate::steps::Table;
+use crate::steps::{Dialect, Table};
 use crate::trees::{Id, Ids, Place, Result, chain, id_of, ids, refused, sides};
 
 pub(super) fn misplaced_lookup(at: Place) -> ExprError {
@@ -85,6 +85,13 @@ impl Lowering<'_> {
     /// The sides of an equality in types that a join can compare. If nulls match, it only narrows the pairs to test.
     fn key(&self, inputs: [&Rows; 2], both: [&Tree; 2], kind: Kind, is_null_safe: bool) -> Result<[Tree; 2]> {
         let (a, b) = (self.typed(inputs[0], both[0])?.1, self.typed(inputs[1], both[1])?.1);
+        if self.dialect == Dialect::DuckDb
+            && [&a, &b].contains(&&DataType::Float32)
+            && (a.is_decimal() || b.is_decimal())
+        {
+            let [left, right] = both.map(|side| cast(Some(side), &DataType::Float32));
+            return self.key(inputs, [&left?, &right?], kind, is_null_safe);
+        }
         let compared = if kind == Kind::Full { filled_type(&a, &b) } else { join_type(&a, &b) };
         if compared.is_some() && !is_null_safe {
             return Ok(both.map(Tree::clone));

@@ -1,7 +1,9 @@
 //! Infers which rows can be retracted, and turns those into updates and deletes before each sink.
 
 use conveyor_model::changes::CHANGE;
+use conveyor_model::plan::Mode;
 use conveyor_model::relational::Incremental;
+use conveyor_model::runs::WriteMode;
 use conveyor_model::step::{NamedExpr, Op};
 use conveyor_model::windows::Emit;
 
@@ -80,6 +82,16 @@ impl Typing<'_> {
             return Rows::unknown();
         }
         let found = self.catalog.registry.sinks.get(connector.name.as_str());
+        if self.graph.mode == Mode::Job
+            && found
+                .is_some_and(|of| of.write_mode(&connector.config, self.graph.delivery) == WriteMode::Replace)
+        {
+            let message = format!(
+                "the sink `{name}` replaces its output, but would get a log of changes instead of the whole result"
+            );
+            let help = "let it append; for a report, use `top` with `limit: 1` instead of `table`, and no `emit: updates`";
+            self.diags.error_help(codes::NOT_ON_CHANGES, &connector.at, message, help.to_owned());
+        }
         let flag = found.and_then(|found| found.replica()?.deletion_column(&connector.config));
         let flag = flag.map(|name| Op::Compute {
             columns: vec![NamedExpr { name, expr: format!("{CHANGE} = 'delete'") }],

@@ -3009,6 +3009,12 @@ spec:
                         description: "Limit of the step's input queue: a number of rows, or a size with its unit."
                         x-kubernetes-preserve-unknown-fields: true
                         nullable: true
+                      changes:
+                        description: "Counts each insert, update and delete of a table as a new row. For its current rows, put `table` first."
+                        type: string
+                        enum:
+                          - rows
+                        nullable: true
                       filter:
                         description: "Keeps the rows for which a condition is true."
                         x-kubernetes-preserve-unknown-fields: true
@@ -4222,6 +4228,12 @@ spec:
                             description: "Maximum state of a subtask, in memory and on disk; 16GiB by default. Beyond it the run stops with `state-full`."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
+                          changes:
+                            description: "Counts each insert, update and delete of a table as a new row. For its current rows, put `table` first."
+                            type: string
+                            enum:
+                              - rows
+                            nullable: true
                         nullable: true
                       top:
                         description: "Keeps the first rows of each key and window, in a given order."
@@ -4296,6 +4308,12 @@ spec:
                             description: "Maximum state of a subtask, in memory and on disk; 16GiB by default. Beyond it the run stops with `state-full`."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
+                          changes:
+                            description: "Counts each insert, update and delete of a table as a new row. For its current rows, put `table` first."
+                            type: string
+                            enum:
+                              - rows
+                            nullable: true
                         nullable: true
                       join:
                         description: "Pairs the rows of two inputs by key, and by event time if wanted."
@@ -4319,12 +4337,14 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           type:
-                            description: "Which rows without a match are kept; `inner` (none) by default."
+                            description: "Which rows without a match are kept; `inner` (none) by default. `semi` and `anti` keep each left row with or without a match once, and add no columns."
                             type: string
                             enum:
                               - inner
                               - left
                               - full
+                              - semi
+                              - anti
                             nullable: true
                           within:
                             description: "How far the right row's event time may be from the left row's."
@@ -4342,6 +4362,10 @@ spec:
                           asOf:
                             description: "Takes only the newest right row at or before the left one."
                             type: boolean
+                            nullable: true
+                          eventTime:
+                            description: "In a job: the timestamps for `within` and `asOf`, as `{left column: right column}`; the event times by default. A mapping with several keys is refused, since kubectl sorts them: write `[{b: …}, {a: …}]`."
+                            x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           where:
                             description: "A further condition of the match, over the output's columns."
@@ -4374,6 +4398,74 @@ spec:
                             description: "Maximum state of a subtask, in memory and on disk; 16GiB by default. Beyond it the run stops with `state-full`."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
+                          changes:
+                            description: "Counts each insert, update and delete of a table as a new row. For its current rows, put `table` first."
+                            type: string
+                            enum:
+                              - rows
+                            nullable: true
+                        nullable: true
+                      sort:
+                        description: "Orders all rows of a job: `[delay DESC, id]`. Later steps and sinks get one subtask."
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          orderBy:
+                            description: "Columns or SQL expressions, each with an optional `DESC` and `NULLS FIRST`."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          maxBytes:
+                            description: "Maximum state of a subtask, in memory and on disk; 16GiB by default. Beyond it the run stops with `state-full`."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                        nullable: true
+                      over:
+                        description: "Adds ranks, running totals and values of neighbouring rows, as SQL's `OVER` does."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          key:
+                            description: "Key columns. Without any, all rows are one group."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          orderBy:
+                            description: "Columns or SQL expressions, each with an optional `DESC` and `NULLS FIRST`."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          compute:
+                            description: "New columns: `{column: SQL}` with window functions or aggregates. `OVER (…)` gives a frame. A mapping with several keys is refused, since kubectl sorts them: write `[{b: …}, {a: …}]`."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          onLate:
+                            description: "What happens to late rows; `dlq` by default."
+                            type: string
+                            enum:
+                              - dlq
+                              - drop
+                            nullable: true
+                          maxBytes:
+                            description: "Maximum state of a subtask, in memory and on disk; 16GiB by default. Beyond it the run stops with `state-full`."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          changes:
+                            description: "Counts each insert, update and delete of a table as a new row. For its current rows, put `table` first."
+                            type: string
+                            enum:
+                              - rows
+                            nullable: true
+                        nullable: true
+                      table:
+                        description: "Keeps the newest row of each key, so that the steps after it follow inserts, updates and deletes."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          key:
+                            description: "The columns that identify a row, such as the primary key."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          maxBytes:
+                            description: "Maximum state of a subtask, in memory and on disk; 16GiB by default. Beyond it the run stops with `state-full`."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
                         nullable: true
                       rate_limit:
                         description: "Limits the rate of rows."
@@ -4390,7 +4482,7 @@ spec:
                             nullable: true
                         nullable: true
                       sql:
-                        description: "A SELECT over the table `input`: projection, WHERE, UNNEST, GROUP BY, HAVING and DISTINCT."
+                        description: "A query over the previous step (`input`), and over any source, lookup or earlier step by name."
                         x-kubernetes-preserve-unknown-fields: true
                         nullable: true
                       use:
@@ -12339,6 +12431,12 @@ spec:
                         description: "Limit of the step's input queue: a number of rows, or a size with its unit."
                         x-kubernetes-preserve-unknown-fields: true
                         nullable: true
+                      changes:
+                        description: "Counts each insert, update and delete of a table as a new row. For its current rows, put `table` first."
+                        type: string
+                        enum:
+                          - rows
+                        nullable: true
                       filter:
                         description: "Keeps the rows for which a condition is true."
                         x-kubernetes-preserve-unknown-fields: true
@@ -13552,6 +13650,12 @@ spec:
                             description: "Maximum state of a subtask, in memory and on disk; 16GiB by default. Beyond it the run stops with `state-full`."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
+                          changes:
+                            description: "Counts each insert, update and delete of a table as a new row. For its current rows, put `table` first."
+                            type: string
+                            enum:
+                              - rows
+                            nullable: true
                         nullable: true
                       top:
                         description: "Keeps the first rows of each key and window, in a given order."
@@ -13626,6 +13730,12 @@ spec:
                             description: "Maximum state of a subtask, in memory and on disk; 16GiB by default. Beyond it the run stops with `state-full`."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
+                          changes:
+                            description: "Counts each insert, update and delete of a table as a new row. For its current rows, put `table` first."
+                            type: string
+                            enum:
+                              - rows
+                            nullable: true
                         nullable: true
                       join:
                         description: "Pairs the rows of two inputs by key, and by event time if wanted."
@@ -13649,12 +13759,14 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           type:
-                            description: "Which rows without a match are kept; `inner` (none) by default."
+                            description: "Which rows without a match are kept; `inner` (none) by default. `semi` and `anti` keep each left row with or without a match once, and add no columns."
                             type: string
                             enum:
                               - inner
                               - left
                               - full
+                              - semi
+                              - anti
                             nullable: true
                           within:
                             description: "How far the right row's event time may be from the left row's."
@@ -13672,6 +13784,10 @@ spec:
                           asOf:
                             description: "Takes only the newest right row at or before the left one."
                             type: boolean
+                            nullable: true
+                          eventTime:
+                            description: "In a job: the timestamps for `within` and `asOf`, as `{left column: right column}`; the event times by default. A mapping with several keys is refused, since kubectl sorts them: write `[{b: …}, {a: …}]`."
+                            x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           where:
                             description: "A further condition of the match, over the output's columns."
@@ -13704,6 +13820,74 @@ spec:
                             description: "Maximum state of a subtask, in memory and on disk; 16GiB by default. Beyond it the run stops with `state-full`."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
+                          changes:
+                            description: "Counts each insert, update and delete of a table as a new row. For its current rows, put `table` first."
+                            type: string
+                            enum:
+                              - rows
+                            nullable: true
+                        nullable: true
+                      sort:
+                        description: "Orders all rows of a job: `[delay DESC, id]`. Later steps and sinks get one subtask."
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          orderBy:
+                            description: "Columns or SQL expressions, each with an optional `DESC` and `NULLS FIRST`."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          maxBytes:
+                            description: "Maximum state of a subtask, in memory and on disk; 16GiB by default. Beyond it the run stops with `state-full`."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                        nullable: true
+                      over:
+                        description: "Adds ranks, running totals and values of neighbouring rows, as SQL's `OVER` does."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          key:
+                            description: "Key columns. Without any, all rows are one group."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          orderBy:
+                            description: "Columns or SQL expressions, each with an optional `DESC` and `NULLS FIRST`."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          compute:
+                            description: "New columns: `{column: SQL}` with window functions or aggregates. `OVER (…)` gives a frame. A mapping with several keys is refused, since kubectl sorts them: write `[{b: …}, {a: …}]`."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          onLate:
+                            description: "What happens to late rows; `dlq` by default."
+                            type: string
+                            enum:
+                              - dlq
+                              - drop
+                            nullable: true
+                          maxBytes:
+                            description: "Maximum state of a subtask, in memory and on disk; 16GiB by default. Beyond it the run stops with `state-full`."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          changes:
+                            description: "Counts each insert, update and delete of a table as a new row. For its current rows, put `table` first."
+                            type: string
+                            enum:
+                              - rows
+                            nullable: true
+                        nullable: true
+                      table:
+                        description: "Keeps the newest row of each key, so that the steps after it follow inserts, updates and deletes."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          key:
+                            description: "The columns that identify a row, such as the primary key."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          maxBytes:
+                            description: "Maximum state of a subtask, in memory and on disk; 16GiB by default. Beyond it the run stops with `state-full`."
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
                         nullable: true
                       rate_limit:
                         description: "Limits the rate of rows."
@@ -13720,7 +13904,7 @@ spec:
                             nullable: true
                         nullable: true
                       sql:
-                        description: "A SELECT over the table `input`: projection, WHERE, UNNEST, GROUP BY, HAVING and DISTINCT."
+                        description: "A query over the previous step (`input`), and over any source, lookup or earlier step by name."
                         x-kubernetes-preserve-unknown-fields: true
                         nullable: true
                       use:

@@ -44,6 +44,7 @@ impl Windows {
         let own_rows_only = nodes
             .filter(|(node, _)| !roles.get(node.id).full_output && !roles.get(node.id).keeps.contains(&true))
             .filter_map(|(node, _)| node.steps.first())
+            .filter(|step| step.op.incremental().is_none())
             .filter(|step| step.grouping().is_none_or(|grouping| grouping.emit == Emit::Final))
             .map(|step| step.name.clone());
         Self { steps: StepWindows::all(plan, epoch), own_rows_only: own_rows_only.collect() }

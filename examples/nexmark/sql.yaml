@@ -162,3 +162,24 @@ spec:
     - {name: q20, from: q20, file: {path: out/nexmark/sql/q20, format: parquet}}
     - {name: q21, from: q21, file: {path: out/nexmark/sql/q21, format: parquet}}
     - {name: q22, from: q22, file: {path: out/nexmark/sql/q22, format: parquet}}
+---
+apiVersion: etl.router/v1
+kind: Test
+metadata: {name: moving-average}
+spec:
+  pipeline: nexmark-sql
+  given:
+    persons:
+      - {id: 7, name: Kate, city: Bend, state: OR, date_time: 2015-07-15T00:00:00Z}
+    auctions:
+      - {id: 1, seller: 7, category: 10, date_time: 2015-07-15T00:00:00Z, expires: 2015-07-15T00:00:05Z, item_name: lamp, description: old, initial_bid: 1, reserve: 2, extra: x}
+      - {id: 2, seller: 7, category: 10, date_time: 2015-07-15T00:00:01Z, expires: 2015-07-15T00:00:09Z}
+    bids:
+      - {auction: 1, bidder: 8, price: 20, date_time: 2015-07-15T00:00:02Z, channel: Apple, url: x, extra: x}
+      - {auction: 2, bidder: 8, price: 41, date_time: 2015-07-15T00:00:07Z}
+    side:
+      - {slot: 1, label: one}
+  expect:
+    q6:
+      - {id: 1, average: 20}
+      - {id: 2, average: 30.5}

@@ -301,7 +301,7 @@ impl Builder<'_> {
             id,
             name: node.name.as_str().into(),
             shared: self.shared.clone(),
-            dead: DeadLetterOutput::new(writer, self.shared.clone(), metrics.clone(), copies),
+            dead: DeadLetterOutput::new(writer, node.id, self.shared.clone(), metrics.clone(), copies),
             metrics,
             chain,
             runs,

@@ -3,6 +3,8 @@
 pub(crate) use conveyor_model::codes::*;
 pub(crate) use conveyor_operators::codes::{LATE, RESULT_OUTDATED, STATE_NOT_WRITTEN};
 
+/// A change failed before `table`, or the target rejected a row of its result, so an outdated row would stay. (input)
+pub(crate) const CHANGE_LOST: &str = "change-lost";
 /// Batches of one step have different columns. (failed)
 pub(crate) const COALESCE: &str = "coalesce";
 /// The compute threads cannot be started. (failed)
@@ -35,6 +37,8 @@ pub(crate) const PLAN_FORMAT: &str = "plan-format";
 pub(crate) const PUBLISH_PANICKED: &str = "publish-panicked";
 /// The state that a replayed row waited for was edited or closed meanwhile. Replay it again. (row)
 pub const REPLAY_MISSED: &str = "replay-missed";
+/// A result that follows changes starts anew in a target that the pipeline has written before. Use another, or empty it and reset. (input)
+pub(crate) const RESULT_TARGET_USED: &str = "result-target-used";
 /// A row failed while dead letters are off. Fix the data, or set `dlq.enabled`. (input)
 pub(crate) const ROW_FAILED: &str = "row-failed";
 /// The rows that a sink rejected cannot be selected. (failed)

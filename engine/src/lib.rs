@@ -25,6 +25,7 @@ mod publish;
 mod remote;
 mod replayed;
 mod restore;
+mod results;
 mod rewind;
 mod run;
 mod runtime;

@@ -26,7 +26,7 @@ use crate::publish::Publisher;
 use crate::restore::{StartState, steps_here};
 use crate::task::Shared;
 use crate::tasks::Tasks;
-use crate::{codes, unpublished};
+use crate::{codes, results, unpublished};
 
 /// One process's part of an incarnation.
 #[derive(Clone)]
@@ -239,6 +239,10 @@ impl Member {
             for (_, sink) in part.plan.sinks().filter(|(_, sink)| is_same(sink)) {
                 publisher.check_has(&sink.name, epoch)?;
             }
+        }
+        if let Some(before) = &components.before {
+            let anew = results::starting_anew(&before.plan, &part.plan, &components.registry);
+            publisher.check_unwritten(&anew, part.forgotten)?;
         }
         publisher.claim(&part.holder()).await?;
         Ok(publisher)

@@ -46,6 +46,8 @@ struct Target {
     /// A commit holds up all subtasks of the sink.
     meters: Vec<StageMeter>,
     committer: Box<dyn Committer>,
+    /// The newest epoch that it had at the start.
+    ledger: Option<Epoch>,
 }
 
 impl Target {
@@ -161,7 +163,7 @@ impl Publisher {
             }
             let meters = metrics.sink_meters(&node.name);
             let (node, name) = (node.name.clone(), sink.name.clone());
-            targets.push(Target { node, name, retry: sink.retry, waits, meters, committer });
+            targets.push(Target { node, name, retry: sink.retry, waits, meters, committer, ledger: None });
         }
         let (life, since) = (part.life.clone(), part.forgotten.unwrap_or(Epoch(0)));
         let joins = part.level >= 2;
@@ -186,6 +188,7 @@ impl Publisher {
                     Err(error) => tokio::time::sleep(backoff.after(error.at(&target.name))?).await,
                 }
             };
+            target.ledger = ledger;
             if ledger > newest {
                 let ours = newest.map_or("none".to_owned(), |e| e.to_string());
                 let theirs = ledger.map_or("none".to_owned(), |e| e.to_string());
@@ -215,6 +218,13 @@ impl Publisher {
             .iter()
             .filter(|target| *target.name == *sink)
             .try_for_each(|target| target.committer.check_has(epoch).map_err(|error| error.at(&target.name)))
+    }
+
+    /// Fails if the target of one of these sinks has an epoch from after the last reset. Call after [`Self::check_ledgers`].
+    pub(crate) fn check_unwritten(&self, sinks: &[&str], forgotten: Option<Epoch>) -> Result<()> {
+        let used =
+            self.sinks.iter().find(|target| sinks.contains(&&*target.name) && target.ledger > forgotten);
+        used.map_or(Ok(()), |target| Err(crate::results::outdated_target(&target.name)))
     }
 
     /// Claims the targets for this start, before anything is written to them.

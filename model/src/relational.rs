@@ -24,19 +24,50 @@ pub const RETRACTION: i64 = i64::MAX;
 /// The key in the metadata of the column `_change` that [`is_result`] looks for.
 pub const RESULT: &str = "conveyor.result";
 
-/// In the metadata of a discovered schema: a JSON list of the text columns whose own type has another order, such as numbers.
-pub const UNORDERED: &str = "conveyor.unordered";
+/// In the metadata of a discovered schema: a JSON object with the [`TextOf`] of each column that has one.
+pub const AS_TEXT: &str = "conveyor.as-text";
 /// In the metadata of a discovered schema of changes: a JSON list of each table's key, which is empty if it has none.
 pub const KEYS: &str = "conveyor.keys";
 /// In the metadata of a planned source's schema: only `table` steps get its changes, so an update may come as a delete and an insert.
 pub const ONLY_TABLES: &str = "conveyor.only-tables";
+/// In the same metadata: a change that the source rejects also stays in its batch, as [`REJECTED`].
+pub const MARKS_REJECTED: &str = "conveyor.marks-rejected";
+/// The `_change` of a row that is a dead letter. Its unreadable values are null, and `table` deletes its key.
+pub const REJECTED: &str = "rejected";
+/// Among the settings of `table`: true if a change that fails before it may leave the previous row.
+pub const KEEPS_PREVIOUS: &str = "keepsPrevious";
 
 /// Ends the names of the edges into the sinks of an SQL script.
 pub const SCRIPT: &str = "#script";
 
-/// Whether a sink's rows are the changes of a query's result. Its target must start empty, and null is an ordinary key.
+/// The value of [`RESULT`] if the rows update and delete by key, and are not a log of whole rows.
+pub const BY_KEY: &str = "by-key";
+
+/// Whether a sink's rows are the changes of a query's result.
 pub fn is_result(schema: &Schema) -> bool {
     schema.field_with_name(CHANGE).is_ok_and(|field| field.metadata().contains_key(RESULT))
+}
+
+/// Whether they update and delete by key. The target must then start empty and take every row, and null is an ordinary key.
+pub fn is_keyed_result(schema: &Schema) -> bool {
+    schema
+        .field_with_name(CHANGE)
+        .is_ok_and(|field| field.metadata().get(RESULT).is_some_and(|of| of == BY_KEY))
+}
+
+/// The kind of a database's type that is read as text, but does not compare as text does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum TextOf {
+    /// Only the order differs, as for an enum.
+    Label,
+    /// Only a literal can be spelled in another way.
+    Uuid,
+    /// Trailing spaces do not count. All values have this many characters, if that is known.
+    Padded(Option<usize>),
+    /// Equal values can have different texts, as numbers and intervals do.
+    Other,
 }
 
 /// Whether a plan was made from an SQL script.

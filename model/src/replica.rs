@@ -37,6 +37,11 @@ pub trait ReplicaSource: Send + Sync {
         false
     }
 
+    /// Whether it honors [`MARKS_REJECTED`](crate::relational::MARKS_REJECTED).
+    fn marks_rejected(&self, _config: &Value) -> bool {
+        false
+    }
+
     /// Whether it fills [`unchanged_columns`] if the plan has that column.
     fn omits_unchanged_values(&self, _config: &Value) -> bool {
         false

@@ -68,6 +68,8 @@ pub(crate) const OUT_OF_BOUNDS: &str = "out-of-bounds";
 pub(crate) const PARALLELISM_IGNORED: &str = "parallelism-ignored";
 /// The parameter is in no source or condition, so each value reads all input. Set `identifies`. (warning)
 pub(crate) const PARAM_SELECTS_NOTHING: &str = "param-selects-nothing";
+/// A query compares a database's value that is read as text, with another result than the database. Cast or declare it. (input)
+pub(crate) const READ_AS_TEXT: &str = "read-as-text";
 /// A source reads what a sink writes. Write elsewhere, or narrow the source. (input)
 pub(crate) const READS_OWN_OUTPUT: &str = "reads-own-output";
 /// The pipeline's name is reserved for replays of dead letters. (input)

@@ -127,6 +127,9 @@ def test_clickhouse_and_kafka_follow(source, ch, server, job):
         for rows in lambda: ch("SELECT k, n, most FROM t FINAL") if ch.count() else [], *readers:
             reaches(job, source, TOTALS, rows)
         job.kill()
+    # Neither target would lose the keys that are gone by now.
+    for name, refusal in ("plain", "kafka-topic-used"), ("house", "already has rows"):
+        define(job, source, {name: (TOTALS, sinks[name])}).fails(refusal, "run", "--reset")
 
 
 def test_what_would_leave_wrong_rows_is_refused(source, job):
@@ -172,3 +175,80 @@ def test_a_debezium_update_of_the_key_without_a_record_key(server, job):
     assert producer.flush(120) == 0
     job.define({"kafka": {"brokers": [brokers], "topics": ["moved"], "envelope": "debezium"}}, steps=[{"table": {"key": ["id"]}}]).run()
     assert job.rows() == [{"id": 9, "v": 1, "_change": "insert"}]
+
+
+def test_an_unreadable_change_removes_the_previous_row(source, job):
+    sql = "SELECT k, sum(d) AS d FROM a GROUP BY k"
+    source.execute("INSERT INTO a (id, k, d) VALUES (1, 1, 1), (2, 1, 2), (3, 2, 4), (4, 2, 'NaN')")
+    define(job, source, {"sums": (sql, target(source, "sums", "k"))}, dlq={"path": "dlq", "maxRatio": 1}).start()
+    for change in "UPDATE a SET d = 'NaN' WHERE id IN (1, 3)", "UPDATE a SET d = 8 WHERE id = 1", "DELETE FROM a WHERE id > 1", "SELECT":
+        reaches(job, source, sql.replace("GROUP", "WHERE d <> 'NaN' GROUP"), table_rows(source, "sums"))
+        source.execute(change)
+    job.stop()
+    assert len(job.dead_letters()) == 3
+
+
+def test_a_change_or_result_that_would_be_lost_stops_the_run(pg, job):
+    steps = [{"compute": {"v": "10 / v"}}, {"table": {"key": ["id"]}}]
+    pg.execute("CREATE TABLE small (id bigint PRIMARY KEY, v bigint CHECK (v < 10))")
+
+    def change(v):
+        job.add([{"_change": "update", "id": 1, "v": v}])
+        return job
+
+    change(2).define(sink=target(pg, "small", ["id"]), steps=steps).run()
+    change(0).fails("a change cannot be applied")
+    steps[1]["table"]["onLostChange"] = "keep"
+    job.run()
+    change(1).fails("the target rejects a row")
+    assert table_rows(pg, "small")() == [(1, 5)] and len(job.dead_letters()) == 1
+    steps.append({"filter": "v < 10"})
+    job.run()
+    assert table_rows(pg, "small")() == []
+
+
+def test_a_result_does_not_return_to_a_target_that_it_has_left(pg, job):
+    def into(table):
+        return job.define(sink=target(pg, table, ["id"]), steps=[{"table": {"key": ["id"]}}])
+
+    job.add({"_change": "insert", "id": n} for n in (1, 2))
+    into("one").run()
+    job.add([{"_change": "delete", "id": 1}])
+    into("two").run("run", "--accept-state-loss")
+    assert table_rows(pg, "two")() == [(2,)]
+    into("one").fails("result-target-used", "run", "--accept-state-loss")
+    pg.execute("TRUNCATE one")
+    job.run("run", "--reset")
+    assert table_rows(pg, "one")() == [(2,)]
+
+
+def test_values_that_are_read_as_text_compare_as_in_postgresql_or_are_refused(pg, job):
+    uuid = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"
+    pg.execute(f"""CREATE TYPE mood AS ENUM ('sad', 'ok'); CREATE TABLE t (id int, c char(3), n numeric, e mood, u uuid, s text);
+        INSERT INTO t VALUES (1, 'a', 1.0, 'ok', '{uuid}', 'a'), (2, 'abc', 1.00, 'sad', NULL, 'b'), (3, 'a', 10, 'ok', NULL, NULL)""")
+    login = {"url": pg.url, "password": PASSWORD}
+
+    def query(sql):
+        job.define({"name": "t", "postgres": login | {"mode": "query", "query": "SELECT * FROM t"}}, steps=[{"sql": sql}])
+        job.spec["sink"] = {"name": "out", "file": {"path": "out/rows.ndjson", "existing": "replace"}}
+        job.spec["lookups"] = [{"name": "l", "postgres": login | {"table": "t"}}]
+        return job
+
+    for sql in (
+        "SELECT n, count(*) FROM t GROUP BY n",
+        "SELECT count(DISTINCT coalesce(n, '0')) FROM t",
+        "SELECT id FROM t WHERE c = 'a'",
+        "SELECT length(c) FROM t",
+        "SELECT c FROM t UNION SELECT s FROM t",
+        "SELECT a.id FROM t a JOIN t b ON a.c = b.s",
+        "SELECT max(l.n) FROM t JOIN l USING (id)",
+        "SELECT t.id FROM t JOIN l ON t.s = l.c",
+        "SELECT max(x) FROM (SELECT CASE WHEN id > 1 THEN e END AS x FROM t)",
+        "SELECT x FROM (SELECT any_value(n) AS x FROM t GROUP BY id) ORDER BY x",
+        f"SELECT id FROM t WHERE u = '{uuid.upper()}'",
+    ):
+        query(sql).fails("read-as-text", "plan")
+    sql = f"""SELECT a.c, a.e, count(a.n) AS n, sum(CAST(b.n AS integer)) AS s, count(CASE WHEN a.u = '{uuid}' THEN 1 END) AS u FROM t a JOIN t b ON a.c = b.c
+        WHERE (rtrim(a.c) = 'a' OR a.c = 'abc') AND a.e IN ('ok', 'sad') GROUP BY 1, 2 ORDER BY 1"""
+    query(sql.replace("AS integer", "AS float")).run()
+    assert [tuple(row.values()) for row in job.rows()] == pg.execute(sql).fetchall()

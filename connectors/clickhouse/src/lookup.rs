@@ -43,12 +43,12 @@ impl TypedLookup for Lookup {
     type Settings = Config;
 
     async fn discover(&self, config: &Config, request: &LookupRequest) -> Result<SchemaRef> {
-        config.selected.open().await?.schema(&request.declared)
+        config.selected.open().await?.discovered(&request.declared)
     }
 
     async fn examine(&self, config: &Config, request: &LookupRequest) -> Result<(SchemaRef, Vec<String>)> {
         let relation = config.selected.open().await?;
-        Ok((relation.schema(&request.declared)?, config.selected.warnings(&relation.client).await?))
+        Ok((relation.discovered(&request.declared)?, config.selected.warnings(&relation.client).await?))
     }
 
     async fn load(&self, config: Config, request: &LookupRequest) -> Result<Vec<RecordBatch>> {

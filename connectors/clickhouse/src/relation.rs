@@ -1,5 +1,6 @@
 //! The table or query that a source or lookup reads.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch};
@@ -9,6 +10,7 @@ use conveyor_connector_sdk::settings::{Settings, invalid};
 use conveyor_formats::columnar::Columns;
 use conveyor_formats::read::{Piece, ReadRequest};
 use conveyor_model::origin::RowIds;
+use conveyor_model::relational::AS_TEXT;
 use conveyor_model::{Error, Result};
 
 use crate::client::{Client, Server, broken};
@@ -141,6 +143,15 @@ impl Relation {
             declared.unwrap_or_else(|| Field::new(name, Type::parse(kind).readable().1, true).into())
         });
         Ok(Arc::new(Schema::new(Vec::from_iter(fields))))
+    }
+
+    /// The schema with [`AS_TEXT`], for the planner.
+    pub(crate) fn discovered(&self, declared: &[FieldRef]) -> Result<SchemaRef> {
+        let inferred =
+            self.columns.iter().filter(|(name, _)| declared.iter().all(|field| field.name() != name));
+        let texts = inferred.filter_map(|(name, kind)| Some((name, Type::parse(kind).text_of()?)));
+        let fact = (AS_TEXT.to_owned(), serde_json::json!(BTreeMap::from_iter(texts)).to_string());
+        Ok(Arc::new(Schema::new_with_metadata(self.schema(declared)?.fields().clone(), [fact].into())))
     }
 
     /// A query for these columns, to which clauses can be added. It has no aliases, since those would hide the columns from them.

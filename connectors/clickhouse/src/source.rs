@@ -33,7 +33,10 @@ return Err(invalid(format!("`{name}` is a float, and NaN has no place in an orde
             None => "the result is read once; an interrupted run continues if it begins with the same rows".to_owned(),
         };
         let warnings = config.selected.warnings(&relation.client).await?;
-        Ok(Examined { warnings, ..Examined::new(request, relation.schema(&request.declared)?, vec![note]) })
+        Ok(Examined {
+            warnings,
+            ..Examined::new(request, relation.discovered(&request.declared)?, vec![note])
+        })
     }
 
     fn capabilities(&self) -> SourceCapabilities {

@@ -1,6 +1,7 @@
 //! ClickHouse's types, and their counterparts in Arrow.
 
 use arrow::datatypes::{DataType, Field, TimeUnit};
+use conveyor_model::relational::TextOf;
 use conveyor_model::types::MEANING;
 
 use crate::sql::{call, list, quoted, split, unquoted};
@@ -93,6 +94,17 @@ impl Type {
             ("Nested", all) => Self::Array(Self::Tuple(all.iter().map(member).collect()).into()),
             _ => Self::Number(NUMBERS.into_iter().find(|(known, _)| *known == name)?.1),
         })
+    }
+
+    /// How it compares, if it is read as text and differs from that.
+    pub(crate) fn text_of(&self) -> Option<TextOf> {
+        match self {
+            Self::Nullable(inner) => inner.text_of(),
+            Self::Array(item) => item.text_of().map(|_| TextOf::Other),
+            Self::Enum(_) | Self::Uuid | Self::Ipv4 | Self::Wide { .. } => Some(TextOf::Label),
+            Self::Ipv6 | Self::Json(_) | Self::Other => Some(TextOf::Other),
+            _ => None,
+        }
     }
 
     /// The type to cast a result to, since the server would send times, enums and others as plain numbers, and the engine's type.

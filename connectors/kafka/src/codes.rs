@@ -53,6 +53,8 @@ pub(crate) const KAFKA_TOPIC_AWAY: &str = "kafka-topic-away";
 pub(crate) const KAFKA_TOPIC_CHANGED: &str = "kafka-topic-changed";
 /// No usable topic matches the name or pattern. Correct it, or create the topic. (input, row)
 pub(crate) const KAFKA_TOPIC_MISSING: &str = "kafka-topic-missing";
+/// A result that follows changes starts in a topic with records. Delete the topic, or use a new one. (input)
+pub(crate) const KAFKA_TOPIC_USED: &str = "kafka-topic-used";
 /// The sink's last transaction is in doubt. See "Hanging transactions" in the Kafka guide. (corrupt)
 pub(crate) const KAFKA_TRANSACTION_IN_DOUBT: &str = "kafka-transaction-in-doubt";
 /// A transaction that may be the sink's is still open. Grant `Read` on the topic, or look for hanging ones. (unavailable)

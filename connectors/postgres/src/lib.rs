@@ -2,6 +2,7 @@
 //!
 //! The guarantees are in `docs/systems/postgres.md`, and the rationale is in `docs/adr/0021-postgresql.md`.
 
+mod as_text;
 mod catalog;
 mod changes;
 mod checksums;

@@ -169,7 +169,9 @@ impl TypedLookup for PostgresLookup {
     type Settings = Config;
 
     async fn discover(&self, config: &Config, request: &LookupRequest) -> Result<SchemaRef> {
-        Ok(Relation::open(config, request, &[]).await?.schema)
+        let Relation { server, columns, schema, .. } = Relation::open(config, request, &[]).await?;
+        let fact = crate::as_text::fact(&server, &columns, &request.declared).await?;
+        Ok(Arc::new(Schema::new_with_metadata(schema.fields().clone(), [fact].into())))
     }
 
     async fn load(&self, config: Config, request: &LookupRequest) -> Result<Vec<RecordBatch>> {

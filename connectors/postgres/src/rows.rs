@@ -10,7 +10,9 @@ use arrow::error::ArrowError;
 use bytes::Bytes;
 use conveyor_connector_sdk::tables::parse;
 use conveyor_model::batch::record_batch;
+use conveyor_model::changes::CHANGE;
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::relational::REJECTED;
 use conveyor_model::source::{Reread, Rereader};
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
@@ -80,6 +82,15 @@ pub(super) struct Typed {
 impl Untyped {
     /// Converts the rows to this schema. Missing columns are null.
     pub(super) fn typed(self, schema: &SchemaRef) -> Result<Typed> {
+        self.convert(schema, false)
+    }
+
+    /// The same for changes, of which a rejected one also stays, as [`REJECTED`].
+    pub(super) fn typed_and_marked(self, schema: &SchemaRef) -> Result<Typed> {
+        self.convert(schema, true)
+    }
+
+    fn convert(self, schema: &SchemaRef, marks: bool) -> Result<Typed> {
         let Self { columns, rows: count, mut errors, .. } = self;
         let mut arrays = Vec::new();
         for field in schema.fields() {
@@ -89,14 +100,23 @@ impl Untyped {
                 Some((_, array)) => parse_column(array.as_string_view(), field, &mut errors)?,
             });
         }
-        let rows = record_batch(schema.clone(), arrays, count).map_err(broken)?;
-        if errors.is_empty() {
-            return Ok(Typed { rows, kept: None, rejected: Vec::new() });
+        let mut kept: Option<BooleanArray> = errors
+            .first_key_value()
+            .map(|_| (0..count).map(|row| Some(!errors.contains_key(&row))).collect());
+        if let Ok(at) = schema.index_of(CHANGE)
+            && let Some(kept) = kept.take_if(|_| marks)
+        {
+            let kinds = arrays[at].as_string_view().iter().zip(kept.values());
+            let marked = kinds
+                .map(|(kind, is_kept)| kind.filter(|kind| is_kept || *kind == "truncate").or(Some(REJECTED)));
+            arrays[at] = Arc::new(StringViewArray::from_iter(marked));
         }
-        let kept: BooleanArray = (0..count).map(|row| Some(!errors.contains_key(&row))).collect();
+        let mut rows = record_batch(schema.clone(), arrays, count).map_err(broken)?;
+        if let Some(kept) = &kept {
+            rows = filter_record_batch(&rows, kept).map_err(broken)?;
+        }
         let rejected = errors.into_iter().map(|(row, error)| Ok((row, error, record(&columns, row)?)));
-        let rows = filter_record_batch(&rows, &kept).map_err(broken)?;
-        Ok(Typed { rows, kept: Some(kept), rejected: rejected.collect::<Result<_>>()? })
+        Ok(Typed { rows, kept, rejected: rejected.collect::<Result<_>>()? })
     }
 }
 

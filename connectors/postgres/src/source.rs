@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::settings::{Setting as _, Settings, names};
 use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
 use conveyor_model::connector::Probe;
-use conveyor_model::relational::{KEYS, UNORDERED};
+use conveyor_model::relational::KEYS;
 use conveyor_model::source::{DiscoverRequest, Examined, Rereader, Source, SourceContext, Survival};
 use conveyor_model::{Error, Positions, Result};
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ use super::server::{self, READER, Server};
 use super::sql::{TableName, list};
 use super::types::{self, Builtin};
 use super::{changes, query};
-use crate::codes;
+use crate::{as_text, codes};
 
 /// Change data capture (CDC) from PostgreSQL tables, starting with a snapshot; or the rows of a query.
 #[derive(Settings)]
@@ -128,14 +128,8 @@ impl TypedSource for PostgresSource {
             }
             Settings::Query(of) => (of.columns(&server).await?, Vec::new(), of.warnings(), Vec::new()),
         };
-        let unordered = columns.iter().filter(|(name, kind)| {
-            kind.loses_order() && request.declared.iter().all(|field| field.name() != name)
-        });
-        let facts = [
-            (UNORDERED, serde_json::json!(Vec::from_iter(unordered.map(|(name, _)| name)))),
-            (KEYS, keys.into()),
-        ];
-        let facts = facts.map(|(key, value)| (key.to_owned(), value.to_string())).into();
+        let as_text = as_text::fact(&server, &columns, &request.declared).await?;
+        let facts = [as_text, (KEYS.to_owned(), Value::from(keys).to_string())].into();
         let schema = Arc::new(Schema::new_with_metadata(
             [types::fields(&columns, &request.declared)?, added].concat(),
             facts,

@@ -85,13 +85,6 @@ impl Type {
         }
     }
 
-    /// Whether it is read as text, which has another order.
-    pub(super) fn loses_order(self) -> bool {
-        self.arrow().is_string()
-            && ![Builtin::TEXT, Builtin::VARCHAR, Builtin::BPCHAR, Builtin::NAME, Builtin::UUID]
-                .contains(&self.builtin())
-    }
-
     /// A column of this type.
     pub(super) fn field(self, name: &str) -> Field {
         let meaning = match self.builtin() {

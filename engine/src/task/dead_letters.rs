@@ -11,7 +11,7 @@ use conveyor_model::mask::has_mask;
 use conveyor_model::plan::Plan;
 use conveyor_model::progress::Report;
 use conveyor_model::text::truncated;
-use conveyor_model::{Batch, Epoch, Error, Frame, Result};
+use conveyor_model::{Batch, Epoch, Error, Frame, NodeId, Result};
 
 use super::Shared;
 use super::uncommitted::add_codes;
@@ -21,7 +21,7 @@ use crate::error_ratio::{FailureCount, Record, record, records};
 use crate::metrics::NodeMetrics;
 use crate::operator::{Failed, StepInfo};
 use crate::operators::time_reader::times;
-use crate::{codes, dead_letter_rows};
+use crate::{codes, dead_letter_rows, results};
 
 /// Characters of a row that an error shows.
 const SHOWN: usize = 500;
@@ -29,6 +29,7 @@ const SHOWN: usize = 500;
 /// Takes the failed rows of one task.
 pub(crate) struct DeadLetterOutput {
     writer: Box<dyn DeadLetters>,
+    node: NodeId,
     shared: Arc<Shared>,
     metrics: Arc<NodeMetrics>,
     /// Rows since the last barrier, by code.
@@ -40,11 +41,12 @@ pub(crate) struct DeadLetterOutput {
 impl DeadLetterOutput {
     pub(crate) fn new(
         writer: Box<dyn DeadLetters>,
+        node: NodeId,
         shared: Arc<Shared>,
         metrics: Arc<NodeMetrics>,
         copies: Option<(FanOut, SchemaRef)>,
     ) -> Self {
-        Self { writer, shared, metrics, codes: BTreeMap::new(), copies }
+        Self { writer, node, shared, metrics, codes: BTreeMap::new(), copies }
     }
 
     /// Sends a barrier, a watermark or the end to the sink of `dlq.sink`.
@@ -72,8 +74,8 @@ impl DeadLetterOutput {
         let Failed { rows, errors } = failed;
         let rows = labels::removed(rows);
         let Some(first) = errors.first() else { return Ok(0) };
-        if !self.shared.plan.dlq.enabled {
-            return Err(refuse(&self.shared.plan, step, first, &show(&rows), &rows.origin().get(0)));
+        if let Some(stop) = self.stop(step, false) {
+            return Err(refuse(&self.shared.plan, stop, step, first, &show(&rows), &rows.origin().get(0)));
         }
         let event_times = self.event_times(&rows);
         self.count(errors.iter());
@@ -91,14 +93,34 @@ impl DeadLetterOutput {
     /// Takes records that never became rows; returns how many.
     pub(crate) async fn raw(&mut self, step: &StepInfo, rejected: Vec<Rejected>) -> Result<u64> {
         let Some(first) = rejected.first() else { return Ok(0) };
-        if !self.shared.plan.dlq.enabled {
+        if let Some(stop) = self.stop(step, true) {
             let text = String::from_utf8_lossy(&first.bytes);
-            return Err(refuse(&self.shared.plan, step, &first.error, &truncated(&text, SHOWN), &first.row));
+            return Err(refuse(
+                &self.shared.plan,
+                stop,
+                step,
+                &first.error,
+                &truncated(&text, SHOWN),
+                &first.row,
+            ));
         }
         self.count(rejected.iter().map(|r| &r.error));
         let sample = without_values(&first.error);
         self.watch(step, rejected.iter().map(|r| record(&r.row)), &sample);
         self.put(step, DeadRows::Raw(rejected), None).await
+    }
+
+    /// Why the failed rows or records of a step stop the pipeline, if they do.
+    fn stop(&self, step: &StepInfo, is_record: bool) -> Option<Stop> {
+        let plan = &self.shared.plan;
+        if let Some((why, help)) = results::lost_change(plan, self.node, &step.id, is_record) {
+            return Some(Stop { code: codes::CHANGE_LOST, why, help });
+        }
+        (!plan.dlq.enabled).then(|| Stop {
+            code: codes::ROW_FAILED,
+            why: "a row failed and dead letters are off".into(),
+            help: "fix the data, or set dlq.enabled to keep failing rows and continue".into(),
+        })
     }
 
     fn count<'a>(&mut self, errors: impl Iterator<Item = &'a RowError>) {
@@ -178,8 +200,15 @@ fn without_values(error: &RowError) -> String {
     }
 }
 
+struct Stop {
+    code: &'static str,
+    why: String,
+    help: String,
+}
+
 fn refuse(
     plan: &Plan,
+    Stop { code, why, help }: Stop,
     step: &StepInfo,
     error: &RowError,
     shown: &str,
@@ -191,12 +220,11 @@ fn refuse(
         let column = error.column.as_ref().map(|column| format!(", column {column}")).unwrap_or_default();
         format!("{} ({}){column}; the row: {shown}", error.message, error.code)
     };
-    let message = format!("a row failed and dead letters are off: {details}");
-    Error::bad_input(codes::ROW_FAILED, message)
+    Error::bad_input(code, format!("{why}: {details}"))
         .at(&step.name)
         .in_split(&row.split)
         .at_position(row.position)
-        .help("fix the data, or set dlq.enabled to keep failing rows and continue")
+        .help(help)
 }
 
 fn show(rows: &Batch) -> String {

@@ -7,15 +7,14 @@ mod bind;
 mod interval;
 mod lower;
 mod optimize;
-mod ordering;
 mod outline;
 mod relation;
 mod steps;
+pub mod text_values;
 mod trees;
 
 use conveyor_sql::parse::planning;
 
-pub use crate::ordering::ordered_columns;
 pub use crate::outline::{Outline, Output, TableName};
 pub use crate::steps::{Dialect, REPORTED, Step, Steps, Table};
 

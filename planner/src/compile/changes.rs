@@ -8,7 +8,7 @@ use conveyor_expr::Expr;
 use conveyor_model::changes::{CHANGE, LSN, SEQ, TABLE};
 use conveyor_model::plan::{Edge, Node, NodeInput, Plan};
 use conveyor_model::predicate::{Comparison, Condition, Literal};
-use conveyor_model::relational::ONLY_TABLES;
+use conveyor_model::relational::{MARKS_REJECTED, ONLY_TABLES};
 use conveyor_model::replica::{INSERTS_ONLY, applies_changes, unchanged_columns};
 use conveyor_model::step::{OnFail, Op, Rule};
 use conveyor_model::windows::TimeCondition;
@@ -17,6 +17,7 @@ use super::Catalog;
 use super::flow::{Kind, OnEvents, Port, Vertex};
 use super::needs::before;
 use crate::graph::Graph;
+use crate::steps::context::output::columns_of;
 use crate::steps::windowed::Windowed;
 
 /// Ends the id of the step that [`guard`] adds. It changes no rows, so it is no edit.
@@ -147,6 +148,14 @@ fn tables(sql: &str, input: &SchemaRef) -> Option<Tables> {
     (!expr.columns().contains(CHANGE) || kinds == ["insert", "update"]).then_some(tables)
 }
 
+/// Whether a step or an outgoing condition of a node decides anything by `_change`.
+fn reads_kind(plan: &Plan, node: &Node) -> bool {
+    let mut steps = node.steps.iter().filter(|step| !matches!(step.op, Op::Project { .. }));
+    let mut conditions = plan.outputs(node.id).filter_map(|edge| edge.when.as_ref());
+    steps.any(|step| before(&Kind::Op(step.op.clone()), &BTreeSet::new(), &step.input).contains(CHANGE))
+        || conditions.any(|sql| columns_of(sql, &node.schema).iter().any(|name| name == CHANGE))
+}
+
 /// Adds [`unchanged_columns`] where a source and its sinks support it. A step would take such a value for null.
 pub(super) fn pass_unchanged(plan: &mut Plan, catalog: &Catalog) {
     let registry = &catalog.registry;
@@ -164,11 +173,7 @@ pub(super) fn pass_unchanged(plan: &mut Plan, catalog: &Catalog) {
         let leaves = |edge: &Edge| edge.from == id && !edge.carries_dead_letters();
         let is_direct = plan.nodes[at].steps.is_empty()
             && plan.edges.iter().filter(|edge| leaves(edge)).all(|edge| {
-                let by_table = |sql: &String| {
-                    crate::steps::context::output::columns_of(sql, &edge.schema)
-                        .iter()
-                        .all(|name| name == TABLE)
-                };
+                let by_table = |sql: &String| columns_of(sql, &edge.schema).iter().all(|name| name == TABLE);
                 let is_whole = edge.projection.is_none() && edge.when.iter().all(by_table);
                 is_whole && applies(plan.node(edge.to)) && plan.inputs(edge.to).count() == 1
             });
@@ -179,9 +184,15 @@ pub(super) fn pass_unchanged(plan: &mut Plan, catalog: &Catalog) {
             reached.extend(reached.contains(&edge.from).then_some(edge.to));
         }
         let only_tables = reached.iter().all(|node| plan.node(*node).sink().is_none());
+        let is_unread = !reached.iter().any(|node| reads_kind(plan, plan.node(*node)));
         let NodeInput::Source(source) = &mut plan.nodes[at].input else { continue };
         let replica =
             registry.sources.get(source.connector.as_str()).and_then(|connector| connector.replica());
+        if only_tables && is_unread && replica.is_some_and(|of| of.marks_rejected(&source.config)) {
+            Arc::make_mut(&mut source.full_schema)
+                .metadata
+                .insert(MARKS_REJECTED.to_owned(), "true".to_owned());
+        }
         // In a test the rows are given, and no connector has examined the source.
         if !catalog.settings.contains_key(&source.name)
             || !replica.is_some_and(|of| of.omits_unchanged_values(&source.config))

@@ -387,7 +387,7 @@ fn lookups(nodes: &[Node], graph: &Graph, catalog: &Catalog) -> BTreeMap<String,
             config: connector.config.clone(),
             declared: def.declared.clone(),
             projection: names(schema).into_iter().filter(|c| columns.contains(c.as_str())).collect(),
-            schema: schema.clone(),
+            schema: super::text_columns::without_facts(schema),
             refresh_ms: def.refresh_ms,
         };
         Some((name.to_owned(), plan))

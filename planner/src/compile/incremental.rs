@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use conveyor_model::NodeId;
 use conveyor_model::changes::{self, CHANGE};
 use conveyor_model::plan::{Mode, Node, Plan};
-use conveyor_model::relational::{CONSOLIDATE, Incremental, OVER, SORT, TABLE};
+use conveyor_model::relational::{CONSOLIDATE, Incremental, KEEPS_PREVIOUS, OVER, SORT, TABLE};
 use conveyor_model::step::{Op, Step};
 use conveyor_model::transform::RemoteStep;
 use serde_json::json;
@@ -153,8 +153,8 @@ fn version(plan: &Plan, catalog: &Catalog) -> i64 {
             } else {
                 json!(step.op)
             };
-            for limits in ["/retention", "/grouping/retention"] {
-                settings.pointer_mut(limits).map(serde_json::Value::take);
+            for ignored in ["/retention", "/grouping/retention", &format!("/{KEEPS_PREVIOUS}")] {
+                settings.pointer_mut(ignored).map(serde_json::Value::take);
             }
             settings.sort_all_objects();
             let columns = step.folds_rows().then(|| crate::types::schema_names(&step.input));

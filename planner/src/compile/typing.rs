@@ -87,7 +87,8 @@ pub(crate) fn build(
     data_warnings::report(graph, catalog, &t.flow, t.diags);
     results::check(&t.flow, graph, catalog, t.diags, t.notes);
     super::incremental::check(&t.flow, graph, catalog, t.diags);
-    super::source_facts::check(&t.flow, catalog, t.diags);
+    super::table_keys::check(&t.flow, catalog, t.diags);
+    super::text_columns::check(&t.flow, catalog, t.diags);
     (t.flow, t.open)
 }
 

@@ -1,7 +1,7 @@
 //! `table` turns a table's changes into additions and retractions, and `consolidate` turns those into changes for a sink.
 
 use conveyor_model::changes::{self, CHANGE, LSN, MISSING, SEQ, TIME};
-use conveyor_model::relational::{CONSOLIDATE, Incremental, RESULT, TABLE};
+use conveyor_model::relational::{BY_KEY, CONSOLIDATE, Incremental, RESULT, TABLE};
 use conveyor_model::windows::{Emit, Grouping, Retention};
 use serde::{Deserialize, Serialize};
 
@@ -17,11 +17,23 @@ pub(super) const KIND: StepKind = StepKind::extension::<Written, Newest>(key(
 
 const KEY_DOC: &str = "The columns that identify a row, such as the primary key.";
 
-static SETTINGS: Table = Table { connector: None, fields: &[required("key", NAMES, KEY_DOC), MAX_BYTES] };
+static SETTINGS: Table = Table {
+    connector: None,
+    fields: &[
+        required("key", NAMES, KEY_DOC),
+        key(
+            "onLostChange",
+            Shape::OneOf(&["fail", "keep"]),
+            "What happens if a change fails before this step, and its key is not known: the run stops (default), or the change is a dead letter and the previous row stays.",
+        ),
+        MAX_BYTES,
+    ],
+};
 
 #[derive(Debug)]
 struct Written {
     key: Vec<Located<String>>,
+    keeps_previous: bool,
     retention: Retention,
 }
 
@@ -31,7 +43,7 @@ impl Definition for Written {
         if key.is_empty() {
             cx.missing(&node.at, "key", KEY_DOC);
         }
-        Some(Self { key, retention: retention(node) })
+        Some(Self { key, keeps_previous: word(node, "onLostChange") == "keep", retention: retention(node) })
     }
 
     fn identity(&self) -> Vec<&str> {
@@ -42,7 +54,11 @@ impl Definition for Written {
         cx.follows_changes = true;
         let grouping = by(key_columns(&self.key, false, cx)?, self.retention);
         // A truncate must be in order with all keys, so it has one subtask.
-        Some(Op::extension(TABLE, &Newest { grouping }, properties(Vec::new())))
+        Some(Op::extension(
+            TABLE,
+            &Newest { grouping, keeps_previous: self.keeps_previous },
+            properties(Vec::new()),
+        ))
     }
 }
 
@@ -51,8 +67,10 @@ fn by(key: Vec<String>, retention: Retention) -> Grouping {
 }
 
 #[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Newest {
     grouping: Grouping,
+    keeps_previous: bool,
 }
 
 impl Operation for Newest {
@@ -102,8 +120,9 @@ pub(crate) fn consolidate(key: Vec<String>, input: &SchemaRef) -> Op {
 
 impl Operation for Consolidate {
     fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
+        let kind = if self.grouping.key.is_empty() { "log" } else { BY_KEY };
         let change = arrow_schema::Field::new(CHANGE, DataType::Utf8View, true)
-            .with_metadata([(RESULT.to_owned(), "true".to_owned())].into());
+            .with_metadata([(RESULT.to_owned(), kind.to_owned())].into());
         schema_of(input.schema.fields().iter().cloned().chain([Arc::new(change)]))
     }
 

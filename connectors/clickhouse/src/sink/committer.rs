@@ -12,6 +12,7 @@ use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Delivery;
+use conveyor_model::relational::is_keyed_result;
 use conveyor_model::sink::{Committer, SinkContext, Staging};
 use conveyor_model::text::{hex, truncated};
 use conveyor_model::waits::Waiting;
@@ -228,6 +229,21 @@ impl Publisher {
         self.client.run(&[&INSERT_SETTINGS[..], &ids].concat(), body).await
     }
 
+    /// Refuses a table with rows as the target of a result that has written none since it was reset.
+    async fn check_empty(&self) -> Result<()> {
+        let name = TableName::parse(&self.config.table)?;
+        let has_written =
+            self.state.reset == self.context.forgotten && self.state.tables.contains_key(&name.to_string());
+        if has_written
+            || Table::describe(&self.client, &name).await?.is_none()
+            || ddl::is_empty(&self.client, &name).await?
+        {
+            return Ok(());
+        }
+        Err(unfit(&name, "it already has rows, which the result of the steps would not replace")
+            .help("truncate it, or write to another table"))
+    }
+
     /// The table, after creating or altering it.
     async fn table(&mut self, layout: &Layout) -> Result<Table> {
         let (name, is_replay) = (&layout.table, self.context.pipeline.name.contains(REPLAY));
@@ -349,6 +365,9 @@ impl Committer for Publisher {
     async fn claim(&mut self, by: &Holder) -> Result<()> {
         self.state = self.ledger.read().await?;
         self.state.entry = self.state.entry.claimed(by, &self.ledger.release())?;
+        if is_keyed_result(&self.context.schema) {
+            self.check_empty().await?;
+        }
         self.holder = Some(by.clone());
         self.ledger.write(&self.state).await
     }

@@ -69,7 +69,7 @@ impl Layout {
             let is_optional =
                 is_changes && !is_key && [CHANGE, TABLE, SEQ, LSN, TIME, MISSING].contains(&column);
             let own = declaration(&Field::clone(field).with_nullable(
-                field.is_nullable() && (!is_key || conveyor_model::relational::is_result(schema)),
+                field.is_nullable() && (!is_key || conveyor_model::relational::is_keyed_result(schema)),
             ));
             let kind = match table.map(|table| table.column(column)) {
                 Some(Some(found)) if found.is_computed => continue,

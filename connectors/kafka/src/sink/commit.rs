@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::staged::Entry;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
+use conveyor_model::relational::is_keyed_result;
 use conveyor_model::sink::{Committer, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Result, level};
@@ -100,6 +101,9 @@ impl Transactions {
             }
         };
         session.set_epoch(epoch);
+        if epoch.is_none() && is_keyed_result(&self.context.schema) && self.starts_anew(&state, &topic_id) {
+            self.target.check_empty().await?;
+        }
         if let Some(entry) = self.decide(&state, &topic_id, change)? {
             let partial = match change {
                 Change::Claim(_) => state.partial.filter(|_| !is_gone(&state, &topic_id)),
@@ -125,6 +129,14 @@ impl Transactions {
         }
         self.ensured = true;
         Ok(())
+    }
+
+    /// Whether the topic has nothing from this run, not even an aborted transaction.
+    fn starts_anew(&self, state: &LedgerRecord, topic_id: &str) -> bool {
+        let newest = state.partial.map(|partial| partial.epoch).or(state.entry.epoch);
+        state.entry.life.is_empty()
+            || is_gone(state, topic_id)
+            || newest.is_some() && newest <= self.context.forgotten
     }
 
     /// Commits the open transaction with this record.

@@ -11,7 +11,7 @@ use super::copies::Originals;
 use super::packer::Packer;
 use crate::codes;
 use crate::config::topic_missing;
-use crate::wire::{Client, PartitionBatch, TopicShape, topic_unavailable};
+use crate::wire::{Client, OffsetSpec, PartitionBatch, TopicShape, topic_unavailable};
 
 /// Packers by topic name, based on the last metadata fetched.
 pub(super) type Packers = BTreeMap<Arc<str>, Packer>;
@@ -45,6 +45,27 @@ impl Target {
             self.client.create(name, shape, &[], validate_only).await?;
         }
         if validate_only { Ok(()) } else { Err(topic_unavailable(name)) }
+    }
+
+    /// Refuses a topic with records as the target of a result, which would not delete their keys.
+    pub(super) async fn check_empty(&self) -> Result<()> {
+        let Some(name) = &self.config.topic else {
+            return Err(Error::bad_input(
+                codes::NOT_ON_CHANGES,
+                "a result that follows changes needs a single topic",
+            )
+            .help("name one in `topic`; for several, use a sink with `when` for each"));
+        };
+        let topic = self.client.topic(name).await?.ok_or_else(|| topic_unavailable(name))?;
+        let all = Vec::from_iter(0..topic.partitions());
+        let offsets = |spec| self.client.offsets(&topic, &all, spec);
+        if offsets(OffsetSpec::Earliest).await? == offsets(OffsetSpec::HighWatermark).await? {
+            return Ok(());
+        }
+        let why = format!(
+            "the topic `{name}` already has records, whose keys the result of the steps would not delete"
+        );
+        Err(Error::bad_input(codes::KAFKA_TOPIC_USED, why).help("delete the topic, or write to a new one"))
     }
 
     /// A packer for the topic's current settings, if it exists.

@@ -273,8 +273,7 @@ impl Committer for Publisher {
         }
         let table = &self.settings.table;
         if !has_written
-            && self.settings.mode == WriteMode::Changes
-            && conveyor_model::relational::is_result(&self.context.schema)
+            && conveyor_model::relational::is_keyed_result(&self.context.schema)
             && connection.is(&table.exists()).await?
             && connection.is(&format!("EXISTS (SELECT FROM {})", table.sql())).await?
         {

@@ -1,7 +1,7 @@
 //! The sink's table, created for the rows or checked against them.
 
 use arrow::datatypes::{DataType, Field, Schema};
-use conveyor_model::relational::is_result;
+use conveyor_model::relational::is_keyed_result;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 use serde::Deserialize;
@@ -75,7 +75,7 @@ impl Target {
             connection.run(&format!("LOCK ONLY {} IN ROW EXCLUSIVE MODE", settings.table.sql())).await?;
         } else if settings.create {
             check_capitals(connection, settings).await?;
-            let null_keys = is_result(schema)
+            let null_keys = is_keyed_result(schema)
                 && connection.is("current_setting('server_version_num')::int >= 150000").await?;
             connection
                 .run(&create(
@@ -94,7 +94,7 @@ impl Target {
             key: key(settings, schema, &table).map_err(here)?,
             change: field(&settings.change_column),
             missing: field(MISSING),
-            has_null_keys: is_result(schema)
+            has_null_keys: is_keyed_result(schema)
                 && connection.is(&takes_null_keys(&table, &settings.key)).await?,
             mode: settings.mode,
             table,

@@ -8,6 +8,7 @@ use arrow::datatypes::SchemaRef;
 use conveyor_connector_sdk::backlog::PolledBacklog;
 use conveyor_model::dead_letter::Rejected;
 use conveyor_model::origin::RowIds;
+use conveyor_model::relational::MARKS_REJECTED;
 use conveyor_model::source::{SourceContext, SourceRows};
 use conveyor_model::{Batch, Error, Origin, Position, Result, RowRef};
 use parking_lot::Mutex;
@@ -129,7 +130,11 @@ impl Feed {
         update: fn(Position) -> Update,
     ) -> Result<()> {
         let (start, len, bytes) = (self.rows, untyped.rows, untyped.bytes as u64);
-        let Typed { rows, kept, rejected } = untyped.typed(&self.schema)?;
+        let Typed { rows, kept, rejected } =
+            match self.context.full_schema.metadata().contains_key(MARKS_REJECTED) {
+                true => untyped.typed_and_marked(&self.schema)?,
+                false => untyped.typed(&self.schema)?,
+            };
         let (source, split) = (&self.context.name, &self.split);
         let all = Origin::new(source.clone(), split.clone(), RowIds::Range { start, len });
         let origin = kept.map_or_else(|| all.clone(), |kept| all.filter(kept.values()));

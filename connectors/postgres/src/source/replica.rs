@@ -19,6 +19,10 @@ impl ReplicaSource for PostgresSource {
         true
     }
 
+    fn marks_rejected(&self, config: &Value) -> bool {
+        self.reads_changes(config)
+    }
+
     fn reads_changes(&self, config: &Value) -> bool {
         config["query"].is_null()
     }

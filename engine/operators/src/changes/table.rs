@@ -7,6 +7,7 @@ use arrow::compute::cast;
 use arrow::datatypes::DataType;
 use conveyor_model::changes::{CHANGE, MISSING, TABLE};
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::relational::REJECTED;
 use conveyor_model::step::{Extension, Step};
 use conveyor_model::{Batch, Error, Result};
 
@@ -137,6 +138,7 @@ impl Follow for Table {
         }
         let rows = self.layout.assemble(batch.rows(), &[])?;
         let (keys, missing) = (self.key.encode_rows(&rows)?, batch.rows().column_by_name(MISSING));
+        let key = self.key.columns(&rows);
         let (mut changes, mut failed) = (BTreeMap::new(), Failed::default());
         for row in 0..rows.num_rows() {
             match kinds
@@ -148,6 +150,10 @@ impl Follow for Table {
                 kind @ ("insert" | "update" | "delete") => {
                     changes.insert(keys.get(row), (row, kind != "delete"));
                 }
+                REJECTED if key.iter().any(|column| column.is_null(row)) => {
+                    failed.add_row(row, || RowError::new(codes::CHANGE_UNCLEAR, "its key cannot be read"));
+                }
+                REJECTED => drop(changes.insert(keys.get(row), (row, false))),
                 "create" => {}
                 "truncate" if !self.has_one_log && store.state.fact(SPLIT_HASH) == Some(SEVERAL) => {
                     let help = "delete rows instead of truncating the table, or send its changes through one partition; then start again with `--reset`";

@@ -1,0 +1,50 @@
+//! Tells the planner which columns are read as text, but do not compare as text does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::datatypes::FieldRef;
+use conveyor_model::Result;
+use conveyor_model::relational::{AS_TEXT, TextOf};
+
+use crate::connection::Connection;
+use crate::server::Server;
+use crate::types::{Builtin, Type};
+
+/// The entry [`AS_TEXT`] for these columns. A declared one is what its declaration says.
+pub(super) async fn fact(
+    server: &Arc<Server>,
+    columns: &[(String, Type)],
+    declared: &[FieldRef],
+) -> Result<(String, String)> {
+    let mut enums = Vec::new();
+    if columns.iter().any(|(_, kind)| kind.builtin() == Builtin::UNKNOWN) {
+        let connection = Connection::open_with(server, &[]).await?;
+        let rows = connection.rows("SELECT oid FROM pg_type WHERE typtype = 'e'").await?;
+        enums.extend(rows.iter().filter_map(|row| row.get(0)?.parse::<u32>().ok()));
+    }
+    let mut all = BTreeMap::new();
+    for (name, kind) in columns.iter().filter(|(name, _)| declared.iter().all(|field| field.name() != name)) {
+        let own = text_of(*kind, &enums);
+        // Several tables have a column of this name.
+        let known = all.entry(name).or_insert(own);
+        if *known != own {
+            *known = Some(TextOf::Other);
+        }
+    }
+    all.retain(|_, of| of.is_some());
+    Ok((AS_TEXT.to_owned(), serde_json::json!(all).to_string()))
+}
+
+fn text_of(kind: Type, enums: &[u32]) -> Option<TextOf> {
+    if let Some(element) = kind.element() {
+        return text_of(element, enums).map(|_| TextOf::Other);
+    }
+    match kind.builtin() {
+        Builtin::TEXT | Builtin::VARCHAR | Builtin::NAME | Builtin::CHAR => None,
+        Builtin::BPCHAR => Some(TextOf::Padded(kind.length().map(|length| length as usize))),
+        Builtin::UUID => Some(TextOf::Uuid),
+        _ if enums.contains(&kind.oid) => Some(TextOf::Label),
+        _ => kind.arrow().is_string().then_some(TextOf::Other),
+    }
+}

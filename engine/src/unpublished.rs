@@ -39,7 +39,14 @@ pub(crate) async fn publish(
             }
         }
     }
-    attempt(last).await
+    attempt(last).await.map_err(|error| {
+        let stays = |old: &SinkPlan| part.plan.sinks().any(|(_, now)| now.name == old.name && components.registry.same_target(now, old));
+        if before.plan.sinks().all(|(_, old)| stays(old)) {
+            return error;
+        }
+        let then = error.help_text().map_or(String::new(), |help| format!(". With that manifest: {help}"));
+        error.help(format!("the previous manifest has a checkpoint left to write: restore its sinks and targets, run it, and then edit it{then}"))
+    })
 }
 
 /// When nothing is pending, lets the targets of `before` that current sinks may keep writing to record their

@@ -172,6 +172,20 @@ def test_settings_of_the_user_neither_double_nor_cut_rows(ch, job, other):
     assert other.numbers() == list(range(30))
 
 
+def test_a_ledger_that_is_lost_during_the_first_checkpoint_stops_the_sink(ch, job):
+    intercept(ch, "deduplication_token", lambda send: (send(), job.kill()))
+    job.add(numbered(0, 5))
+    assert job.define(sink=ch.at(create=True), parallelism=1).start().wait(120) == -9
+    for statement in "DROP TABLE conveyor_ledger", "ALTER TABLE t DETACH PARTITION ALL", "ALTER TABLE t ATTACH PARTITION ALL":
+        ch(statement)
+    for _ in range(2):
+        job.fails("clickhouse-ledger-behind")
+    assert ch.numbers() == list(range(5))
+    ch("TRUNCATE t")
+    job.run("run", "--reset")
+    assert ch.numbers() == list(range(5))
+
+
 @pytest.mark.parametrize("arrives", [True, False])
 def test_equal_rows_of_another_writer_hide_no_loss_in_a_crash(arrives, ch, job):
     def crash(send):
@@ -187,7 +201,7 @@ def test_equal_rows_of_another_writer_hide_no_loss_in_a_crash(arrives, ch, job):
     intercept(ch, "deduplication_token", crash)
     job.add(numbered(0, 5))
     job.define(sink=ch.at(), parallelism=1)
-    job.fails("a token without its rows") if arrives else job.run()
+    job.fails("new parts have some of its rows") if arrives else job.run()
     assert ch.numbers() == list(range(5 if arrives else 6))
 
 
@@ -208,6 +222,38 @@ def test_removed_rows_stop_the_sink(changes, why, rows, ch, job):
     job.define(sink=ch.at(), parallelism=1).fails(why)
     job.fails(why)
     assert ch.count() == rows
+
+
+@pytest.mark.parametrize(
+    "table, between, after",
+    [
+        ("(n Int64) ENGINE = MergeTree", ["DETACH TABLE t", "ATTACH TABLE t"], []),
+        ("(n Int64) ENGINE = MergeTree PARTITION BY n % 2", ["restart"], []),
+        ("(n Int64 TTL d + INTERVAL 1 DAY, d Date) ENGINE = MergeTree", [], ["OPTIMIZE TABLE t FINAL"]),
+        ("(n Int64, d Date) ENGINE = ReplacingMergeTree", [], ["INSERT INTO t (n) VALUES (9)", "OPTIMIZE TABLE t FINAL"]),
+    ],
+)
+def test_rows_that_are_attached_again_are_not_repeated(table, between, after, ch, job):
+    def interrupt(send):
+        send()
+        for statement in "ALTER TABLE t DETACH PARTITION ALL", *between, "ALTER TABLE t ATTACH PARTITION ALL", *after:
+            ch.server.restart() if statement == "restart" else ch(statement)
+        left.append(ch.numbers())
+
+    ch(f"CREATE TABLE t {table} ORDER BY tuple() {WINDOW} = 100, allow_suspicious_primary_key = 1")
+    left = []
+    intercept(ch, "deduplication_token", interrupt)
+    job.add(numbered(1, 5))
+    job.define(sink=ch.at(), parallelism=1).fails("clickhouse-in-doubt")
+    assert [ch.numbers()] == left
+
+
+def test_a_detached_part_is_noticed_although_another_was_attached(ch, job):
+    ch(f"CREATE TABLE t ENGINE = MergeTree PARTITION BY toUInt8(n >= 0) ORDER BY n {WINDOW} = 100 AS SELECT toInt64(-1) AS n")
+    ch("ALTER TABLE t DETACH PARTITION 0")
+    intercept(ch, "deduplication_token", lambda send: send() and ch("ALTER TABLE t DETACH PARTITION 1, ATTACH PARTITION 0") or None)
+    job.add(numbered(0, 5))
+    job.define(sink=ch.at(), parallelism=1).fails("Attach or drop")
 
 
 @pytest.mark.parametrize(

@@ -124,6 +124,9 @@ impl Publisher {
         let (table, name) = (self.table(&layout).await?, &layout.table);
         let needs_token =
             layout.key.is_empty() && rows.num_rows() > 0 && self.context.delivery == Delivery::ExactlyOnce;
+        if needs_token && Layout::staged_by(rows).is_some_and(|by| Some(by) < self.state.since) {
+            return Err(self.ledger.behind());
+        }
         let windows = if needs_token { Window::all(&self.client, name, &table).await? } else { Vec::new() };
         let (earlier, mut marks) = (current.marks.clone(), Vec::new());
         for window in &windows {
@@ -364,6 +367,9 @@ impl Committer for Publisher {
 
     async fn claim(&mut self, by: &Holder) -> Result<()> {
         self.state = self.ledger.read().await?;
+        if self.state.entry.life.is_empty() {
+            self.state.since = Some(by.incarnation);
+        }
         self.state.entry = self.state.entry.claimed(by, &self.ledger.release())?;
         if is_keyed_result(&self.context.schema) {
             self.check_empty().await?;

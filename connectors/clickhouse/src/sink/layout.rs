@@ -8,10 +8,10 @@ use arrow::datatypes::{Field, Schema};
 use arrow::util::display::array_value_to_string;
 use conveyor_connector_sdk::settings::invalid;
 use conveyor_connector_sdk::tables::Definition;
-use conveyor_model::Result;
 use conveyor_model::changes::{CHANGE, LSN, MISSING, SEQ, TABLE, TIME};
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::types::type_name;
+use conveyor_model::{Incarnation, Result};
 use serde::{Deserialize, Serialize};
 
 use super::config::{Config, WriteMode};
@@ -26,6 +26,7 @@ use crate::types::{Type, declaration};
 pub(super) const OURS: &str = "Copied by Conveyor";
 /// The key of the layout in the metadata of staged rows.
 const STORED: &str = "conveyor.clickhouse.1";
+const STAGED_BY: &str = "conveyor.incarnation";
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Layout {
@@ -199,10 +200,17 @@ impl Layout {
         Ok((RecordBatch::try_from_iter_with_nullable(columns).map_err(broken)?, refused))
     }
 
-    pub(super) fn attach(&self, rows: RecordBatch) -> Result<RecordBatch> {
-        let metadata = [(STORED.to_owned(), serde_json::to_string(self).map_err(broken)?)];
+    pub(super) fn attach(&self, rows: RecordBatch, by: Incarnation) -> Result<RecordBatch> {
+        let metadata = [
+            (STORED.to_owned(), serde_json::to_string(self).map_err(broken)?),
+            (STAGED_BY.to_owned(), by.0.to_string()),
+        ];
         let schema = Schema::new_with_metadata(rows.schema_ref().fields().clone(), metadata.into());
         rows.with_schema(Arc::new(schema)).map_err(broken)
+    }
+
+    pub(super) fn staged_by(rows: &RecordBatch) -> Option<Incarnation> {
+        rows.schema_ref().metadata().get(STAGED_BY)?.parse().ok().map(Incarnation)
     }
 
     pub(super) fn of_staged(rows: &RecordBatch) -> Result<Self> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_connector_sdk::staged::Entry;
 use conveyor_model::sink::SinkContext;
-use conveyor_model::{Epoch, Error, Result};
+use conveyor_model::{Epoch, Error, Incarnation, Result};
 use serde::{Deserialize, Serialize};
 
 use super::config::Config;
@@ -20,6 +20,9 @@ const COUNTER_BITS: u32 = 40;
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct State {
     pub(super) entry: Entry,
+    /// The first start that has claimed it. The progress of an earlier one was lost.
+    #[serde(default)]
+    pub(super) since: Option<Incarnation>,
     /// The staged object that may be partly written. Those before it in its epoch are complete.
     pub(super) current: Option<Current>,
     /// The tables that were written since the reset at this epoch, each with the table that it copies.

@@ -33,7 +33,7 @@ pub(super) struct Mark {
     boot: Option<i64>,
     #[serde(default)]
     definition: String,
-    /// The number of detached parts.
+    /// A hash of the names of its detached parts.
     #[serde(default)]
     detached: u64,
     /// The number of partitions with rows.
@@ -45,6 +45,9 @@ pub(super) struct Mark {
     /// Grows with each statement on the server that is neither a SELECT nor an INSERT.
     #[serde(default)]
     statements: u64,
+    /// Grows whenever the server loads a table; 0 if it does not count that.
+    #[serde(default)]
+    loads: u64,
 }
 
 /// How many blocks the server has dropped as repeats, in any table, and when it started.
@@ -80,6 +83,8 @@ pub(super) struct Window {
     is_view_target: bool,
     /// Whether merges combine rows, so that a second copy could not be counted.
     aggregates: bool,
+    /// Whether a row stays as it was inserted, so that a search for it finds it.
+    keeps_rows: bool,
     partition_columns: Vec<String>,
 }
 
@@ -134,6 +139,8 @@ impl Window {
             aggregates: ["Summing", "Aggregating", "Collapsing", "Graphite"]
                 .iter()
                 .any(|kind| engine.contains(kind)),
+            keeps_rows: ["MergeTree", "ReplicatedMergeTree", "SharedMergeTree"].contains(&engine)
+                && !table.statement.contains(" TTL "),
             partition_columns,
         })
     }
@@ -170,16 +177,16 @@ impl Window {
     /// The current mark, and the time of the newest part.
     pub(super) async fn mark(&self, client: &Client) -> Result<(Mark, u64)> {
         let query = format!(
-            "SELECT {0}(block), sum(live), toUInt32(now()), toUInt32(max(time)), countIf(live > 0), (SELECT count() FROM system.detached_parts WHERE {1} AND reason = ''), (SELECT sum(CRC32(mutation_id)) FROM system.mutations WHERE {1}), (SELECT toUInt64(sumIf(value, event IN ('OtherQueryTimeMicroseconds', 'FailedQuery')) - sumIf(value, event IN ('FailedSelectQuery', 'FailedInsertQuery'))) FROM system.events), uptime() FROM (SELECT max(max_block_number) + 1 AS block, sumIf(rows, active) AS live, max(modification_time) AS time FROM system.parts WHERE {1} GROUP BY partition_id)",
+            "SELECT {0}(block), sum(live), toUInt32(now()), toUInt32(max(time)), countIf(live > 0), (SELECT sum(CRC32(name)) FROM system.detached_parts WHERE {1} AND reason = ''), (SELECT sum(CRC32(mutation_id)) FROM system.mutations WHERE {1}), (SELECT toUInt64(sumIf(value, event IN ('OtherQueryTimeMicroseconds', 'FailedQuery')) - sumIf(value, event IN ('FailedSelectQuery', 'FailedInsertQuery'))) FROM system.events), (SELECT sum(value) FROM system.events WHERE event = 'LoadedDataPartsMicroseconds'), uptime() FROM (SELECT max(max_block_number) + 1 AS block, sumIf(rows, active) AS live, max(modification_time) AS time FROM system.parts WHERE {1} GROUP BY partition_id)",
             if self.seconds.is_some() { "sum" } else { "max" },
             self.table.condition("table")
         );
-        let mut found: (_, _, _, _, _, _, _, _, u64) = client.row(&query).await?;
+        let mut found: (_, _, _, _, _, _, _, _, _, u64) = client.row(&query).await?;
         if let (.., uptime @ ..LEAST_UPTIME) = found {
             tokio::time::sleep(Duration::from_secs(LEAST_UPTIME - uptime)).await;
             found = client.row(&query).await?;
         }
-        let (blocks, rows, time, newest, partitions, detached, mutations, statements, _) = found;
+        let (blocks, rows, time, newest, partitions, detached, mutations, statements, loads, _) = found;
         Ok((
             Mark {
                 uuid: self.uuid.clone(),
@@ -192,6 +199,7 @@ impl Window {
                 partitions,
                 mutations,
                 statements,
+                loads,
             },
             newest,
         ))
@@ -222,8 +230,20 @@ impl Window {
         }
     }
 
-    /// Whether some of these rows may be in a part that was detached and attached again, which drops its token. That
-    /// takes a statement and a further block number.
+    /// Whether parts may have been detached and attached again, which drops their tokens. That takes a statement, and either a
+    /// further block number or a reload of the table, after which it reuses numbers.
+    async fn may_have_attached(&self, client: &Client, [then, now]: [&Mark; 2]) -> Result<bool> {
+        let (is_plain, has_restarted) = (self.seconds.is_none(), then.precedes_restart(client).await?);
+        if is_plain && !has_restarted && now.statements == then.statements
+            || (now.blocks, now.rows) == (then.blocks, then.rows)
+        {
+            return Ok(false);
+        }
+        let may_be_reloaded = is_plain && (has_restarted || now.loads != then.loads || now.loads == 0);
+        Ok(may_be_reloaded || self.parts_since(client, [then, now], "active").await?.1)
+    }
+
+    /// Whether some of these rows may be in such a part.
     pub(super) async fn may_be_attached(
         &self,
         client: &Client,
@@ -232,10 +252,7 @@ impl Window {
         rows: &RecordBatch,
     ) -> Result<bool> {
         let (Some(then), (now, _)) = (self.own(marks), self.mark(client).await?) else { return Ok(false) };
-        let had_statement = self.seconds.is_some()
-            || now.statements != then.statements
-            || then.precedes_restart(client).await?;
-        if !had_statement || !self.parts_since(client, [then, &now], "active").await?.1 {
+        if !self.may_have_attached(client, [then, &now]).await? {
             return Ok(false);
         }
         let columns = || rows.schema_ref().fields().iter().filter_map(|field| table.column(field.name()));
@@ -244,15 +261,11 @@ impl Window {
         if names.is_empty() {
             return Ok(true);
         }
-        let is_new = match self.seconds {
-            Some(_) => format!(
-                "_part IN (SELECT name FROM system.parts WHERE {} AND modification_time >= {})",
-                self.table.condition("table"),
-                then.time
-            ),
-            // A part is named PARTITION_FIRST_LAST_LEVEL.
-            None => format!("toUInt64OrZero(splitByChar('_', _part)[3]) >= {}", then.blocks),
-        };
+        let is_new = format!(
+            "_part IN (SELECT name FROM system.parts WHERE {} AND modification_time >= {})",
+            self.table.condition("table"),
+            then.time
+        );
         let hash = format!("sipHash128(formatRow('TSV', {names}))");
         let query = format!(
             "SELECT count() FROM {} WHERE {is_new} AND {hash} IN (SELECT {hash} FROM conveyor_rows) HAVING count() > 0",
@@ -304,8 +317,8 @@ impl Window {
             Some("its machine has restarted")
         } else if now.mutations != then.mutations {
             Some("rows were deleted or updated")
-        } else if now.detached > then.detached {
-            Some("parts were detached")
+        } else if now.detached != then.detached && now.detached != 0 {
+            Some("parts were detached. Attach or drop those before you look for the rows")
         } else if (now.blocks, now.rows) == (then.blocks, then.rows) {
             None
         } else if self.partition_columns.iter().any(is_computed) {
@@ -319,7 +332,10 @@ impl Window {
         } else {
             let (is_renewed, has_others) =
                 self.parts_since(client, [then, &now], "active AND rows > 0").await?;
-            (is_renewed || (has_others && (self.is_view_target || self.aggregates)))
+            let cannot_search = self.is_view_target || !self.keeps_rows;
+            (is_renewed
+                || has_others && (self.is_view_target || self.aggregates)
+                || cannot_search && self.may_have_attached(client, [then, &now]).await?)
                 .then_some("parts may have been replaced")
         })
     }

@@ -14,7 +14,7 @@ use conveyor_model::dead_letter::{REPLAY, RowError};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::{Refused, Sink, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Batch, Epoch, Result};
+use conveyor_model::{Batch, Epoch, Incarnation, Result};
 
 use super::changes::{Action, actions, add_origins, is_listed};
 use super::config::{Config, WriteMode};
@@ -36,6 +36,7 @@ pub(super) struct Writer {
     client: Client,
     schema: SchemaRef,
     staging: Arc<dyn Staging>,
+    incarnation: Incarnation,
     may_be_outdated: bool,
     /// As they were at their first use in this epoch.
     tables: BTreeMap<TableName, Option<Table>>,
@@ -57,6 +58,7 @@ impl Writer {
             client: config.server.client()?,
             schema: context.schema.clone(),
             staging,
+            incarnation: context.incarnation,
             may_be_outdated: context.pipeline.name.contains(REPLAY)
                 && config.mode != WriteMode::Append
                 && !config.replay_overwrites,
@@ -233,7 +235,8 @@ impl Writer {
         for inserts in self.open.values_mut() {
             while let Some((layout, batches)) = inserts.front_mut() {
                 *batches = vec![concat_batches(batches[0].schema_ref(), &*batches).map_err(broken)?];
-                let staged = self.staging.put(&[layout.attach(batches[0].clone())?]).await?;
+                let staged =
+                    self.staging.put(&[layout.attach(batches[0].clone(), self.incarnation)?]).await?;
                 self.bytes += staged.bytes;
                 self.staged.push(staged);
                 inserts.pop_front();

@@ -142,6 +142,7 @@ pub(crate) fn finish(
     let doubt = lints::doubt(&logical, &whole, sql);
     // If planning fails, the lint is the better explanation.
     let plan_error = |e: DataFusionError| doubt.clone().unwrap_or_else(|| plan_error(e));
+    let logical = workarounds::similar_to(logical).map_err(plan_error)?;
     let logical = simplifier.coerce(logical, &whole).map_err(plan_error)?;
     let logical = workarounds::rewrite(logical, &whole).map_err(plan_error)?;
     let logical = bounded::bound(logical, &whole).map_err(plan_error)?;

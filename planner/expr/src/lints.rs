@@ -84,7 +84,8 @@ pub(crate) fn doubt(logical: &Logical, schema: &DFSchema, sql: &str) -> Option<E
         found = found
             .take()
             .or_else(|| cast_to_time(node, schema, sql))
-            .or_else(|| cast_of_union(node, schema, sql));
+            .or_else(|| cast_of_union(node, schema, sql))
+            .or_else(|| format_without_fields(node, sql));
         Ok(if found.is_some() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
     });
     found
@@ -113,6 +114,18 @@ pub fn number_as_time(number: &str, from: &DataType, to: &DataType) -> Option<(S
         }
         _ => return None,
     })
+}
+
+/// `to_char(t, 'YYYY-MM')` gives its format, since chrono finds no field in it.
+fn format_without_fields(node: &Logical, sql: &str) -> Option<ExprError> {
+    let Logical::ScalarFunction(call) = node else { return None };
+    let [_, Logical::Literal(format, _)] = &call.args[..] else { return None };
+    let format = format.try_as_str()?.filter(|text| call.name() == "to_char" && !text.contains('%'))?;
+    let error = ExprError::new(
+        codes::INVALID_PATTERN,
+        format!("the format '{format}' has no field, so it is the result for every time"),
+    );
+    Some(error.at(offset_of_word(sql, "to_char")).help("write fields with `%`, as in '%Y-%m-%d %H:%M:%S'"))
 }
 
 /// The value and the target type of a cast.

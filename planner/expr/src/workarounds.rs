@@ -6,13 +6,13 @@ use conveyor_model::floats;
 use datafusion_common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion_common::{DFSchema, Result};
 use datafusion_expr::expr::ScalarFunction;
-use datafusion_expr::{Expr as Logical, ExprSchemable, Operator};
+use datafusion_expr::{Expr as Logical, ExprSchemable, Operator, lit, when};
 use datafusion_optimizer::simplify_expressions::ExprSimplifier;
 
 use crate::exact::{always, loses};
 use crate::numbers::compares;
 use crate::order::{canonical, choosing};
-use crate::{days, digits, fence, lists, maps, narrow, times};
+use crate::{days, digits, fence, lists, maps, narrow, pattern, times};
 
 /// Functions that compare the elements of lists.
 const OVER_ELEMENTS: &[&str] = &[
@@ -40,8 +40,19 @@ const OVER_ELEMENTS: &[&str] = &[
 pub(crate) fn rewrite(logical: Logical, schema: &DFSchema) -> Result<Logical> {
     let one = |node| {
         let node = cast(ordered(sets_apart(maps::keyed(node, schema)?), schema)?, schema)?;
-        let node = days::comparable(node, schema)?;
+        let node = padded(days::comparable(node, schema)?)?;
         Ok(Transformed::yes(lists::by_row(digits::checked(days::checked(node, schema), schema))))
+    };
+    logical.transform_up(one).data()
+}
+
+/// Replaces each `SIMILAR TO`, before types are coerced.
+pub(crate) fn similar_to(logical: Logical) -> Result<Logical> {
+    let one = |node: Logical| match &node {
+        Logical::SimilarTo(like) if let Some(matched) = pattern::similar_to(like) => {
+            Ok(Transformed::yes(matched))
+        }
+        _ => Ok(Transformed::no(node)),
     };
     logical.transform_up(one).data()
 }
@@ -63,6 +74,17 @@ fn sets_apart(node: Logical) -> Logical {
         binary.right = Box::new(fence::around(*binary.right));
     }
     Logical::BinaryExpr(binary)
+}
+
+/// `lpad` and `rpad` panic if a length that is no constant is negative.
+fn padded(node: Logical) -> Result<Logical> {
+    let Logical::ScalarFunction(mut call) = node else { return Ok(node) };
+    if let ("lpad" | "rpad", [_, length, ..]) = (call.func.name(), &mut call.args[..])
+        && !matches!(length, Logical::Literal(..))
+    {
+        *length = when(length.clone().lt(lit(0_i64)), lit(0_i64)).otherwise(length.clone())?;
+    }
+    Ok(Logical::ScalarFunction(call))
 }
 
 /// Floats are compared by their bits: see [`crate::order`].

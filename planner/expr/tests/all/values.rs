@@ -235,6 +235,11 @@ fn null_matches_no_pattern_and_fails_none() {
         ("s ~* '.*'", "true true true null"),
         ("s !~ '.*'", "false false false null"),
         ("s LIKE '%'", "true true true null"),
+        ("length(lpad(s, -k, '0') || rpad(s, CAST(-k AS INT)) || lpad(s, -1))", "0 0 0 null"),
+        ("s SIMILAR TO '%'", "true true true null"),
+        ("s || 'a.c' SIMILAR TO '%(a|b).[c%]'", "true true true null"),
+        ("s || 'abc' SIMILAR TO '%a.c|b'", "false false false null"),
+        ("s || '1_' NOT SIMILAR TO '%[[:digit:]]\\_'", "false false false null"),
         ("s NOT LIKE '%'", "false false false null"),
     ]);
 }
@@ -450,7 +455,12 @@ fn a_map_gives_the_value_of_a_key() {
 fn what_would_quietly_mean_something_else_is_doubted() {
     let doubted =
         |sql: &str| Expr::compile(sql, &rows().schema()).expect("it has a meaning").doubt().is_some();
-    for sql in ["day + INTERVAL '36 hours'", "day - INTERVAL '1 second'", "CASE s WHEN 1 THEN 1 END"] {
+    for sql in [
+        "day + INTERVAL '36 hours'",
+        "day - INTERVAL '1 second'",
+        "CASE s WHEN 1 THEN 1 END",
+        "to_char(ts, 'YYYY-MM')",
+    ] {
         assert!(doubted(sql), "{sql}");
     }
     for sql in ["day + INTERVAL '48 hours'", "day - INTERVAL '1 month'", "ts + INTERVAL '1 second'"] {

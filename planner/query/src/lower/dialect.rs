@@ -194,11 +194,7 @@ fn as_duckdb(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
         Tree::Substring { expr, substring_from: Some(start), .. } if integer(start) < Some(0) => {
             **start = template("CASE WHEN $2 < 0 THEN length($1) + $2 + 1 ELSE $2 END", &[expr, start])?;
         }
-        Tree::Like { pattern, escape_char: None, .. } | Tree::ILike { pattern, escape_char: None, .. }
-            if !matches!(**pattern, Tree::Value(_)) || pattern.to_string().contains('\\') =>
-        {
-            wrap(pattern, "replace($1, chr(92), repeat(chr(92), 2))")?
-        }
+        Tree::SimilarTo { .. } | Tree::Like { .. } | Tree::ILike { .. } => duckdb_pattern(node)?,
         Tree::Function(call) => match (
             name_of(call).replace("array_", "list_").as_str(),
             &arguments(call).unwrap_or_default()[..],
@@ -215,6 +211,23 @@ fn as_duckdb(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
             }
             _ => {}
         },
+        _ => {}
+    }
+    Ok(())
+}
+
+/// In DuckDB, `SIMILAR TO` takes a regular expression, and `LIKE` has no escape character by default.
+fn duckdb_pattern(node: &mut Tree) -> Result<()> {
+    match node {
+        Tree::SimilarTo { negated, expr, pattern, .. } => {
+            let not = if *negated { "NOT " } else { "" };
+            *node = template(&format!("({not}regexp_like($1, '^(?:' || $2 || ')$'))"), &[expr, pattern])?;
+        }
+        Tree::Like { pattern, escape_char: None, .. } | Tree::ILike { pattern, escape_char: None, .. }
+            if !matches!(**pattern, Tree::Value(_)) || pattern.to_string().contains('\\') =>
+        {
+            wrap(pattern, "replace($1, chr(92), repeat(chr(92), 2))")?
+        }
         _ => {}
     }
     Ok(())

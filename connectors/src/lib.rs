@@ -54,6 +54,7 @@ connectors! {
     flight if "flight",
     generator if "generator",
     http if "http",
+    iceberg if "iceberg",
     kafka if "kafka",
     nats if "nats",
     postgres if "postgres",
@@ -79,6 +80,8 @@ pub fn datasets(connector: &str, config: &serde_json::Value, here: bool) -> Vec<
         "postgres" => postgres::datasets(config),
         #[cfg(feature = "clickhouse")]
         "clickhouse" => clickhouse::datasets(config),
+        #[cfg(feature = "iceberg")]
+        "iceberg" => iceberg::datasets(config),
         #[cfg(feature = "nats")]
         "nats" => nats::datasets(config),
         #[cfg(feature = "rabbitmq")]

@@ -1720,6 +1720,239 @@ spec:
                             type: string
                             nullable: true
                         nullable: true
+                      iceberg:
+                        description: "Reads an Iceberg table: its current snapshot with deletes applied, and then the rows that later snapshots append."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          catalog:
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              url:
+                                type: string
+                                nullable: true
+                              warehouse:
+                                type: string
+                                nullable: true
+                              token:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              oauth:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  tokenUrl:
+                                    type: string
+                                    nullable: true
+                                  clientId:
+                                    type: string
+                                    nullable: true
+                                  clientSecret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  clientAuth:
+                                    type: string
+                                    enum:
+                                      - basic
+                                      - body
+                                    nullable: true
+                                  scopes:
+                                    type: array
+                                    items:
+                                      type: string
+                                    nullable: true
+                                  audience:
+                                    type: string
+                                    nullable: true
+                                  form:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                  secretForm:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                  caCert:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                              sigv4:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  service:
+                                    type: string
+                                    nullable: true
+                                  region:
+                                    type: string
+                                    nullable: true
+                                  roleArn:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                              vendedCredentials:
+                                type: boolean
+                                nullable: true
+                              tls:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              insecure:
+                                type: boolean
+                                nullable: true
+                              timeout:
+                                type: string
+                                nullable: true
+                              retryTimeout:
+                                type: string
+                                nullable: true
+                            nullable: true
+                          table:
+                            type: string
+                            nullable: true
+                          onOverwrite:
+                            type: string
+                            enum:
+                              - fail
+                              - skip
+                            nullable: true
+                          pollInterval:
+                            type: string
+                            nullable: true
+                          endpoint:
+                            type: string
+                            nullable: true
+                          region:
+                            type: string
+                            nullable: true
+                          accessKeyId:
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          secretAccessKey:
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          anonymous:
+                            type: boolean
+                            nullable: true
+                          allowHttp:
+                            type: boolean
+                            nullable: true
+                          caCert:
+                            type: string
+                            nullable: true
+                          retryTimeout:
+                            type: string
+                            nullable: true
+                          machineIdentity:
+                            type: boolean
+                            nullable: true
+                        nullable: true
                       kafka:
                         description: "Reads records from Kafka topics. A job stops at the offsets that were the latest when it started."
                         type: object
@@ -3990,6 +4223,266 @@ spec:
                                 type: string
                                 nullable: true
                             nullable: true
+                          iceberg:
+                            description: "Loads the current rows of an Iceberg table, and again after each `refresh`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              catalog:
+                                description: "The REST catalog."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  url:
+                                    description: "Its address, without `/v1`."
+                                    type: string
+                                    nullable: true
+                                  warehouse:
+                                    description: "The warehouse, if the catalog has several."
+                                    type: string
+                                    nullable: true
+                                  token:
+                                    description: "A bearer token."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  oauth:
+                                    description: "Gets tokens from an OAuth server instead."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      tokenUrl:
+                                        description: "The token endpoint."
+                                        type: string
+                                        nullable: true
+                                      clientId:
+                                        description: "The client's id."
+                                        type: string
+                                        nullable: true
+                                      clientSecret:
+                                        description: "The client's secret."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          secret:
+                                            type: object
+                                            x-kubernetes-preserve-unknown-fields: true
+                                            properties:
+                                              env:
+                                                type: string
+                                                nullable: true
+                                              file:
+                                                type: string
+                                                nullable: true
+                                              name:
+                                                type: string
+                                                nullable: true
+                                              key:
+                                                type: string
+                                                nullable: true
+                                            nullable: true
+                                        nullable: true
+                                      clientAuth:
+                                        description: "Sends them as basic authentication, or in the body. Default: basic."
+                                        type: string
+                                        enum:
+                                          - basic
+                                          - body
+                                        nullable: true
+                                      scopes:
+                                        description: "Scopes to request."
+                                        type: array
+                                        items:
+                                          type: string
+                                        nullable: true
+                                      audience:
+                                        description: "The API that the token is for."
+                                        type: string
+                                        nullable: true
+                                      form:
+                                        description: "Other form fields, such as `resource`."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        nullable: true
+                                      secretForm:
+                                        description: "Form fields whose values are secrets, such as `refresh_token`."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        nullable: true
+                                      caCert:
+                                        description: "PEM file of the endpoint's CA."
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                  sigv4:
+                                    description: "Signs requests for AWS instead."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      service:
+                                        description: "The signing name: `glue`, `s3tables` or `execute-api`."
+                                        type: string
+                                        nullable: true
+                                      region:
+                                        description: "The catalog's region."
+                                        type: string
+                                        nullable: true
+                                      roleArn:
+                                        description: "The ARN of a role to assume."
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                  vendedCredentials:
+                                    description: "Asks the catalog for temporary keys to a table's files on S3. Keys in the settings take precedence. Default: true."
+                                    type: boolean
+                                    nullable: true
+                                  tls:
+                                    description: "Certificates for `https`."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      caCert:
+                                        description: "PEM file of the CA certificates to trust. They replace the system's."
+                                        type: string
+                                        nullable: true
+                                      cert:
+                                        description: "PEM file of the certificate and chain that Conveyor presents."
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        description: "The private key of `cert`, in PEM format and not encrypted."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          secret:
+                                            type: object
+                                            x-kubernetes-preserve-unknown-fields: true
+                                            properties:
+                                              env:
+                                                type: string
+                                                nullable: true
+                                              file:
+                                                type: string
+                                                nullable: true
+                                              name:
+                                                type: string
+                                                nullable: true
+                                              key:
+                                                type: string
+                                                nullable: true
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  insecure:
+                                    description: "Allows sending credentials to another machine without TLS. Default: false."
+                                    type: boolean
+                                    nullable: true
+                                  timeout:
+                                    description: "How long a request may take. Default: 1m."
+                                    type: string
+                                    nullable: true
+                                  retryTimeout:
+                                    description: "How long a running pipeline retries while the catalog is unavailable, or other writers keep committing first. Default: 15m."
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                              table:
+                                description: "The table, as `namespace.table`."
+                                type: string
+                                nullable: true
+                              endpoint:
+                                description: "Endpoint of the object store, if it is not the provider's default."
+                                type: string
+                                nullable: true
+                              region:
+                                description: "Region of the bucket."
+                                type: string
+                                nullable: true
+                              accessKeyId:
+                                description: "Access key id (S3) or account name (Azure)."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              secretAccessKey:
+                                description: "Secret key (S3, Azure) or service account JSON (GCS)."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              anonymous:
+                                description: "Sends requests without credentials. Default: false."
+                                type: boolean
+                                nullable: true
+                              allowHttp:
+                                description: "Allows an unencrypted endpoint on another machine. Default: false."
+                                type: boolean
+                                nullable: true
+                              caCert:
+                                description: "PEM file of CA certificates to trust in addition to the system's."
+                                type: string
+                                nullable: true
+                              retryTimeout:
+                                description: "How long a request is retried while the server is unreachable or answers 5xx. Default: 1m."
+                                type: string
+                                nullable: true
+                              machineIdentity:
+                                description: "Whether to use the machine's cloud identity when there are no other credentials. By default only on machines that are detected to run in that cloud."
+                                type: boolean
+                                nullable: true
+                            nullable: true
                           postgres:
                             description: "A PostgreSQL table, view or query, loaded whole or queried by key."
                             type: object
@@ -4461,6 +4954,13 @@ spec:
                           key:
                             description: "The columns that identify a row, such as the primary key."
                             x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          onLostChange:
+                            description: "What happens if a change fails before this step, and its key is not known: the run stops (default), or the change is a dead letter and the previous row stays."
+                            type: string
+                            enum:
+                              - fail
+                              - keep
                             nullable: true
                           maxBytes:
                             description: "Maximum state of a subtask, in memory and on disk; 16GiB by default. Beyond it the run stops with `state-full`."
@@ -5524,6 +6024,283 @@ spec:
                             nullable: true
                           requestRate:
                             type: string
+                            nullable: true
+                        nullable: true
+                      iceberg:
+                        description: "Writes to an Iceberg table exactly once: appends rows, upserts them by key, or applies CDC changes."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          catalog:
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              url:
+                                type: string
+                                nullable: true
+                              warehouse:
+                                type: string
+                                nullable: true
+                              token:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              oauth:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  tokenUrl:
+                                    type: string
+                                    nullable: true
+                                  clientId:
+                                    type: string
+                                    nullable: true
+                                  clientSecret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  clientAuth:
+                                    type: string
+                                    enum:
+                                      - basic
+                                      - body
+                                    nullable: true
+                                  scopes:
+                                    type: array
+                                    items:
+                                      type: string
+                                    nullable: true
+                                  audience:
+                                    type: string
+                                    nullable: true
+                                  form:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                  secretForm:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                  caCert:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                              sigv4:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  service:
+                                    type: string
+                                    nullable: true
+                                  region:
+                                    type: string
+                                    nullable: true
+                                  roleArn:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                              vendedCredentials:
+                                type: boolean
+                                nullable: true
+                              tls:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              insecure:
+                                type: boolean
+                                nullable: true
+                              timeout:
+                                type: string
+                                nullable: true
+                              retryTimeout:
+                                type: string
+                                nullable: true
+                            nullable: true
+                          table:
+                            type: string
+                            nullable: true
+                          mode:
+                            type: string
+                            enum:
+                              - append
+                              - upsert
+                              - changes
+                            nullable: true
+                          key:
+                            type: array
+                            items:
+                              type: string
+                            nullable: true
+                          partitionBy:
+                            type: array
+                            items:
+                              type: string
+                            nullable: true
+                          schemaChanges:
+                            type: string
+                            enum:
+                              - evolve
+                              - halt
+                            nullable: true
+                          formatVersion:
+                            type: integer
+                            nullable: true
+                          properties:
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          location:
+                            type: string
+                            nullable: true
+                          maintenance:
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              compact:
+                                type: boolean
+                                nullable: true
+                              expire:
+                                type: boolean
+                                nullable: true
+                              keepSnapshots:
+                                type: string
+                                nullable: true
+                            nullable: true
+                          keepExistingRows:
+                            type: boolean
+                            nullable: true
+                          replayOverwrites:
+                            type: boolean
+                            nullable: true
+                          endpoint:
+                            type: string
+                            nullable: true
+                          region:
+                            type: string
+                            nullable: true
+                          accessKeyId:
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          secretAccessKey:
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          anonymous:
+                            type: boolean
+                            nullable: true
+                          allowHttp:
+                            type: boolean
+                            nullable: true
+                          caCert:
+                            type: string
+                            nullable: true
+                          retryTimeout:
+                            type: string
+                            nullable: true
+                          machineIdentity:
+                            type: boolean
                             nullable: true
                         nullable: true
                       kafka:
@@ -7874,6 +8651,277 @@ spec:
                           requestRate:
                             description: "Most requests to `url` by one subtask, such as `5/s`, `100/m` or `1000/h`."
                             type: string
+                            nullable: true
+                        nullable: true
+                      iceberg:
+                        description: "Reads an Iceberg table: its current snapshot with deletes applied, and then the rows that later snapshots append."
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          catalog:
+                            description: "The REST catalog."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              url:
+                                description: "Its address, without `/v1`."
+                                type: string
+                                nullable: true
+                              warehouse:
+                                description: "The warehouse, if the catalog has several."
+                                type: string
+                                nullable: true
+                              token:
+                                description: "A bearer token."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              oauth:
+                                description: "Gets tokens from an OAuth server instead."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  tokenUrl:
+                                    description: "The token endpoint."
+                                    type: string
+                                    nullable: true
+                                  clientId:
+                                    description: "The client's id."
+                                    type: string
+                                    nullable: true
+                                  clientSecret:
+                                    description: "The client's secret."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  clientAuth:
+                                    description: "Sends them as basic authentication, or in the body. Default: basic."
+                                    type: string
+                                    enum:
+                                      - basic
+                                      - body
+                                    nullable: true
+                                  scopes:
+                                    description: "Scopes to request."
+                                    type: array
+                                    items:
+                                      type: string
+                                    nullable: true
+                                  audience:
+                                    description: "The API that the token is for."
+                                    type: string
+                                    nullable: true
+                                  form:
+                                    description: "Other form fields, such as `resource`."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                  secretForm:
+                                    description: "Form fields whose values are secrets, such as `refresh_token`."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                  caCert:
+                                    description: "PEM file of the endpoint's CA."
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                              sigv4:
+                                description: "Signs requests for AWS instead."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  service:
+                                    description: "The signing name: `glue`, `s3tables` or `execute-api`."
+                                    type: string
+                                    nullable: true
+                                  region:
+                                    description: "The catalog's region."
+                                    type: string
+                                    nullable: true
+                                  roleArn:
+                                    description: "The ARN of a role to assume."
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                              vendedCredentials:
+                                description: "Asks the catalog for temporary keys to a table's files on S3. Keys in the settings take precedence. Default: true."
+                                type: boolean
+                                nullable: true
+                              tls:
+                                description: "Certificates for `https`."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    description: "PEM file of the CA certificates to trust. They replace the system's."
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    description: "PEM file of the certificate and chain that Conveyor presents."
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    description: "The private key of `cert`, in PEM format and not encrypted."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              insecure:
+                                description: "Allows sending credentials to another machine without TLS. Default: false."
+                                type: boolean
+                                nullable: true
+                              timeout:
+                                description: "How long a request may take. Default: 1m."
+                                type: string
+                                nullable: true
+                              retryTimeout:
+                                description: "How long a running pipeline retries while the catalog is unavailable, or other writers keep committing first. Default: 15m."
+                                type: string
+                                nullable: true
+                            nullable: true
+                          table:
+                            description: "The table, as `namespace.table`."
+                            type: string
+                            nullable: true
+                          onOverwrite:
+                            description: "At a later snapshot that updates or deletes rows: stop, or skip all its changes, new rows included. Default: fail."
+                            type: string
+                            enum:
+                              - fail
+                              - skip
+                            nullable: true
+                          pollInterval:
+                            description: "The pause between two polls of a stream. Default: 5s."
+                            type: string
+                            nullable: true
+                          endpoint:
+                            description: "Endpoint of the object store, if it is not the provider's default."
+                            type: string
+                            nullable: true
+                          region:
+                            description: "Region of the bucket."
+                            type: string
+                            nullable: true
+                          accessKeyId:
+                            description: "Access key id (S3) or account name (Azure)."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          secretAccessKey:
+                            description: "Secret key (S3, Azure) or service account JSON (GCS)."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              secret:
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  env:
+                                    type: string
+                                    nullable: true
+                                  file:
+                                    type: string
+                                    nullable: true
+                                  name:
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                            nullable: true
+                          anonymous:
+                            description: "Sends requests without credentials. Default: false."
+                            type: boolean
+                            nullable: true
+                          allowHttp:
+                            description: "Allows an unencrypted endpoint on another machine. Default: false."
+                            type: boolean
+                            nullable: true
+                          caCert:
+                            description: "PEM file of CA certificates to trust in addition to the system's."
+                            type: string
+                            nullable: true
+                          retryTimeout:
+                            description: "How long a request is retried while the server is unreachable or answers 5xx. Default: 1m."
+                            type: string
+                            nullable: true
+                          machineIdentity:
+                            description: "Whether to use the machine's cloud identity when there are no other credentials. By default only on machines that are detected to run in that cloud."
+                            type: boolean
                             nullable: true
                         nullable: true
                       kafka:
@@ -10867,6 +11915,277 @@ spec:
                       type: string
                       nullable: true
                   nullable: true
+                iceberg:
+                  description: "Reads an Iceberg table: its current snapshot with deletes applied, and then the rows that later snapshots append."
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    catalog:
+                      description: "The REST catalog."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        url:
+                          description: "Its address, without `/v1`."
+                          type: string
+                          nullable: true
+                        warehouse:
+                          description: "The warehouse, if the catalog has several."
+                          type: string
+                          nullable: true
+                        token:
+                          description: "A bearer token."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        oauth:
+                          description: "Gets tokens from an OAuth server instead."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            tokenUrl:
+                              description: "The token endpoint."
+                              type: string
+                              nullable: true
+                            clientId:
+                              description: "The client's id."
+                              type: string
+                              nullable: true
+                            clientSecret:
+                              description: "The client's secret."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                secret:
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    env:
+                                      type: string
+                                      nullable: true
+                                    file:
+                                      type: string
+                                      nullable: true
+                                    name:
+                                      type: string
+                                      nullable: true
+                                    key:
+                                      type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                            clientAuth:
+                              description: "Sends them as basic authentication, or in the body. Default: basic."
+                              type: string
+                              enum:
+                                - basic
+                                - body
+                              nullable: true
+                            scopes:
+                              description: "Scopes to request."
+                              type: array
+                              items:
+                                type: string
+                              nullable: true
+                            audience:
+                              description: "The API that the token is for."
+                              type: string
+                              nullable: true
+                            form:
+                              description: "Other form fields, such as `resource`."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
+                            secretForm:
+                              description: "Form fields whose values are secrets, such as `refresh_token`."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
+                            caCert:
+                              description: "PEM file of the endpoint's CA."
+                              type: string
+                              nullable: true
+                          nullable: true
+                        sigv4:
+                          description: "Signs requests for AWS instead."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            service:
+                              description: "The signing name: `glue`, `s3tables` or `execute-api`."
+                              type: string
+                              nullable: true
+                            region:
+                              description: "The catalog's region."
+                              type: string
+                              nullable: true
+                            roleArn:
+                              description: "The ARN of a role to assume."
+                              type: string
+                              nullable: true
+                          nullable: true
+                        vendedCredentials:
+                          description: "Asks the catalog for temporary keys to a table's files on S3. Keys in the settings take precedence. Default: true."
+                          type: boolean
+                          nullable: true
+                        tls:
+                          description: "Certificates for `https`."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            caCert:
+                              description: "PEM file of the CA certificates to trust. They replace the system's."
+                              type: string
+                              nullable: true
+                            cert:
+                              description: "PEM file of the certificate and chain that Conveyor presents."
+                              type: string
+                              nullable: true
+                            key:
+                              description: "The private key of `cert`, in PEM format and not encrypted."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                secret:
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    env:
+                                      type: string
+                                      nullable: true
+                                    file:
+                                      type: string
+                                      nullable: true
+                                    name:
+                                      type: string
+                                      nullable: true
+                                    key:
+                                      type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        insecure:
+                          description: "Allows sending credentials to another machine without TLS. Default: false."
+                          type: boolean
+                          nullable: true
+                        timeout:
+                          description: "How long a request may take. Default: 1m."
+                          type: string
+                          nullable: true
+                        retryTimeout:
+                          description: "How long a running pipeline retries while the catalog is unavailable, or other writers keep committing first. Default: 15m."
+                          type: string
+                          nullable: true
+                      nullable: true
+                    table:
+                      description: "The table, as `namespace.table`."
+                      type: string
+                      nullable: true
+                    onOverwrite:
+                      description: "At a later snapshot that updates or deletes rows: stop, or skip all its changes, new rows included. Default: fail."
+                      type: string
+                      enum:
+                        - fail
+                        - skip
+                      nullable: true
+                    pollInterval:
+                      description: "The pause between two polls of a stream. Default: 5s."
+                      type: string
+                      nullable: true
+                    endpoint:
+                      description: "Endpoint of the object store, if it is not the provider's default."
+                      type: string
+                      nullable: true
+                    region:
+                      description: "Region of the bucket."
+                      type: string
+                      nullable: true
+                    accessKeyId:
+                      description: "Access key id (S3) or account name (Azure)."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    secretAccessKey:
+                      description: "Secret key (S3, Azure) or service account JSON (GCS)."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    anonymous:
+                      description: "Sends requests without credentials. Default: false."
+                      type: boolean
+                      nullable: true
+                    allowHttp:
+                      description: "Allows an unencrypted endpoint on another machine. Default: false."
+                      type: boolean
+                      nullable: true
+                    caCert:
+                      description: "PEM file of CA certificates to trust in addition to the system's."
+                      type: string
+                      nullable: true
+                    retryTimeout:
+                      description: "How long a request is retried while the server is unreachable or answers 5xx. Default: 1m."
+                      type: string
+                      nullable: true
+                    machineIdentity:
+                      description: "Whether to use the machine's cloud identity when there are no other credentials. By default only on machines that are detected to run in that cloud."
+                      type: boolean
+                      nullable: true
+                  nullable: true
                 kafka:
                   description: "Reads records from Kafka topics. A job stops at the offsets that were the latest when it started."
                   type: object
@@ -13412,6 +14731,266 @@ spec:
                                 type: string
                                 nullable: true
                             nullable: true
+                          iceberg:
+                            description: "Loads the current rows of an Iceberg table, and again after each `refresh`."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              catalog:
+                                description: "The REST catalog."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  url:
+                                    description: "Its address, without `/v1`."
+                                    type: string
+                                    nullable: true
+                                  warehouse:
+                                    description: "The warehouse, if the catalog has several."
+                                    type: string
+                                    nullable: true
+                                  token:
+                                    description: "A bearer token."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  oauth:
+                                    description: "Gets tokens from an OAuth server instead."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      tokenUrl:
+                                        description: "The token endpoint."
+                                        type: string
+                                        nullable: true
+                                      clientId:
+                                        description: "The client's id."
+                                        type: string
+                                        nullable: true
+                                      clientSecret:
+                                        description: "The client's secret."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          secret:
+                                            type: object
+                                            x-kubernetes-preserve-unknown-fields: true
+                                            properties:
+                                              env:
+                                                type: string
+                                                nullable: true
+                                              file:
+                                                type: string
+                                                nullable: true
+                                              name:
+                                                type: string
+                                                nullable: true
+                                              key:
+                                                type: string
+                                                nullable: true
+                                            nullable: true
+                                        nullable: true
+                                      clientAuth:
+                                        description: "Sends them as basic authentication, or in the body. Default: basic."
+                                        type: string
+                                        enum:
+                                          - basic
+                                          - body
+                                        nullable: true
+                                      scopes:
+                                        description: "Scopes to request."
+                                        type: array
+                                        items:
+                                          type: string
+                                        nullable: true
+                                      audience:
+                                        description: "The API that the token is for."
+                                        type: string
+                                        nullable: true
+                                      form:
+                                        description: "Other form fields, such as `resource`."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        nullable: true
+                                      secretForm:
+                                        description: "Form fields whose values are secrets, such as `refresh_token`."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        nullable: true
+                                      caCert:
+                                        description: "PEM file of the endpoint's CA."
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                  sigv4:
+                                    description: "Signs requests for AWS instead."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      service:
+                                        description: "The signing name: `glue`, `s3tables` or `execute-api`."
+                                        type: string
+                                        nullable: true
+                                      region:
+                                        description: "The catalog's region."
+                                        type: string
+                                        nullable: true
+                                      roleArn:
+                                        description: "The ARN of a role to assume."
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                  vendedCredentials:
+                                    description: "Asks the catalog for temporary keys to a table's files on S3. Keys in the settings take precedence. Default: true."
+                                    type: boolean
+                                    nullable: true
+                                  tls:
+                                    description: "Certificates for `https`."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      caCert:
+                                        description: "PEM file of the CA certificates to trust. They replace the system's."
+                                        type: string
+                                        nullable: true
+                                      cert:
+                                        description: "PEM file of the certificate and chain that Conveyor presents."
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        description: "The private key of `cert`, in PEM format and not encrypted."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          secret:
+                                            type: object
+                                            x-kubernetes-preserve-unknown-fields: true
+                                            properties:
+                                              env:
+                                                type: string
+                                                nullable: true
+                                              file:
+                                                type: string
+                                                nullable: true
+                                              name:
+                                                type: string
+                                                nullable: true
+                                              key:
+                                                type: string
+                                                nullable: true
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  insecure:
+                                    description: "Allows sending credentials to another machine without TLS. Default: false."
+                                    type: boolean
+                                    nullable: true
+                                  timeout:
+                                    description: "How long a request may take. Default: 1m."
+                                    type: string
+                                    nullable: true
+                                  retryTimeout:
+                                    description: "How long a running pipeline retries while the catalog is unavailable, or other writers keep committing first. Default: 15m."
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                              table:
+                                description: "The table, as `namespace.table`."
+                                type: string
+                                nullable: true
+                              endpoint:
+                                description: "Endpoint of the object store, if it is not the provider's default."
+                                type: string
+                                nullable: true
+                              region:
+                                description: "Region of the bucket."
+                                type: string
+                                nullable: true
+                              accessKeyId:
+                                description: "Access key id (S3) or account name (Azure)."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              secretAccessKey:
+                                description: "Secret key (S3, Azure) or service account JSON (GCS)."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  secret:
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      env:
+                                        type: string
+                                        nullable: true
+                                      file:
+                                        type: string
+                                        nullable: true
+                                      name:
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              anonymous:
+                                description: "Sends requests without credentials. Default: false."
+                                type: boolean
+                                nullable: true
+                              allowHttp:
+                                description: "Allows an unencrypted endpoint on another machine. Default: false."
+                                type: boolean
+                                nullable: true
+                              caCert:
+                                description: "PEM file of CA certificates to trust in addition to the system's."
+                                type: string
+                                nullable: true
+                              retryTimeout:
+                                description: "How long a request is retried while the server is unreachable or answers 5xx. Default: 1m."
+                                type: string
+                                nullable: true
+                              machineIdentity:
+                                description: "Whether to use the machine's cloud identity when there are no other credentials. By default only on machines that are detected to run in that cloud."
+                                type: boolean
+                                nullable: true
+                            nullable: true
                           postgres:
                             description: "A PostgreSQL table, view or query, loaded whole or queried by key."
                             type: object
@@ -13883,6 +15462,13 @@ spec:
                           key:
                             description: "The columns that identify a row, such as the primary key."
                             x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                          onLostChange:
+                            description: "What happens if a change fails before this step, and its key is not known: the run stops (default), or the change is a dead letter and the previous row stays."
+                            type: string
+                            enum:
+                              - fail
+                              - keep
                             nullable: true
                           maxBytes:
                             description: "Maximum state of a subtask, in memory and on disk; 16GiB by default. Beyond it the run stops with `state-full`."
@@ -15384,6 +16970,266 @@ spec:
                       type: string
                       nullable: true
                   nullable: true
+                iceberg:
+                  description: "Loads the current rows of an Iceberg table, and again after each `refresh`."
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    catalog:
+                      description: "The REST catalog."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        url:
+                          description: "Its address, without `/v1`."
+                          type: string
+                          nullable: true
+                        warehouse:
+                          description: "The warehouse, if the catalog has several."
+                          type: string
+                          nullable: true
+                        token:
+                          description: "A bearer token."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        oauth:
+                          description: "Gets tokens from an OAuth server instead."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            tokenUrl:
+                              description: "The token endpoint."
+                              type: string
+                              nullable: true
+                            clientId:
+                              description: "The client's id."
+                              type: string
+                              nullable: true
+                            clientSecret:
+                              description: "The client's secret."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                secret:
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    env:
+                                      type: string
+                                      nullable: true
+                                    file:
+                                      type: string
+                                      nullable: true
+                                    name:
+                                      type: string
+                                      nullable: true
+                                    key:
+                                      type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                            clientAuth:
+                              description: "Sends them as basic authentication, or in the body. Default: basic."
+                              type: string
+                              enum:
+                                - basic
+                                - body
+                              nullable: true
+                            scopes:
+                              description: "Scopes to request."
+                              type: array
+                              items:
+                                type: string
+                              nullable: true
+                            audience:
+                              description: "The API that the token is for."
+                              type: string
+                              nullable: true
+                            form:
+                              description: "Other form fields, such as `resource`."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
+                            secretForm:
+                              description: "Form fields whose values are secrets, such as `refresh_token`."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
+                            caCert:
+                              description: "PEM file of the endpoint's CA."
+                              type: string
+                              nullable: true
+                          nullable: true
+                        sigv4:
+                          description: "Signs requests for AWS instead."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            service:
+                              description: "The signing name: `glue`, `s3tables` or `execute-api`."
+                              type: string
+                              nullable: true
+                            region:
+                              description: "The catalog's region."
+                              type: string
+                              nullable: true
+                            roleArn:
+                              description: "The ARN of a role to assume."
+                              type: string
+                              nullable: true
+                          nullable: true
+                        vendedCredentials:
+                          description: "Asks the catalog for temporary keys to a table's files on S3. Keys in the settings take precedence. Default: true."
+                          type: boolean
+                          nullable: true
+                        tls:
+                          description: "Certificates for `https`."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            caCert:
+                              description: "PEM file of the CA certificates to trust. They replace the system's."
+                              type: string
+                              nullable: true
+                            cert:
+                              description: "PEM file of the certificate and chain that Conveyor presents."
+                              type: string
+                              nullable: true
+                            key:
+                              description: "The private key of `cert`, in PEM format and not encrypted."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                secret:
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    env:
+                                      type: string
+                                      nullable: true
+                                    file:
+                                      type: string
+                                      nullable: true
+                                    name:
+                                      type: string
+                                      nullable: true
+                                    key:
+                                      type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        insecure:
+                          description: "Allows sending credentials to another machine without TLS. Default: false."
+                          type: boolean
+                          nullable: true
+                        timeout:
+                          description: "How long a request may take. Default: 1m."
+                          type: string
+                          nullable: true
+                        retryTimeout:
+                          description: "How long a running pipeline retries while the catalog is unavailable, or other writers keep committing first. Default: 15m."
+                          type: string
+                          nullable: true
+                      nullable: true
+                    table:
+                      description: "The table, as `namespace.table`."
+                      type: string
+                      nullable: true
+                    endpoint:
+                      description: "Endpoint of the object store, if it is not the provider's default."
+                      type: string
+                      nullable: true
+                    region:
+                      description: "Region of the bucket."
+                      type: string
+                      nullable: true
+                    accessKeyId:
+                      description: "Access key id (S3) or account name (Azure)."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    secretAccessKey:
+                      description: "Secret key (S3, Azure) or service account JSON (GCS)."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    anonymous:
+                      description: "Sends requests without credentials. Default: false."
+                      type: boolean
+                      nullable: true
+                    allowHttp:
+                      description: "Allows an unencrypted endpoint on another machine. Default: false."
+                      type: boolean
+                      nullable: true
+                    caCert:
+                      description: "PEM file of CA certificates to trust in addition to the system's."
+                      type: string
+                      nullable: true
+                    retryTimeout:
+                      description: "How long a request is retried while the server is unreachable or answers 5xx. Default: 1m."
+                      type: string
+                      nullable: true
+                    machineIdentity:
+                      description: "Whether to use the machine's cloud identity when there are no other credentials. By default only on machines that are detected to run in that cloud."
+                      type: boolean
+                      nullable: true
+                  nullable: true
                 postgres:
                   description: "A PostgreSQL table, view or query, loaded whole or queried by key."
                   type: object
@@ -16485,6 +18331,332 @@ spec:
                     requestRate:
                       description: "Most requests to `url` by one subtask, such as `5/s`, `100/m` or `1000/h`."
                       type: string
+                      nullable: true
+                  nullable: true
+                iceberg:
+                  description: "Writes to an Iceberg table exactly once: appends rows, upserts them by key, or applies CDC changes."
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    catalog:
+                      description: "The REST catalog."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        url:
+                          description: "Its address, without `/v1`."
+                          type: string
+                          nullable: true
+                        warehouse:
+                          description: "The warehouse, if the catalog has several."
+                          type: string
+                          nullable: true
+                        token:
+                          description: "A bearer token."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        oauth:
+                          description: "Gets tokens from an OAuth server instead."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            tokenUrl:
+                              description: "The token endpoint."
+                              type: string
+                              nullable: true
+                            clientId:
+                              description: "The client's id."
+                              type: string
+                              nullable: true
+                            clientSecret:
+                              description: "The client's secret."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                secret:
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    env:
+                                      type: string
+                                      nullable: true
+                                    file:
+                                      type: string
+                                      nullable: true
+                                    name:
+                                      type: string
+                                      nullable: true
+                                    key:
+                                      type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                            clientAuth:
+                              description: "Sends them as basic authentication, or in the body. Default: basic."
+                              type: string
+                              enum:
+                                - basic
+                                - body
+                              nullable: true
+                            scopes:
+                              description: "Scopes to request."
+                              type: array
+                              items:
+                                type: string
+                              nullable: true
+                            audience:
+                              description: "The API that the token is for."
+                              type: string
+                              nullable: true
+                            form:
+                              description: "Other form fields, such as `resource`."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
+                            secretForm:
+                              description: "Form fields whose values are secrets, such as `refresh_token`."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
+                            caCert:
+                              description: "PEM file of the endpoint's CA."
+                              type: string
+                              nullable: true
+                          nullable: true
+                        sigv4:
+                          description: "Signs requests for AWS instead."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            service:
+                              description: "The signing name: `glue`, `s3tables` or `execute-api`."
+                              type: string
+                              nullable: true
+                            region:
+                              description: "The catalog's region."
+                              type: string
+                              nullable: true
+                            roleArn:
+                              description: "The ARN of a role to assume."
+                              type: string
+                              nullable: true
+                          nullable: true
+                        vendedCredentials:
+                          description: "Asks the catalog for temporary keys to a table's files on S3. Keys in the settings take precedence. Default: true."
+                          type: boolean
+                          nullable: true
+                        tls:
+                          description: "Certificates for `https`."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            caCert:
+                              description: "PEM file of the CA certificates to trust. They replace the system's."
+                              type: string
+                              nullable: true
+                            cert:
+                              description: "PEM file of the certificate and chain that Conveyor presents."
+                              type: string
+                              nullable: true
+                            key:
+                              description: "The private key of `cert`, in PEM format and not encrypted."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                secret:
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    env:
+                                      type: string
+                                      nullable: true
+                                    file:
+                                      type: string
+                                      nullable: true
+                                    name:
+                                      type: string
+                                      nullable: true
+                                    key:
+                                      type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        insecure:
+                          description: "Allows sending credentials to another machine without TLS. Default: false."
+                          type: boolean
+                          nullable: true
+                        timeout:
+                          description: "How long a request may take. Default: 1m."
+                          type: string
+                          nullable: true
+                        retryTimeout:
+                          description: "How long a running pipeline retries while the catalog is unavailable, or other writers keep committing first. Default: 15m."
+                          type: string
+                          nullable: true
+                      nullable: true
+                    table:
+                      description: "The table, as `namespace.table`; it is created if it is missing. `namespace.{_table}` or `{_table}` copies each table of the source."
+                      type: string
+                      nullable: true
+                    mode:
+                      description: "`upsert` replaces the row with the same key. `changes` also deletes and truncates, as `_change` says. Default: append."
+                      type: string
+                      enum:
+                        - append
+                        - upsert
+                        - changes
+                      nullable: true
+                    key:
+                      description: "The columns that identify a row in `upsert` and `changes`. By default the table's identifier fields."
+                      type: array
+                      items:
+                        type: string
+                      nullable: true
+                    partitionBy:
+                      description: "Hidden partitions: columns, `year(c)`, `month(c)`, `day(c)`, `hour(c)`, `bucket(N, c)` and `truncate(N, c)`. By default the table's."
+                      type: array
+                      items:
+                        type: string
+                      nullable: true
+                    schemaChanges:
+                      description: "`evolve` adds columns and widens their types. `halt` never alters a table. Default: evolve."
+                      type: string
+                      enum:
+                        - evolve
+                        - halt
+                      nullable: true
+                    formatVersion:
+                      description: "The format version of a created table. Version 3 has deletion vectors and nanoseconds, but fewer readers. Default: 2."
+                      type: integer
+                      nullable: true
+                    properties:
+                      description: "The properties of a created table."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      nullable: true
+                    location:
+                      description: "The folder in which created tables get theirs, if the catalog does not choose one."
+                      type: string
+                      nullable: true
+                    maintenance:
+                      description: "What the sink does after its commits."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        compact:
+                          description: "Rewrites small files, and those with many deleted rows."
+                          type: boolean
+                          nullable: true
+                        expire:
+                          description: "Expires old snapshots, and deletes the files that only they list."
+                          type: boolean
+                          nullable: true
+                        keepSnapshots:
+                          description: "The age at which a snapshot expires. By default that of the table's properties, or else five days."
+                          type: string
+                          nullable: true
+                      nullable: true
+                    keepExistingRows:
+                      description: "With `changes`: accepts a table that has rows at the start, although the changes may never delete them. Default: false."
+                      type: boolean
+                      nullable: true
+                    replayOverwrites:
+                      description: "With `upsert` and `changes`: writes a replayed row although the table may have a newer one. By default it stays a dead letter. Default: false."
+                      type: boolean
+                      nullable: true
+                    endpoint:
+                      description: "Endpoint of the object store, if it is not the provider's default."
+                      type: string
+                      nullable: true
+                    region:
+                      description: "Region of the bucket."
+                      type: string
+                      nullable: true
+                    accessKeyId:
+                      description: "Access key id (S3) or account name (Azure)."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    secretAccessKey:
+                      description: "Secret key (S3, Azure) or service account JSON (GCS)."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        secret:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            env:
+                              type: string
+                              nullable: true
+                            file:
+                              type: string
+                              nullable: true
+                            name:
+                              type: string
+                              nullable: true
+                            key:
+                              type: string
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    anonymous:
+                      description: "Sends requests without credentials. Default: false."
+                      type: boolean
+                      nullable: true
+                    allowHttp:
+                      description: "Allows an unencrypted endpoint on another machine. Default: false."
+                      type: boolean
+                      nullable: true
+                    caCert:
+                      description: "PEM file of CA certificates to trust in addition to the system's."
+                      type: string
+                      nullable: true
+                    retryTimeout:
+                      description: "How long a request is retried while the server is unreachable or answers 5xx. Default: 1m."
+                      type: string
+                      nullable: true
+                    machineIdentity:
+                      description: "Whether to use the machine's cloud identity when there are no other credentials. By default only on machines that are detected to run in that cloud."
+                      type: boolean
                       nullable: true
                   nullable: true
                 kafka:

@@ -276,7 +276,7 @@ impl Builder<'_> {
         self.part.level >= level::THIRD
             && sinks.any(|sink| {
                 publish::connector(&self.components.registry, sink)
-                    .is_ok_and(|connector| connector.writes_at_commit(sink.delivery))
+                    .is_ok_and(|connector| connector.writes_at_commit_with(&sink.config, sink.delivery))
             })
     }
 

@@ -241,8 +241,8 @@ impl Member {
             }
         }
         if let Some(before) = &components.before {
-            let anew = results::starting_anew(&before.plan, &part.plan, &components.registry);
-            publisher.check_unwritten(&anew, part.forgotten)?;
+            let starting = results::starting_over(&before.plan, &part.plan, &components.registry);
+            publisher.check_unwritten(&starting, part.forgotten)?;
         }
         publisher.claim(&part.holder()).await?;
         Ok(publisher)

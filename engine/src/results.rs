@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use conveyor_model::changes::CHANGE;
 use conveyor_model::connector::Registry;
-use conveyor_model::plan::{Node, NodeInput, Plan};
+use conveyor_model::plan::{Node, NodeInput, Plan, SinkPlan};
 use conveyor_model::relational::{KEEPS_PREVIOUS, MARKS_REJECTED, TABLE, is_keyed_result};
 use conveyor_model::step::Step;
 use conveyor_model::{Error, NodeId};
@@ -48,7 +48,11 @@ pub(crate) fn lost_change(
             reached.into_iter().find_map(|node| table_of(plan.node(node)))
         }
     }?;
-    let repair = if is_record { "correct the source's `schema`" } else { "move the step after `table`" };
+    let repair = match is_record {
+        true => "the source's `format` and `schema`",
+        false if table.id == step => "the step's `key`",
+        false => "move the step after `table`",
+    };
     Some((
         format!("a change cannot be applied, so `{}` would keep the previous row", table.name),
         format!(
@@ -67,9 +71,9 @@ fn table_of(node: &Node) -> Option<&Step> {
     })
 }
 
-/// The sinks of keyed results that do not continue from the checkpoint that `before` has committed: they have another target, or
+/// The sinks of keyed results that do not continue from the checkpoint that `before` has committed: they have another target or encoding of keys, or
 /// state that they depend on is discarded.
-pub(crate) fn starting_anew<'p>(before: &Plan, now: &'p Plan, registry: &Registry) -> Vec<&'p str> {
+pub(crate) fn starting_over<'p>(before: &Plan, now: &'p Plan, registry: &Registry) -> Vec<&'p str> {
     let mut discarded = BTreeSet::new();
     for node in &now.nodes {
         let is_discarded = node.steps.iter().any(|step| now.forget.steps.contains(&step.id))
@@ -77,13 +81,19 @@ pub(crate) fn starting_anew<'p>(before: &Plan, now: &'p Plan, registry: &Registr
             || now.inputs(node.id).any(|edge| discarded.contains(&edge.from));
         discarded.extend(is_discarded.then_some(node.id));
     }
-    let anew = now.sinks().filter(|(node, sink)| {
+    let key_form = |sink: &SinkPlan| {
+        Some(registry.sinks.get(sink.connector.as_str())?.replica()?.key_form(&sink.config))
+    };
+    let starting = now.sinks().filter(|(node, sink)| {
         let was_written = before.sinks().any(|(old, was)| {
-            was.name == sink.name && is_keyed_result(&old.schema) && registry.same_target(was, sink)
+            was.name == sink.name
+                && is_keyed_result(&old.schema)
+                && registry.same_target(was, sink)
+                && key_form(was) == key_form(sink)
         });
         is_keyed_result(&node.schema) && (!was_written || discarded.contains(&node.id))
     });
-    anew.map(|(_, sink)| sink.name.as_str()).collect()
+    starting.map(|(_, sink)| sink.name.as_str()).collect()
 }
 
 /// The error for such a sink whose target this pipeline has written before.

@@ -115,6 +115,13 @@ impl Form {
     }
 }
 
+/// Keeps the id by which a table format finds a Parquet column.
+fn with_id_of(field: &Field, mut column: Field) -> Field {
+    let id = field.metadata().get_key_value("PARQUET:field_id");
+    column.metadata_mut().extend(id.map(|(key, id)| (key.clone(), id.clone())));
+    column
+}
+
 /// Replaces the null type by text: a nullable null would be the union `["null", "null"]`, which Avro forbids.
 fn nulls_as_text(kind: &DataType) -> DataType {
     let field = |f: &FieldRef| Arc::new(f.as_ref().clone().with_data_type(nulls_as_text(f.data_type())));
@@ -164,7 +171,7 @@ impl PortableCast {
                 ));
             }
         }
-        let fields: Vec<Field> = rows.fields().iter().map(|f| form.column(f)).collect();
+        let fields: Vec<Field> = rows.fields().iter().map(|f| with_id_of(f, form.column(f))).collect();
         let mut names: HashMap<&str, usize> = HashMap::new();
         for (at, field) in fields.iter().enumerate() {
             if let Some(other) = names.insert(field.name(), at) {

@@ -66,7 +66,9 @@ pub enum TextOf {
     Uuid,
     /// Trailing spaces do not count. All values have this many characters, if that is known.
     Padded(Option<usize>),
-    /// Equal values can have different texts, as numbers and intervals do.
+    /// A number with more digits than a decimal holds.
+    Number,
+    /// Equal values can have different texts, as intervals do.
     Other,
 }
 

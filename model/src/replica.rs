@@ -86,6 +86,11 @@ pub trait ReplicaSink: Send + Sync {
         None
     }
 
+    /// The settings that decide how a key is encoded. After they change, the sink cannot replace or delete its earlier rows.
+    fn key_form(&self, _config: &Value) -> Value {
+        Value::Null
+    }
+
     /// The digest of the source that the last cutover has recorded. A `new` one replaces it first.
     ///
     /// # Errors

@@ -1,11 +1,13 @@
 //! Traits for sinks. Rows are staged, and become visible only after their epoch commits.
 
+mod staging;
+
 use std::sync::Arc;
 
-use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
 
+pub use self::staging::{NoStaging, Staging};
 use crate::connector::{ConnectorSpec, Probe, released};
 use crate::dead_letter::RowError;
 use crate::life::Holder;
@@ -164,40 +166,6 @@ pub struct Product {
     pub only: bool,
 }
 
-/// Holds rows until their epoch commits, for targets that show writes at once (databases, queues).
-///
-/// [`Sink::prepare`] stores rows here and returns the references. [`Committer::commit`] reads them back and
-/// writes them to the target in one transaction with the ledger. Staged rows are durable, readable by every
-/// process of the pipeline, and deleted automatically once they cannot be needed.
-#[async_trait]
-pub trait Staging: Send + Sync {
-    /// Stores rows of one schema. They should fit into memory about twice.
-    ///
-    /// # Errors
-    /// If the store write fails.
-    async fn put(&self, rows: &[RecordBatch]) -> Result<StagedRef>;
-
-    /// Reads staged rows back.
-    ///
-    /// # Errors
-    /// `Corrupt` if they are missing or altered.
-    async fn get(&self, staged: &StagedRef) -> Result<Vec<RecordBatch>>;
-}
-
-/// A placeholder for callers that only inspect a target and never commit.
-pub struct NoStaging;
-
-#[async_trait]
-impl Staging for NoStaging {
-    async fn put(&self, _rows: &[RecordBatch]) -> Result<StagedRef> {
-        Err(Error::runtime(codes::NO_STAGING, "this process only inspects the target"))
-    }
-
-    async fn get(&self, _staged: &StagedRef) -> Result<Vec<RecordBatch>> {
-        Err(Error::runtime(codes::NO_STAGING, "this process only inspects the target"))
-    }
-}
-
 /// Describes a sink for a connection test.
 #[derive(Debug, Clone)]
 pub struct SinkRequest {
@@ -291,6 +259,16 @@ pub trait SinkConnector: Send + Sync {
     /// then limits epochs to what the target takes in part of a checkpoint interval.
     fn writes_at_commit(&self, _delivery: Delivery) -> bool {
         false
+    }
+
+    /// The same for a connector in which that depends on the settings.
+    fn writes_at_commit_with(&self, _config: &serde_json::Value, delivery: Delivery) -> bool {
+        self.writes_at_commit(delivery)
+    }
+
+    /// The checkpoint interval below which `plan` warns of a stream, because each commit burdens the target.
+    fn least_interval(&self) -> Option<std::time::Duration> {
+        None
     }
 
     /// Whether it writes to standard output, in which case nothing else may be printed there.

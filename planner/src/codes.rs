@@ -90,6 +90,8 @@ pub(crate) const SETTING_FORM: &str = "setting-form";
 pub(crate) const SETTINGS_FORM: &str = "settings-form";
 /// The settings file has more than one YAML document. (input)
 pub(crate) const SETTINGS_TWO_DOCUMENTS: &str = "settings-two-documents";
+/// The sink's target keeps something of each commit. Raise `checkpoint.interval`. (warning)
+pub(crate) const SHORT_INTERVAL: &str = "short-interval";
 /// The step cannot follow `emit: updates`, because it would count each update as a new row. (input)
 pub(crate) const STATE_AFTER_UPDATES: &str = "state-after-updates";
 /// Steps read from each other in a cycle. Change a `from`. (input)

@@ -82,3 +82,11 @@ def pg(server):
         yield connection
         # The server has only ten.
         connection.execute("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active")
+
+
+@pytest.fixture
+def lake(server):
+    # pyiceberg takes seconds to import.
+    from lake import Lake
+
+    return Lake(server("iceberg").port)

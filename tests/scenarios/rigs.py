@@ -117,7 +117,7 @@ def serve(answer: Callable[[BaseHTTPRequestHandler, bytes], Answer], certs: Path
                     self.end_headers()
                     self.wfile.write(found[2])
 
-        do_GET = do_HEAD = do_POST
+        do_GET = do_HEAD = do_PUT = do_POST
 
     ThreadingHTTPServer.request_queue_size = 256
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
@@ -142,6 +142,7 @@ class Pipeline:
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.spec, self.started = folder, Json(), list[subprocess.Popen[bytes]]()
+        self.lookups = dict[str, Json]()
         (folder / "in").mkdir(parents=True)
 
     def define(self, source: Json | None = None, sink: Json | None = None, **spec: Any) -> Pipeline:
@@ -155,8 +156,9 @@ class Pipeline:
 
     def start(self, *words: str) -> subprocess.Popen[bytes]:
         if self.spec:
-            manifest = {"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": "case"}, "spec": self.spec}
-            (self.folder / "p.yaml").write_text(json.dumps(manifest))
+            objects = [("Pipeline", "case", self.spec), *(("Lookup", *lookup) for lookup in self.lookups.items())]
+            documents = [{"apiVersion": "etl.router/v1", "kind": kind, "metadata": {"name": name}, "spec": spec} for kind, name, spec in objects]
+            (self.folder / "p.yaml").write_text("\n---\n".join(json.dumps(document, ensure_ascii=False) for document in documents))
         with (self.folder / "log").open("w") as log:
             self.started.append(subprocess.Popen([PROGRAM, *(words or ["run"]), "-f", "p.yaml"], cwd=self.folder, stdout=log, stderr=log))
         return self.started[-1]

@@ -20,7 +20,7 @@ def copy(job, example, replaced):
     (job.folder / "examples").symlink_to(ROOT / "examples")
 
 
-@pytest.mark.parametrize("kind", ["clickhouse", "nats-limits", "rabbitmq-classic", "sqs-moto"])
+@pytest.mark.parametrize("kind", ["clickhouse", "iceberg", "nats-limits", "rabbitmq-classic", "sqs-moto"])
 def test_the_short_example(kind, server, job):
     name, system = kind.split("-")[0], KINDS[kind](server) if kind in KINDS else server(kind)
     copy(job, f"reference/{name}.yaml", {r"(?<=0\.1:)\d+": system.port, r"orders(?!\.)": system.name})

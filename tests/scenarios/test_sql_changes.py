@@ -130,6 +130,7 @@ def test_clickhouse_and_kafka_follow(source, ch, server, job):
     # Neither target would lose the keys that are gone by now.
     for name, refusal in ("plain", "kafka-topic-used"), ("house", "already has rows"):
         define(job, source, {name: (TOTALS, sinks[name])}).fails(refusal, "run", "--reset")
+    define(job, source, {"plain": (TOTALS, sinks["plain"])}, delivery="at_least_once").fails("might never be deleted", "plan")
 
 
 def test_what_would_leave_wrong_rows_is_refused(source, job):
@@ -231,7 +232,7 @@ def test_values_that_are_read_as_text_compare_as_in_postgresql_or_are_refused(pg
     def query(sql):
         job.define({"name": "t", "postgres": login | {"mode": "query", "query": "SELECT * FROM t"}}, steps=[{"sql": sql}])
         job.spec["sink"] = {"name": "out", "file": {"path": "out/rows.ndjson", "existing": "replace"}}
-        job.spec["lookups"] = [{"name": "l", "postgres": login | {"table": "t"}}]
+        job.lookups["l"] = {"postgres": login | {"table": "t"}}
         return job
 
     for sql in (
@@ -246,9 +247,39 @@ def test_values_that_are_read_as_text_compare_as_in_postgresql_or_are_refused(pg
         "SELECT max(x) FROM (SELECT CASE WHEN id > 1 THEN e END AS x FROM t)",
         "SELECT x FROM (SELECT any_value(n) AS x FROM t GROUP BY id) ORDER BY x",
         f"SELECT id FROM t WHERE u = '{uuid.upper()}'",
+        f"SELECT id, coalesce(u, '{uuid.upper()}') AS u FROM t ORDER BY id",
+        "SELECT id, coalesce(n, 0) AS n FROM t ORDER BY id",
     ):
         query(sql).fails("read-as-text", "plan")
     sql = f"""SELECT a.c, a.e, count(a.n) AS n, sum(CAST(b.n AS integer)) AS s, count(CASE WHEN a.u = '{uuid}' THEN 1 END) AS u FROM t a JOIN t b ON a.c = b.c
         WHERE (rtrim(a.c) = 'a' OR a.c = 'abc') AND a.e IN ('ok', 'sad') GROUP BY 1, 2 ORDER BY 1"""
     query(sql.replace("AS integer", "AS float")).run()
     assert [tuple(row.values()) for row in job.rows()] == pg.execute(sql).fetchall()
+
+
+def test_another_encoding_of_keys_needs_a_new_topic(server, job):
+    kafka = {"brokers": [f"127.0.0.1:{server('kafka').port}"], "topic": "encoded", "tombstoneColumn": "gone"}
+    job.add([{"_change": "insert", "id": 1}])
+    job.define(sink={"kafka": kafka | {"key": "id"}}, steps=[{"table": {"key": ["id"]}}]).run()
+    job.add([{"_change": "delete", "id": 1}])
+    job.define(sink={"kafka": kafka | {"keyColumns": ["id"]}}, steps=[{"table": {"key": ["id"]}}]).fails("result-target-used", "run", "--accept-state-loss")
+
+
+def test_a_loss_that_would_leave_a_result_wrong_cannot_be_accepted(pg, job):
+    steps = [{"name": "rows", "table": {"key": ["id"]}}]
+    job.add({"_change": "insert", "id": n, "v": n} for n in (1, 2))
+    job.define(sink=target(pg, "one", ["id"]), steps=steps).run()
+    for edited in [{"filter": "v > 1"}, *steps], [{"name": "other", "table": {"key": ["id"]}}]:
+        job.define(sink=target(pg, "two", ["id"]), steps=edited).fails("reset-required", "run", "--accept-state-loss")
+    job.define(sink=target(pg, "two", ["id"]), steps=steps).spec["source"]["name"] = "renamed"
+    job.fails("its source is renamed", "run", "--accept-state-loss")
+    job.run("run", "--reset")
+    assert sorted(table_rows(pg, "two")()) == [(1, 1), (2, 2)]
+    job.add([{"_change": "update", "id": None, "v": 3}])
+    job.fails("identifies no row")
+
+
+def test_a_table_without_a_key_and_the_order_of_a_list_of_enums_are_refused(source, job):
+    source.execute("CREATE TYPE mood AS ENUM ('sad', 'ok'); ALTER TABLE a ADD moods mood[]; ALTER TABLE b DROP CONSTRAINT b_pkey, REPLICA IDENTITY FULL")
+    define(job, source, {"out": ("SELECT k, max(moods) AS m FROM a GROUP BY k", target(source, "out", "k"))}).fails("read-as-text", "plan")
+    define(job, source, {"out": ("SELECT k, max(v) AS v FROM b GROUP BY k", target(source, "out", "k"))}, "b").fails("give the table a primary key", "plan")

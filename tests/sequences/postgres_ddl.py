@@ -172,13 +172,16 @@ class Sequence:
                 AND relreplident = 'd' AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary)"""):
             self.source.sql(f"ALTER TABLE {name} REPLICA IDENTITY FULL")
 
+    def sink(self, login: dict[str, Any]) -> dict[str, Any]:
+        return {"postgres": {"url": self.copy.url, "table": "{_table}", "mode": "changes", **login}}
+
     def start(self, mode: str) -> subprocess.Popen[bytes]:
         login = {"password": {"secret": {"env": "PGPASSWORD"}}}
         spec = {
             "mode": mode,
             "checkpoint": {"interval": "200ms"},
             "source": {"name": "in", "postgres": {"url": self.source.url, "tables": ["public.*"], "heartbeat": "300ms", **login}},
-            "sink": {"name": "out", "postgres": {"url": self.copy.url, "table": "{_table}", "mode": "changes", **login}},
+            "sink": {"name": "out", **self.sink(login)},
         }
         manifest = {"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": "copy"}, "spec": spec}
         (self.folder / "copy.yaml").write_text(json.dumps(manifest))
@@ -228,10 +231,13 @@ class Sequence:
             assert theirs == ours, f"{table}: only in the source {list(theirs - ours)!s:.400}, only in the copy {list(ours - theirs)!s:.400}"
         return EQUAL
 
-    def play(self) -> str:
+    def fill(self) -> None:
         self.source.sql(SCHEMA)
         for table in self.source.values(TABLES):
             self.source.sql(self.insert(table, 90, 110))
+
+    def play(self) -> str:
+        self.fill()
         if self.random.random() < 0.5:
             self.log.append("-- dumped")
             programs = Path(self.source.values("SELECT setting FROM pg_config WHERE name = 'BINDIR'")[0])

@@ -64,3 +64,16 @@ def reserved_port() -> int:
             os.set_inheritable(claim.detach(), True)
             return port
     raise Failure("all ports from 18000 to 27000 on loopback are taken")
+
+
+def install_maven(folder: Path, *artifacts: str) -> None:
+    """Copies each `group:name:version[:classifier]`, and what it needs at run time, to `libs`."""
+    tags = "groupId", "artifactId", "version", "classifier"
+    parts = ("".join(f"<{tag}>{value}</{tag}>" for tag, value in zip(tags, one.split(":"), strict=False)) for one in artifacts)
+    (folder / "pom.xml").write_text(
+        f"""<project xmlns="http://maven.apache.org/POM/4.0.0"><modelVersion>4.0.0</modelVersion>
+        <groupId>test</groupId><artifactId>server</artifactId><version>1</version>
+        <dependencies>{"".join(f"<dependency>{part}</dependency>" for part in parts)}</dependencies></project>"""
+    )
+    libraries = f"-DoutputDirectory={folder / 'libs'}"
+    call("mvn", "-q", "-B", "-f", folder / "pom.xml", "dependency:copy-dependencies", "-DincludeScope=runtime", libraries)

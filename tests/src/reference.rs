@@ -18,8 +18,9 @@ pub mod codes;
 const EXAMPLES: &str = "examples/reference";
 
 /// The connectors whose page is written by hand, except for its last section.
-pub const OWN_PAGES: [(&str, &str); 8] = [
+pub const OWN_PAGES: [(&str, &str); 9] = [
     ("clickhouse", "../systems/clickhouse.md"),
+    ("iceberg", "../systems/iceberg.md"),
     ("nats", "../systems/nats.md"),
     ("rabbitmq", "../systems/rabbitmq.md"),
     ("sqs", "../systems/sqs.md"),
@@ -29,7 +30,7 @@ pub const OWN_PAGES: [(&str, &str); 8] = [
     ("postgres", "../systems/postgres.md"),
 ];
 /// `tests/scenarios` runs their examples, since it has their servers.
-const RUN_ELSEWHERE: [&str; 4] = ["clickhouse", "nats", "rabbitmq", "sqs"];
+const RUN_ELSEWHERE: [&str; 5] = ["clickhouse", "iceberg", "nats", "rabbitmq", "sqs"];
 const SETTINGS: &str = "\n## Settings\n";
 
 /// Generates all pages, by path relative to `docs/reference`.

@@ -87,7 +87,7 @@ const DOORS: &[(&str, &[&str])] = &[
     ("clap", &["cli", "router", "sidecar", "operator"]),
     ("kube", &["operator"]),
     ("opentelemetry", &["telemetry"]),
-    ("object_store", &["objects", "store", "connector-file"]),
+    ("object_store", &["objects", "store", "connector-file", "connector-iceberg"]),
     ("async-nats", &["connector-nats", "benches"]),
     ("lapin", &["connector-rabbitmq", "benches"]),
     ("krafka", &["connector-kafka"]),

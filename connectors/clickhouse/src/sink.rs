@@ -155,7 +155,7 @@ impl ReplicaSink for TableSink {
         let (client, mut all) = (config.server.client()?, Vec::new());
         for original in originals {
             all.push(
-                checksums::Reader::open(&client, config.copy_of(&original.schema, &original.name)?, original)
+                checksums::reader(&client, config.copy_of(&original.schema, &original.name)?, original)
                     .await?,
             );
         }

@@ -7,6 +7,7 @@ use arrow::datatypes::FieldRef;
 use conveyor_model::Result;
 use conveyor_model::relational::{AS_TEXT, TextOf};
 
+use crate::catalog::Table;
 use crate::connection::Connection;
 use crate::server::Server;
 use crate::types::{Builtin, Type};
@@ -36,6 +37,13 @@ pub(super) async fn fact(
     Ok((AS_TEXT.to_owned(), serde_json::json!(all).to_string()))
 }
 
+/// The columns of these tables, but an array of a user's type does not count as an array of text.
+pub(super) fn with_own_arrays(columns: &[(String, Type)], tables: &[Table]) -> Vec<(String, Type)> {
+    let arrays =
+        tables.iter().flat_map(Table::replicated).filter(|of| of.base.builtin() == Builtin::TEXT_ARRAY);
+    columns.iter().cloned().chain(arrays.map(|of| (of.name.clone(), of.declared))).collect()
+}
+
 fn text_of(kind: Type, enums: &[u32]) -> Option<TextOf> {
     if let Some(element) = kind.element() {
         return text_of(element, enums).map(|_| TextOf::Other);
@@ -44,6 +52,7 @@ fn text_of(kind: Type, enums: &[u32]) -> Option<TextOf> {
         Builtin::TEXT | Builtin::VARCHAR | Builtin::NAME | Builtin::CHAR => None,
         Builtin::BPCHAR => Some(TextOf::Padded(kind.length().map(|length| length as usize))),
         Builtin::UUID => Some(TextOf::Uuid),
+        Builtin::NUMERIC if kind.arrow().is_string() => Some(TextOf::Number),
         _ if enums.contains(&kind.oid) => Some(TextOf::Label),
         _ => kind.arrow().is_string().then_some(TextOf::Other),
     }

@@ -140,12 +140,12 @@ enum Toast {
 }
 
 impl Settings {
-    /// The columns of all tables, warnings about behaviour that a user may not expect, and the key of each table.
+    /// The columns of all tables, warnings about behaviour that a user may not expect, and the tables.
     pub(super) async fn examine(
         &self,
         connection: &Connection,
         request: &DiscoverRequest,
-    ) -> Result<(Vec<(String, Type)>, Vec<String>, Vec<Vec<String>>)> {
+    ) -> Result<(Vec<(String, Type)>, Vec<String>, Vec<Table>)> {
         let tables = self.tables(connection).await?;
         let columns: Vec<_> =
             tables.iter().flat_map(Table::replicated).map(|c| (c.name.clone(), c.base)).collect();
@@ -162,7 +162,7 @@ impl Settings {
                 warnings.extend(merged_type(&field, &tables));
             }
         }
-        Ok((columns, warnings, tables.iter().map(|table| table.key().to_vec()).collect()))
+        Ok((columns, warnings, tables))
     }
 
     /// The fields that follow them.

@@ -120,15 +120,20 @@ impl TypedSource for PostgresSource {
         if let Some(of) = config.changes.as_ref().filter(|of| of.is_separate()) {
             return of.examine_separate(&Connection::open(&server).await?, request).await;
         }
-        let (columns, added, warnings, keys) = match config.reading() {
+        let (columns, added, warnings, tables) = match config.reading() {
             Settings::Changes(of) | Settings::Preview(of) => {
-                let (columns, warnings, keys) =
+                let (columns, warnings, tables) =
                     of.examine(&Connection::open(&server).await?, request).await?;
-                (columns, of.added_fields(), warnings, keys)
+                (columns, of.added_fields(), warnings, tables)
             }
             Settings::Query(of) => (of.columns(&server).await?, Vec::new(), of.warnings(), Vec::new()),
         };
-        let as_text = as_text::fact(&server, &columns, &request.declared).await?;
+        let as_text =
+            as_text::fact(&server, &as_text::with_own_arrays(&columns, &tables), &request.declared).await?;
+        let keys = Vec::from_iter(tables.iter().map(|table| match table.key() {
+            [] => table.deferrable_key().unwrap_or_default(),
+            key => key,
+        }));
         let facts = [as_text, (KEYS.to_owned(), Value::from(keys).to_string())].into();
         let schema = Arc::new(Schema::new_with_metadata(
             [types::fields(&columns, &request.declared)?, added].concat(),

@@ -3,6 +3,7 @@
 //! The traits that a connector implements are in [`typed`], record formats in `conveyor-formats`. See `docs/connectors.md`.
 
 pub mod backlog;
+pub mod checksums;
 mod codes;
 #[cfg(feature = "conformance")]
 pub mod conformance;

@@ -22,7 +22,7 @@ use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
 use serde::Deserialize;
 
-pub use self::definition::{Column, Definition, Generated, TypeKind, UserType};
+pub use self::definition::{Column, Definition, Generated, Phase, TypeKind, UserType};
 pub use self::text::parse;
 use crate::codes;
 

@@ -99,6 +99,16 @@ pub trait TypedSink: Send + Sync {
         false
     }
 
+    /// The same for a connector in which that depends on the settings.
+    fn sends_staged_rows_with(&self, _settings: Self::Settings, delivery: Delivery) -> bool {
+        self.sends_staged_rows(delivery)
+    }
+
+    /// See [`SinkConnector::least_interval`].
+    fn shortest_interval(&self) -> Option<std::time::Duration> {
+        None
+    }
+
     /// Checks the settings against the schema of the rows when planning, without touching the destination.
     ///
     /// # Errors
@@ -191,6 +201,17 @@ impl<T: TypedSink> SinkConnector for T {
 
     fn writes_at_commit(&self, delivery: Delivery) -> bool {
         self.sends_staged_rows(delivery)
+    }
+
+    fn writes_at_commit_with(&self, config: &Value, delivery: Delivery) -> bool {
+        match T::Settings::from_config(config) {
+            Ok(settings) => self.sends_staged_rows_with(settings, delivery),
+            Err(_) => self.sends_staged_rows(delivery),
+        }
+    }
+
+    fn least_interval(&self) -> Option<std::time::Duration> {
+        self.shortest_interval()
     }
 
     fn replica(&self) -> Option<&dyn crate::replica::ReplicaSink> {

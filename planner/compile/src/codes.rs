@@ -10,5 +10,7 @@ pub(crate) const INSTANCE_UNFINISHED: &str = "instance-unfinished";
 pub const PIPELINE_DISABLED: &str = "pipeline-disabled";
 /// A relative path depends on where the cluster's processes run. Use a shared absolute path or an object store. (warning)
 pub(crate) const RELATIVE_PATH: &str = "relative-path";
+/// An edit would leave a result that follows changes wrong. Undo it, or reset the pipeline. (input)
+pub(crate) const RESET_REQUIRED: &str = "reset-required";
 /// The pipeline would repeat rows that the target has. Use the earlier state, remove them, or change the target. (input)
 pub(crate) const ROWS_AGAIN: &str = "rows-again";

@@ -180,7 +180,7 @@ fn holds_nothing(manifest: &Manifest, step: &str) -> bool {
 /// The plan to store, listing the state that it discards; or the current plan if nothing changes.
 ///
 /// # Errors
-/// `state-would-be-lost` if that is not accepted, or the store's error.
+/// `state-would-be-lost` if that is not accepted, `reset-required` if it cannot be, or the store's error.
 pub async fn migrate(
     store: &Store,
     registry: &Registry,
@@ -202,6 +202,15 @@ pub async fn migrate(
     }
     let diff = diff_from(store, registry, state, Some(old), &plan).await?;
     let lost = diff.loses_state();
+    if diff.requires_reset(&plan) {
+        let why = format!(
+            "results that follow changes would stay wrong, because this edit loses\n  - {}\n",
+            lost.join("\n  - ")
+        );
+        return Err(Error::bad_input(codes::RESET_REQUIRED, why).in_pipeline(&plan.pipeline).help(
+            "undo the edit; or empty the targets and reset the pipeline (`--reset`), which reads all rows again",
+        ));
+    }
     if !lost.is_empty() && !accept.state_loss {
         let (id, lost) = (&plan.pipeline, lost.join("\n  - "));
         let why = format!("{id} ran here before, and under this manifest it would lose\n  - {lost}\n");

@@ -10,7 +10,7 @@ use conveyor_sql::ast::{
     FunctionArgumentClause, FunctionArguments, SelectItem, SetExpr, Subscript, TrimWhereField, Value,
     WindowType,
 };
-use conveyor_sql::tree::{bare, integer, name_of};
+use conveyor_sql::tree::{bare, name_of};
 use conveyor_sql::{parse, walk};
 
 /// A value that is read as text.
@@ -31,6 +31,7 @@ impl Text {
             (own, theirs) if Some(own) == theirs => own,
             (TextOf::Padded(_), _) | (_, Some(TextOf::Padded(_))) => TextOf::Padded(None),
             (own @ (TextOf::Label | TextOf::Uuid), None) => own,
+            (TextOf::Number, None) => TextOf::Number,
             _ => TextOf::Other,
         };
         Self { of, ..self }
@@ -157,6 +158,19 @@ impl TextUses {
         Some(others.fold(first.clone(), |text, one| text.or(self.of(one).as_ref())))
     }
 
+    /// The same for the branches of `CASE` or `coalesce`. The database would convert a literal among them to its own spelling.
+    fn chosen(&mut self, all: &[&Tree]) -> Option<Text> {
+        let text = self.any_of(all)?;
+        let is_converted = |one: &&Tree| match bare(one) {
+            Tree::Value(ast::ValueWithSpan { value: Value::Number(..), .. }) => true,
+            other => text.of == TextOf::Uuid && literal(other).is_some_and(|literal| !text.spells(literal)),
+        };
+        if all.iter().any(is_converted) {
+            self.misuse.get_or_insert((text.clone(), Use::Argument));
+        }
+        Some(text)
+    }
+
     fn equal(&mut self, all: &[&Tree]) {
         let text = self.any_of(all);
         if let Some(text) = &text
@@ -232,7 +246,7 @@ impl TextUses {
                 let tested = conditions.iter().map(|when| &when.condition);
                 self.equal(&Vec::from_iter(tested.chain(operand.as_deref())));
                 let results = conditions.iter().map(|when| &when.result);
-                return self.any_of(&Vec::from_iter(results.chain(else_result.as_deref())));
+                return self.chosen(&Vec::from_iter(results.chain(else_result.as_deref())));
             }
             Tree::Function(call) => return self.call(call),
             Tree::Array(_)
@@ -271,10 +285,12 @@ impl TextUses {
             "count" | "cardinality" | "array_length" => None,
             "rtrim" | "btrim" | "trim" if values.len() == 1 => None,
             name if name.starts_with("json_") => None,
-            "coalesce" | "ifnull" | "nvl" | "if" | "lag" | "lead" | "first" | "last" | "first_value"
-            | "last_value" | "nth_value" | "any_value" => {
-                values.retain(|value| integer(value).is_none());
-                self.any_of(&values)
+            "coalesce" | "ifnull" | "nvl" | "if" | "first" | "last" | "first_value" | "last_value"
+            | "any_value" => self.chosen(&values),
+            "lag" | "lead" | "nth_value" => {
+                // The offset.
+                values.drain(values.len().min(1)..values.len().min(2));
+                self.chosen(&values)
             }
             "nullif" => {
                 self.equal(&values);

@@ -18,6 +18,7 @@ use super::flow::{Kind, OnEvents, Port, Vertex};
 use super::needs::before;
 use crate::graph::Graph;
 use crate::steps::context::output::columns_of;
+use crate::steps::context::timeline::copies;
 use crate::steps::windowed::Windowed;
 
 /// Ends the id of the step that [`guard`] adds. It changes no rows, so it is no edit.
@@ -148,11 +149,15 @@ fn tables(sql: &str, input: &SchemaRef) -> Option<Tables> {
     (!expr.columns().contains(CHANGE) || kinds == ["insert", "update"]).then_some(tables)
 }
 
-/// Whether a step or an outgoing condition of a node decides anything by `_change`.
+/// Whether a step or an outgoing condition of a node decides anything by `_change`, or replaces it.
 fn reads_kind(plan: &Plan, node: &Node) -> bool {
     let mut steps = node.steps.iter().filter(|step| !matches!(step.op, Op::Project { .. }));
     let mut conditions = plan.outputs(node.id).filter_map(|edge| edge.when.as_ref());
     steps.any(|step| before(&Kind::Op(step.op.clone()), &BTreeSet::new(), &step.input).contains(CHANGE))
+        || node.steps.iter().any(|step| {
+            step.output.index_of(CHANGE).is_ok()
+                && !copies(&step.op, CHANGE, &step.input).iter().any(|copy| copy == CHANGE)
+        })
         || conditions.any(|sql| columns_of(sql, &node.schema).iter().any(|name| name == CHANGE))
 }
 

@@ -22,9 +22,10 @@ pub(super) fn check(flow: &[Vertex], catalog: &Catalog, diags: &mut Diagnostics)
             .get(&source.id)
             .and_then(|found| serde_json::from_str(found.schema.metadata().get(KEYS)?).ok())
             .unwrap_or_default();
-        // For each vertex, its columns that are copies of the source's.
+        // For each vertex, its columns that are copies of the source's keys, or of `_change`: a table may have no key.
+        let kind = changes::CHANGE.to_owned();
         let mut all = vec![BTreeMap::new(); flow.len()];
-        all[start].extend(keys.iter().flatten().map(|name| (name.clone(), name)));
+        all[start].extend(keys.iter().flatten().chain([&kind]).map(|name| (name.clone(), name)));
         for (v, vertex) in flow.iter().enumerate().skip(start + 1) {
             let ports = vertex.inputs.iter().filter(|port| !port.right);
             let input = BTreeMap::from_iter(ports.flat_map(|port| all[port.from].clone()));
@@ -58,15 +59,18 @@ fn check_key(
             .filter(|name| *name != changes::TABLE)
             .map(|name| input.get(name).map(|of| (*of).clone()))
             .collect();
-        if !keys.iter().any(|own| own.is_empty() || Some(own) == key.as_ref()) {
+        if !keys.iter().any(|own| !own.is_empty() && Some(own) == key.as_ref()) {
             let message = format!(
                 "the key is not that of a table of `{}`, so an update of it would leave the old row",
                 source.id
             );
-            let help = format!(
-                "write `key: [{}]`; for the newest row by another key, add `top` after this",
-                Vec::from_iter(keys[0].clone()).join(", ")
-            );
+            let help = match keys.iter().find(|own| !own.is_empty()) {
+                Some(own) => format!(
+                    "write `key: [{}]`; for the newest row by another key, add `top` after this",
+                    Vec::from_iter(own.clone()).join(", ")
+                ),
+                None => "give the table a primary key, or a unique index as its replica identity".to_owned(),
+            };
             diags.error_help(codes::KEY_NOT_UNIQUE, &vertex.at, message, help);
         }
     }

@@ -177,9 +177,10 @@ fn explain(Text { of, column, reader }: &Text, used: Use) -> (String, String) {
             format!("rank its values with CASE; to order it as text, write `CAST({column} AS VARCHAR)`")
         }
         TextOf::Uuid => "write the UUID in lower case, with its four hyphens".to_owned(),
+        TextOf::Number => format!("CAST it, or declare its type, as with {}", declare("\"decimal(18, 2)\"")),
         _ => format!(
-            "CAST it, or declare its type, as with {}; VARCHAR or `string` compares it as text",
-            declare("\"decimal(18, 2)\"")
+            "convert it in the database; to compare it as text, write `CAST({column} AS VARCHAR)` or declare {}",
+            declare("string")
         ),
     };
     (format!("`{column}` of `{reader}` is read as text, which {why}"), help)

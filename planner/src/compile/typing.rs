@@ -8,6 +8,7 @@ mod services;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
 
 use arrow_schema::SchemaRef;
 use conveyor_model::plan::{Delivery, Mode};
@@ -301,6 +302,17 @@ impl Typing<'_> {
         }
     }
 
+    fn warn_of_interval(&mut self, least: Option<Duration>, sink: &str, at: &At) {
+        let interval = Duration::from_millis(self.graph.checkpoint_ms);
+        if let Some(least) = least.filter(|least| self.graph.mode == Mode::Streaming && interval < *least) {
+            let message = format!("{sink}: a commit every {interval:?} makes many small files and snapshots");
+            let help = format!(
+                "set `checkpoint: {{interval: {least:?}}}` or more, unless readers need the rows sooner"
+            );
+            self.diags.warning(codes::SHORT_INTERVAL, at, message, help);
+        }
+    }
+
     fn sink(&mut self, i: usize, sink: &GraphSink) {
         let def = &sink.def;
         self.otherwise(sink);
@@ -330,6 +342,7 @@ impl Typing<'_> {
                             &def.name.value,
                             &connector.at,
                         );
+                        self.warn_of_interval(found.least_interval(), &def.name.value, &connector.at);
                         check_placeholders(connector, found.as_ref(), &rows.schema, self.diags);
                     }
                     Err(error) => {

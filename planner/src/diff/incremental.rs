@@ -8,7 +8,7 @@ use conveyor_model::step::{Op, Step};
 
 use super::StateVerdict::{self, Drop, Keep, Migrate, Rebuild};
 use super::window_edits::Upstream;
-use super::{ObjectKind, StateChange, sources};
+use super::{ObjectKind, PlanDiff, StateChange, sources};
 use crate::compile::incremental::{changing, first, starts_with};
 use crate::steps::operation;
 
@@ -68,6 +68,9 @@ pub(super) fn judge(states: &mut Vec<StateChange>, old: &Plan, new: &Plan) {
         let (now, before) =
             (history(new, node, old), old.nodes.iter().find(|before| before.name == node.name));
         let why = match before {
+            Some(before) if now.is_empty() && !history(old, before, old).is_empty() => {
+                "its source is renamed or replaced, but it holds the rows of the previous one"
+            }
             _ if now.is_empty() => continue,
             None => "it starts without the rows read so far, so its results would leave them out",
             Some(_) if recomputes && !starts_with(node, TABLE) => {
@@ -88,6 +91,26 @@ pub(super) fn judge(states: &mut Vec<StateChange>, old: &Plan, new: &Plan) {
             );
             states.push(StateChange { of: ObjectKind::Step, name, what, verdict, reason });
         }
+    }
+}
+
+impl PlanDiff {
+    /// Whether a loss would leave results that follow changes incomplete or outdated for good, so that only a reset can accept it.
+    pub fn requires_reset(&self, new: &Plan) -> bool {
+        let mut lost = self.states.iter().filter(|state| matches!(state.verdict, Drop | Rebuild));
+        let nodes = Vec::from_iter(changing(new).into_iter().map(|node| new.node(node)));
+        lost.any(|state| {
+            nodes.iter().any(|node| match state.of {
+                // A sink whose keys are forgotten starts with an empty target, or not at all.
+                ObjectKind::Step => {
+                    node.name == state.name && !(starts_with(node, CONSOLIDATE) && state.verdict == Drop)
+                }
+                ObjectKind::Source => {
+                    history(new, node, new).iter().any(|path| path.0.contains(state.name.as_str()))
+                }
+                _ => false,
+            })
+        })
     }
 }
 

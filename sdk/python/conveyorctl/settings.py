@@ -265,6 +265,41 @@ class SourceHttp(TypedDict, total=False):
     requestRate: str
 
 
+class SourceIcebergCatalogSigv4(TypedDict, total=False):
+    service: str
+    region: str
+    roleArn: str
+
+
+class SourceIcebergCatalog(TypedDict, total=False):
+    url: str
+    warehouse: str
+    token: Secret
+    oauth: SourceHttpOauth
+    sigv4: SourceIcebergCatalogSigv4
+    vendedCredentials: bool
+    tls: SourceClickhouseTls
+    insecure: bool
+    timeout: str
+    retryTimeout: str
+
+
+class SourceIceberg(TypedDict, total=False):
+    catalog: SourceIcebergCatalog
+    table: str
+    onOverwrite: Literal["fail", "skip"]
+    pollInterval: str
+    endpoint: str
+    region: str
+    accessKeyId: Secret
+    secretAccessKey: Secret
+    anonymous: bool
+    allowHttp: bool
+    caCert: str
+    retryTimeout: str
+    machineIdentity: bool
+
+
 class SourceKafkaRegistry(TypedDict, total=False):
     url: str | Secret
     subject: str
@@ -446,6 +481,7 @@ class SourceKeys(TypedDict, total=False):
     generator: SourceGenerator
     grpc: SourceGrpc
     http: SourceHttp
+    iceberg: SourceIceberg
     kafka: SourceKafka
     nats: SourceNats
     postgres: SourcePostgres
@@ -550,6 +586,36 @@ class SinkHttp(TypedDict, total=False):
     retryOn: Sequence[int]
     retryTimeout: str
     requestRate: str
+
+
+class SinkIcebergMaintenance(TypedDict, total=False):
+    compact: bool
+    expire: bool
+    keepSnapshots: str
+
+
+class SinkIceberg(TypedDict, total=False):
+    catalog: SourceIcebergCatalog
+    table: str
+    mode: Literal["append", "upsert", "changes"]
+    key: Sequence[str]
+    partitionBy: Sequence[str]
+    schemaChanges: Literal["evolve", "halt"]
+    formatVersion: int
+    properties: Mapping[str, str]
+    location: str
+    maintenance: SinkIcebergMaintenance
+    keepExistingRows: bool
+    replayOverwrites: bool
+    endpoint: str
+    region: str
+    accessKeyId: Secret
+    secretAccessKey: Secret
+    anonymous: bool
+    allowHttp: bool
+    caCert: str
+    retryTimeout: str
+    machineIdentity: bool
 
 
 class SinkKafkaRegistry(TypedDict, total=False):
@@ -694,6 +760,7 @@ class SinkKeys(TypedDict, total=False):
     file: SinkFile
     grpc: SourceGrpc
     http: SinkHttp
+    iceberg: SinkIceberg
     kafka: SinkKafka
     nats: SinkNats
     postgres: SinkPostgres
@@ -730,6 +797,7 @@ class PipelineEffects(TypedDict, total=False):
     generator: SourceGenerator
     grpc: SourceGrpc
     http: SourceHttp
+    iceberg: SourceIceberg
     kafka: SourceKafka
     nats: SourceNats
     postgres: SourcePostgres
@@ -945,6 +1013,20 @@ class LookupHttp(TypedDict, total=False):
     requestRate: str
 
 
+class LookupIceberg(TypedDict, total=False):
+    catalog: SourceIcebergCatalog
+    table: str
+    endpoint: str
+    region: str
+    accessKeyId: Secret
+    secretAccessKey: Secret
+    anonymous: bool
+    allowHttp: bool
+    caCert: str
+    retryTimeout: str
+    machineIdentity: bool
+
+
 class LookupPostgres(TypedDict, total=False):
     url: str | Secret
     table: str
@@ -980,6 +1062,7 @@ class LookupKeys(TypedDict, total=False):
     file: LookupFile
     grpc: SourceGrpc
     http: LookupHttp
+    iceberg: LookupIceberg
     postgres: LookupPostgres
     python: SourcePython | Callable[..., Any]
 
@@ -1083,6 +1166,7 @@ class TableKeys(TypedDict, total=False):
     capacity: int | str
     changes: Literal["rows"]
     key: str | Sequence[str]
+    onLostChange: Literal["fail", "keep"]
     maxBytes: int | str
 
 

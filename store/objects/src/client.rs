@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use conveyor_model::secret::Secrets;
 use conveyor_model::{Error, Result};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsCredentialProvider};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::client::{HttpConnector, ReqwestConnector};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
@@ -58,6 +58,8 @@ pub(crate) struct Client<'a> {
     pub(crate) connector: Arc<dyn HttpConnector>,
     /// AWS roles to assume with the credentials that are found.
     pub(crate) roles: Vec<Role>,
+    /// Replaces all other credentials of S3.
+    pub(crate) provider: Option<AwsCredentialProvider>,
     key: Option<String>,
     secret: Option<String>,
 }
@@ -73,7 +75,7 @@ impl<'a> Client<'a> {
     ) -> Result<Self> {
         let (key, secret) = keys(options, secrets)?;
         let connector = Arc::new(ReqwestConnector::default());
-        Ok(Self { url, options, environment, connector, roles: Vec::new(), key, secret })
+        Ok(Self { url, options, environment, connector, roles: Vec::new(), provider: None, key, secret })
     }
 
     /// Makes the client.
@@ -129,7 +131,7 @@ impl<'a> Client<'a> {
         let keys = [AmazonS3ConfigKey::AccessKeyId, AmazonS3ConfigKey::SecretAccessKey];
         let has_region = self.options.region.is_some() || said(AmazonS3ConfigKey::Region).is_some();
         let mut roles = self.roles.clone();
-        if signs && keys.into_iter().all(|key| said(key).is_none()) {
+        if signs && self.provider.is_none() && keys.into_iter().all(|key| said(key).is_none()) {
             builder = self.with_profile(builder, has_region, &mut roles)?;
         }
         if let Some(region) = &self.options.region {
@@ -143,7 +145,11 @@ impl<'a> Client<'a> {
         let network = self.network("AWS_", endpoint.as_deref())?;
         let builder = builder.with_http_connector(self.transport(Some(Cloud::Aws)));
         let builder = builder.with_client_options(network).with_retry(self.retry());
-        let builder = if signs { self.with_temporary_credentials(builder, roles)? } else { builder };
+        let builder = match self.provider.clone() {
+            Some(provider) => builder.with_credentials(provider),
+            None if signs => self.with_temporary_credentials(builder, roles)?,
+            None => builder,
+        };
         builder.build().map_err(|e| self.refused(e))
     }
 

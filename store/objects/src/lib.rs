@@ -33,7 +33,7 @@ pub use aws::{aws_credentials, aws_role_credentials};
 pub use environment::Environment;
 pub use errors::{file_changed, io_error, not_found, store_error};
 pub use folder::Folder;
-pub use location::{Location, Store, local, locate, locate_store, no_secret};
+pub use location::{Location, Store, local, locate, locate_store, no_secret, s3_with_credentials};
 pub use names::{MAX_NAME, RESERVED, unescape};
 pub use pieces::Pieces;
 pub use secret::EnvSecrets;

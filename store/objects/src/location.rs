@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use conveyor_model::secret::Secrets;
 use conveyor_model::{Error, Result};
+use object_store::aws::AwsCredentialProvider;
 use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
 use object_store::path::Path;
@@ -92,6 +93,27 @@ pub fn locate(path: &str, options: &StoreOptions, secrets: &dyn Secrets) -> Resu
     Ok(Location { store, path: rest.trim_matches('/').to_owned() })
 }
 
+/// The bucket `s3://NAME`, with the keys of a provider that renews them.
+///
+/// # Errors
+/// `BadInput` for settings that the store refuses.
+pub fn s3_with_credentials(
+    base: &str,
+    options: &StoreOptions,
+    provider: AwsCredentialProvider,
+) -> Result<Store> {
+    let (url, environment) = (parsed(base, base)?, Environment::of_process());
+    let mut client = Client::new(&url, options, &crate::EnvSecrets, &environment)?;
+    client.provider = Some(provider);
+    Ok(Store::new(client.build(Kind::S3)?, base))
+}
+
+fn parsed(base: &str, path: &str) -> Result<Url> {
+    Url::parse(base).map_err(|e| {
+        Error::bad_input(codes::PATH_INVALID, format!("`{path}` is not a usable path or URL")).because(e)
+    })
+}
+
 fn client(
     base: &str,
     path: &str,
@@ -110,10 +132,7 @@ fn client(
         )
         .help("use a local path, file://, s3://, gs://, az:// or (to read) https://"));
     };
-    let url = Url::parse(base).map_err(|e| {
-        Error::bad_input(codes::PATH_INVALID, format!("`{path}` is not a usable path or URL")).because(e)
-    })?;
-    Client::new(&url, options, secrets, &Environment::of_process())?.build(kind)
+    Client::new(&parsed(base, path)?, options, secrets, &Environment::of_process())?.build(kind)
 }
 
 /// Resolves the URL of a process's store to a store and prefix. Unlike a file path, it is percent-decoded and

@@ -45,6 +45,7 @@ fn clickhouse_examples_and_grpc() {
         "--ignore=test_queues.py",
         "--ignore-glob=test_repair*",
         "--ignore-glob=test_sql*",
+        "--ignore-glob=test_iceberg*",
     ]);
 }
 
@@ -61,6 +62,16 @@ fn queries() {
 #[test]
 fn results_that_follow_changes() {
     pytest(&["test_sql_changes.py"]);
+}
+
+#[test]
+fn iceberg() {
+    pytest(&[
+        "test_iceberg.py",
+        "test_iceberg_commits.py",
+        "test_iceberg_copies.py",
+        "test_iceberg_source.py",
+    ]);
 }
 
 async fn conforms(kind: &str) {

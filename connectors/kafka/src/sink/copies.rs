@@ -67,6 +67,15 @@ impl ReplicaSink for KafkaSink {
         SinkConfig::from_config(config).ok()?.tombstone_column
     }
 
+    fn key_form(&self, config: &Value) -> Value {
+        SinkConfig::from_config(config).map_or(Value::Null, |of| {
+            // The schema is part of a key that is a record.
+            let record = (!of.key_columns.is_empty())
+                .then(|| format!("{:?}", (of.format, of.envelope, of.embed_schema)));
+            json!([of.key, of.key_columns, record, of.partition_column, of.topic_column])
+        })
+    }
+
     fn ordered_by(&self, config: &Value, schema: &Schema) -> Option<Vec<String>> {
         let config = SinkConfig::from_config(config).ok()?;
         if config.writes_changes() {

@@ -83,6 +83,37 @@ pub enum TypeKind {
     Extension(String),
 }
 
+/// The part that a row has in a snapshot of its table, as a further field of its [`DEFINITION`] says.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Phase {
+    /// An ordinary change, or any row in a cluster that is too old for phases.
+    #[default]
+    Unmarked,
+    /// The `create` before the first snapshot.
+    First,
+    /// The `create` and the `truncate` before a later one.
+    #[serde(rename = "begin")]
+    Again,
+    /// A change that a later snapshot will replace. A log needs it, and a copy skips it.
+    Outdated,
+    /// Any other.
+    #[serde(other)]
+    Other,
+}
+
+impl Phase {
+    /// Reads it from a value of [`DEFINITION`].
+    pub fn of(definition: &str) -> Self {
+        #[derive(Deserialize)]
+        struct Marked {
+            phase: Phase,
+        }
+        serde_json::from_str::<Marked>(definition).map_or(Self::Unmarked, |marked| marked.phase)
+    }
+}
+
 impl Definition {
     /// Reads a value of [`DEFINITION`].
     ///

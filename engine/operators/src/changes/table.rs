@@ -147,11 +147,14 @@ impl Follow for Table {
             {
                 // The source could not fetch the values, because the row's delete follows.
                 "insert" | "update" if missing.is_some_and(|missing| missing.is_valid(row)) => {}
+                "insert" | "update" | REJECTED
+                    if kinds.is_some() && key.iter().any(|column| column.is_null(row)) =>
+                {
+                    let why = "a column of the step's `key` is null or cannot be read, so the change identifies no row";
+                    failed.add_row(row, || RowError::new(codes::CHANGE_UNCLEAR, why));
+                }
                 kind @ ("insert" | "update" | "delete") => {
                     changes.insert(keys.get(row), (row, kind != "delete"));
-                }
-                REJECTED if key.iter().any(|column| column.is_null(row)) => {
-                    failed.add_row(row, || RowError::new(codes::CHANGE_UNCLEAR, "its key cannot be read"));
                 }
                 REJECTED => drop(changes.insert(keys.get(row), (row, false))),
                 "create" => {}

@@ -1,7 +1,7 @@
 //! Infers which rows can be retracted, and turns those into updates and deletes before each sink.
 
 use conveyor_model::changes::CHANGE;
-use conveyor_model::plan::Mode;
+use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::relational::Incremental;
 use conveyor_model::runs::WriteMode;
 use conveyor_model::step::{NamedExpr, Op};
@@ -90,6 +90,15 @@ impl Typing<'_> {
                 "the sink `{name}` replaces its output, but would get a log of changes instead of the whole result"
             );
             let help = "let it append; for a report, use `top` with `limit: 1` instead of `table`, and no `emit: updates`";
+            self.diags.error_help(codes::NOT_ON_CHANGES, &connector.at, message, help.to_owned());
+        }
+        let delivery = found
+            .map_or(self.graph.delivery, |of| of.delivery_with(&connector.config).min(self.graph.delivery));
+        if !key.is_empty() && delivery != Delivery::ExactlyOnce {
+            let message = format!(
+                "the sink `{name}` gets a result's changes at least once, so a key that it wrote just before a crash might never be deleted"
+            );
+            let help = "set `delivery: exactly_once`, and use a sink that supports it";
             self.diags.error_help(codes::NOT_ON_CHANGES, &connector.at, message, help.to_owned());
         }
         let flag = found.and_then(|found| found.replica()?.deletion_column(&connector.config));

@@ -1,0 +1,41 @@
+//! Apache Iceberg tables behind a REST catalog. See `docs/systems/iceberg.md` and ADR 45.
+//!
+//! `spec` has the stored forms and does no I/O. `catalog`, `files`, `scan`, `write` and `snapshot` read and change one table.
+
+mod catalog;
+mod codes;
+mod conform;
+mod errors;
+mod files;
+mod lookup;
+mod rest;
+mod scan;
+mod sink;
+mod snapshot;
+mod source;
+mod spec;
+mod table;
+mod write;
+
+use conveyor_model::connector::Registry;
+use conveyor_model::dataset::Dataset;
+
+/// Adds this connector to a registry.
+pub fn register(registry: &mut Registry) {
+    registry.add_source(source::TableSource);
+    registry.add_sink(sink::TableSink);
+    registry.add_lookup(lookup::Lookup);
+}
+
+/// The table that these settings name, for lineage. `{_table}` names none.
+pub fn datasets(config: &serde_json::Value) -> Vec<Dataset> {
+    let table = || {
+        let url = reqwest::Url::parse(config["catalog"]["url"].as_str()?).ok()?;
+        let namespace = format!("iceberg://{}:{}", url.host_str()?, url.port_or_known_default()?);
+        Some(Dataset {
+            namespace,
+            name: config["table"].as_str().filter(|name| !name.contains('{'))?.to_owned(),
+        })
+    };
+    Vec::from_iter(table())
+}

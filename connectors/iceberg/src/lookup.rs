@@ -1,0 +1,55 @@
+//! The lookup: a table's current rows, in memory.
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use async_trait::async_trait;
+use conveyor_connector_sdk::settings::Settings;
+use conveyor_connector_sdk::typed::TypedLookup;
+use conveyor_model::Result;
+use conveyor_model::lookup::LookupRequest;
+
+use crate::catalog::{Catalog, Connection};
+use crate::rest::TableName;
+use crate::source::snapshot::{read_all, schema};
+use crate::table::Table;
+
+/// Loads the current rows of an Iceberg table, and again after each `refresh`.
+#[derive(Settings)]
+#[setting(connector = "iceberg")]
+pub(crate) struct Config {
+    /// The table, as `namespace.table`.
+    table: String,
+    #[setting(flatten)]
+    connection: Connection,
+}
+
+impl Config {
+    async fn load(&self) -> Result<Table> {
+        Catalog::new(&self.connection)?.load(&TableName::qualified(&self.table)?).await
+    }
+}
+
+pub(crate) struct Lookup;
+
+#[async_trait]
+impl TypedLookup for Lookup {
+    type Settings = Config;
+
+    async fn discover(&self, config: &Config, request: &LookupRequest) -> Result<SchemaRef> {
+        schema(&config.load().await?, &request.declared)
+    }
+
+    async fn load(&self, config: Config, request: &LookupRequest) -> Result<Vec<RecordBatch>> {
+        let (table, mut batches) = (config.load().await?, Vec::new());
+        let names = match &request.projection[..] {
+            [] => table.metadata.schema().fields.iter().map(|field| field.name.clone()).collect(),
+            names => names.to_vec(),
+        };
+        let mut keep = |rows| {
+            batches.push(rows);
+            Ok(())
+        };
+        read_all(&table, &names, &request.declared, &mut keep).await?;
+        Ok(batches)
+    }
+}

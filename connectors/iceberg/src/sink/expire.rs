@@ -1,0 +1,98 @@
+//! Expires old snapshots of the main branch, and deletes the files that no other snapshot lists.
+
+use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
+
+use conveyor_model::Result;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use serde_json::json;
+
+use crate::catalog::Catalog;
+use crate::codes;
+use crate::spec::manifest_list::Manifest;
+use crate::spec::metadata::{MAIN, Metadata, Snapshot};
+use crate::table::{CONCURRENCY, Table};
+
+const USUAL_AGE_MS: i64 = 5 * 24 * 3600 * 1000;
+/// Expiry reads the manifests of all snapshots, so it waits until one in this many has expired.
+const SHARE: usize = 10;
+
+/// Tags keep their snapshots, and other branches all their ancestors.
+fn expired(table: &Metadata, keep: Option<Duration>, now_ms: i64) -> Vec<&Snapshot> {
+    let retention = |name: &str| {
+        let own = table.refs.get(MAIN).and_then(|main| main.more.get(name)?.as_i64());
+        own.or(table.property(&format!("history.expire.{name}")))
+    };
+    let age_ms =
+        keep.map(|keep| keep.as_millis() as i64).or(retention("max-snapshot-age-ms")).unwrap_or(USUAL_AGE_MS);
+    let mut held = HashSet::new();
+    for (_, reference) in table.refs.iter().filter(|(name, _)| *name != MAIN) {
+        let depth = if reference.more.get("type").is_some_and(|kind| kind == "tag") { 1 } else { usize::MAX };
+        held.extend(
+            table.ancestors(table.snapshot(reference.snapshot_id)).take(depth).map(|of| of.snapshot_id),
+        );
+    }
+    // A snapshot behind an expired one is no ancestor any more, so this does not follow the branch.
+    let newest = table
+        .ancestors(table.current())
+        .take(retention("min-snapshots-to-keep").unwrap_or(1).max(1) as usize);
+    held.extend(newest.map(|of| of.snapshot_id));
+    let is_old =
+        |of: &&Snapshot| of.timestamp_ms < now_ms.saturating_sub(age_ms) && !held.contains(&of.snapshot_id);
+    table.snapshots.iter().filter(is_old).collect()
+}
+
+/// The manifests of some snapshots, by path.
+async fn manifests(table: &Table, snapshots: Vec<&Snapshot>) -> Result<BTreeMap<String, Manifest>> {
+    let reads = Vec::from_iter(snapshots.into_iter().map(|snapshot| table.manifests(Some(snapshot))));
+    let (mut lists, mut all) = (stream::iter(reads).buffered(CONCURRENCY), BTreeMap::new());
+    while let Some(list) = lists.try_next().await? {
+        all.extend(list.into_iter().map(|manifest| (manifest.path.clone(), manifest)));
+    }
+    Ok(all)
+}
+
+pub(super) async fn run(catalog: &Catalog, table: &Table, keep: Option<Duration>, now_ms: i64) -> Result<()> {
+    let expired = expired(&table.metadata, keep, now_ms);
+    if expired.len() * SHARE < table.metadata.snapshots.len()
+        || table.metadata.property("gc.enabled") == Some(false)
+    {
+        return Ok(());
+    }
+    let ids = Vec::from_iter(expired.iter().map(|snapshot| snapshot.snapshot_id));
+    let now =
+        match catalog.commit(table, vec![json!({"action": "remove-snapshots", "snapshot-ids": ids})]).await {
+            Err(error) if error.code() == codes::ICEBERG_CONFLICT => return Ok(()),
+            other => other?,
+        };
+    let gone =
+        Vec::from_iter(expired.into_iter().filter(|of| now.metadata.snapshot(of.snapshot_id).is_none()));
+    let (kept, mut old) = (
+        manifests(&now, now.metadata.snapshots.iter().collect()).await?,
+        manifests(table, gone.clone()).await?,
+    );
+    old.retain(|path, _| !kept.contains_key(path));
+    let mut files = HashSet::new();
+    for manifest in old.values() {
+        files.extend(table.entries(manifest).await?.iter().map(|entry| entry.file.path.clone()));
+    }
+    for manifest in kept.values() {
+        if !files.is_empty() {
+            now.entries(manifest).await?.iter().for_each(|entry| _ = files.remove(&entry.file.path));
+        }
+    }
+    // Files that were added from elsewhere may still be used there.
+    let folder = table.metadata.folder("data") + "/";
+    let is_own = |path: &String| path.starts_with(&folder);
+    let lists = gone.into_iter().map(|snapshot| snapshot.manifest_list.clone());
+    remove(table, files.into_iter().filter(is_own).chain(old.into_keys()).chain(lists).collect()).await;
+    Ok(())
+}
+
+/// Deletes files that no snapshot lists.
+pub(super) async fn remove(table: &Table, paths: Vec<String>) {
+    let all = stream::iter(paths).map(|path| async move { table.files.remove(&path).await });
+    if let Err(error) = all.buffer_unordered(CONCURRENCY).try_collect::<()>().await {
+        tracing::warn!(%error, "unused files of `{}` stay until its orphans are removed", table.name);
+    }
+}

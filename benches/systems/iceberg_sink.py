@@ -72,7 +72,7 @@ class Stream:
         self.lake, self.job, self.times, self.loaded, self.count = lake, rigs.Pipeline(folder), list[float](), 0.0, 0
         lake.intercept(self.note)
         sink = lake.at(mode="upsert", key=["id"], maintenance={"keepSnapshots": "5s"})
-        self.job.define({"file": {"path": "in/*.ndjson"}}, sink, mode="streaming", checkpoint={"interval": "20ms"}, parallelism=1)
+        self.job.define({"file": {"path": "in/*.ndjson", "pollInterval": "10ms"}}, sink, mode="streaming", checkpoint={"interval": "20ms"}, parallelism=1)
 
     def note(self, request: Any, body: bytes) -> Any:
         self.loaded = time.monotonic() if request.command == "GET" else self.loaded
@@ -111,6 +111,7 @@ def commit(port: int, folder: Path, options: argparse.Namespace) -> Iterator[str
     for rows in options.rows // 10, options.rows:
         lake, dice, medians = Lake(port), random.Random(1), []
         rigs.Pipeline(folder / f"load{rows}").define(write_input(folder / "rows.arrow", WORKLOADS["numbers"], rows), lake.at()).run()
+        lake.table().transaction().remove_properties("conveyor.default/case/out").commit_transaction()
         stream = Stream(lake, folder / f"commit{rows}")
         with contextlib.ExitStack() as stack:
             stack.callback(stream.job.kill)

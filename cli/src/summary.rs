@@ -3,7 +3,6 @@
 use conveyor_api::windows::StepWindows;
 use conveyor_engine::{COUNTED_EXACTLY, NodeSnapshot, NodeSummary, Summary};
 use conveyor_model::connector::Registry;
-use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::plan::{Node, NodeOutput, Plan};
 use conveyor_model::source::SetAside;
 use conveyor_model::{Error, PipelineId, RowCounters};
@@ -52,8 +51,8 @@ pub fn text(plan: &Plan, summary: &Summary) -> String {
 }
 
 /// The command that lists a pipeline's dead letters. Those of a replay belong to the pipeline that it replays.
-fn show_command(PipelineId { namespace, name }: &PipelineId) -> String {
-    let name = name.split_once(REPLAY).map_or(name.as_str(), |(replayed, _)| replayed);
+fn show_command(pipeline: &PipelineId) -> String {
+    let PipelineId { namespace, name } = pipeline.original();
     let namespace = if namespace == NAMESPACE { String::new() } else { format!(" -n {namespace}") };
     format!("conveyorctl dlq show --pipeline {name}{namespace}")
 }

@@ -18,7 +18,6 @@ use std::str::FromStr;
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use conveyor_api::Client;
-use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::{Epoch, Error, Incarnation, Life, PipelineId, Result};
 use conveyor_store::dlq::{DeadLetterFile, Era, Standing};
@@ -88,17 +87,12 @@ pub struct Place {
 
 /// Whether `id` is `pipeline` or one of its replays, whose rows may fail again.
 pub fn of_pipeline(id: &PipelineId, pipeline: &PipelineId) -> bool {
-    let replay =
-        id.name.strip_prefix(&pipeline.name).is_some_and(|rest| rest.is_empty() || rest.starts_with(REPLAY));
-    id.namespace == pipeline.namespace && replay
+    id == pipeline || id.original() == *pipeline
 }
 
 /// The pipelines that these files belong to, directly or through a replay.
 fn owners(files: &[DeadLetterFile]) -> BTreeSet<PipelineId> {
-    let own = |id: &PipelineId| {
-        PipelineId::new(&id.namespace, id.name.split_once(REPLAY).map_or(id.name.as_str(), |(name, _)| name))
-    };
-    files.iter().map(|file| own(&file.pipeline)).collect()
+    files.iter().map(|file| file.pipeline.original()).collect()
 }
 
 /// The replay status of several pipelines' dead letters.

@@ -7,7 +7,7 @@ use arrow::array::{
 };
 use arrow::datatypes::{Field, SchemaRef};
 use arrow::json::writer::{EncoderOptions, make_encoder};
-use conveyor_model::dead_letter::{DeadRows, REPLAY, RowError};
+use conveyor_model::dead_letter::{DeadRows, RowError};
 use conveyor_model::origin::RowIds;
 use conveyor_model::plan::{DEAD_LETTERS, Edge};
 use conveyor_model::{Batch, Error, Origin, PipelineId, Result, RowRef};
@@ -43,10 +43,10 @@ pub(crate) fn rows(
         DeadRows::Raw(all) => all.iter().map(|rejected| rejected.row.clone()).collect(),
     };
     // The letters of a replay belong to the pipeline that it replays.
-    let name = pipeline.name.split_once(REPLAY).map_or(&*pipeline.name, |(name, _)| name);
+    let original = pipeline.original().to_string();
     let same = |text: &str| texts(errors.iter().map(|_| Some(text)));
     let columns: Vec<ArrayRef> = vec![
-        same(&format!("{}/{name}", pipeline.namespace)),
+        same(&original),
         same(&step.id),
         texts(places.iter().map(|row| Some(&*row.source))),
         texts(places.iter().map(|row| Some(&*row.split))),

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
-use conveyor_model::plan::{Node, NodeOutput, Port};
+use conveyor_model::plan::{Node, NodeOutput, Plan, Port, SinkPlan};
 use conveyor_model::relational::is_script;
-use conveyor_model::runs::{FULL_RESULT, LaterRuns, Role, Roles, WriteMode};
+use conveyor_model::runs::{FULL_RESULT, Input, LaterRuns, Output, Role, Roles, WriteMode};
 use conveyor_model::step::Step;
 use conveyor_model::{Error, NodeId, Result, level};
 
@@ -22,38 +22,73 @@ use crate::member::Portion;
 use crate::operator::{BuildContext, Operator, StepInfo};
 use crate::operators::{Upserts, check_lookups, may_repeat};
 
-/// The step holds all that this input has had since its state began.
-const KEPT: [&str; 2] = ["#kept-left", "#kept-right"];
-/// An earlier run has finished.
-const LATER: &str = "#later-run";
-
 const START_OVER: &str = "if the sources still have all input, `--reset` reads it again (remove appended output first); \
                           or set `laterRuns: separate`, with which each run uses only its own rows";
 
-/// Whether a key of an ack's state is a marker.
-pub(crate) fn is_marker(key: &str) -> bool {
-    KEPT.contains(&key) || [LATER, FULL_RESULT].contains(&key)
+const PORTS: [Port; 2] = [Port::Main, Port::Right];
+
+/// A fact that a task records among the state of its acks.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Marker {
+    /// The step holds all that this input has had since its state began.
+    Kept(Port),
+    /// An earlier run has finished.
+    LaterRun,
+    /// The sink receives a full result.
+    FullResult,
 }
 
-/// Whether a node had this marker at a commit.
-pub(crate) fn has_marker(manifest: &Manifest, node: &str, marker: &str) -> bool {
-    manifest.tasks.iter().any(|task| task.node == node && task.ack.state.contains_key(marker))
+impl Marker {
+    /// Its stored form.
+    fn key(self) -> &'static str {
+        match self {
+            Self::Kept(Port::Right) => "#kept-right",
+            Self::Kept(_) => "#kept-left",
+            Self::LaterRun => "#later-run",
+            Self::FullResult => FULL_RESULT,
+        }
+    }
+
+    /// Whether a node had it at a commit.
+    pub(crate) fn is_set(self, manifest: &Manifest, node: &str) -> bool {
+        manifest.tasks.iter().any(|task| task.node == node && task.ack.state.contains_key(self.key()))
+    }
+}
+
+/// Whether a key of an ack's state is a marker.
+pub(crate) fn is_marker(key: &str) -> bool {
+    let mut all = PORTS.map(Marker::Kept).into_iter().chain([Marker::LaterRun, Marker::FullResult]);
+    all.any(|marker| marker.key() == key)
 }
 
 /// Whether a step had kept all of this input at a commit.
 pub fn has_kept(manifest: &Manifest, node: &str, port: Port) -> bool {
-    has_marker(manifest, node, KEPT[usize::from(port == Port::Right)])
+    Marker::Kept(port).is_set(manifest, node)
 }
 
 /// What the last commit says of an `aggregate`, `top` or `join`.
 #[derive(Debug, Clone, Copy, Default)]
 struct Past {
-    kept: [bool; 2],
-    /// It holds rows whose results are not written.
-    is_pending: bool,
-    /// Unless it has kept its input, some of that is gone.
-    has_released: bool,
-    has_watermark: bool,
+    inputs: [Input; 2],
+    results: Results,
+    released: Released,
+}
+
+/// Whether a step has written the results of the rows that it holds.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+enum Results {
+    #[default]
+    Written,
+    Pending,
+}
+
+/// Whether a step has turned input into results. That input is gone, unless it is [`Input::Kept`].
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+enum Released {
+    #[default]
+    Nothing,
+    ByWatermark,
+    AtEndOfInput,
 }
 
 impl Past {
@@ -61,17 +96,37 @@ impl Past {
         let tasks = manifest.tasks.iter().filter(|task| task.node == node.name);
         let status = tasks.filter_map(|task| task.ack.status).reduce(|a, b| a.plus(b, false))?;
         let totals = manifest.totals.get(&node.name)?;
+        let has_released = if is_join(node) { status.rows_held < totals.folded } else { totals.produced > 0 };
+        let input = |port| if has_kept(manifest, &node.name, port) { Input::Kept } else { Input::OfThisRun };
         Some(Self {
-            kept: KEPT.map(|marker| has_marker(manifest, &node.name, marker)),
-            is_pending: status.open_windows > 0,
-            has_released: if is_join(node) { status.rows_held < totals.folded } else { totals.produced > 0 },
-            has_watermark: status.watermark.is_some(),
+            inputs: PORTS.map(input),
+            results: if status.open_windows > 0 { Results::Pending } else { Results::Written },
+            released: match (has_released, status.watermark) {
+                (false, _) => Released::Nothing,
+                (true, Some(_)) => Released::ByWatermark,
+                (true, None) => Released::AtEndOfInput,
+            },
         })
     }
 
     fn lacks_input(self, role: Role) -> bool {
-        self.has_released && role.keeps.iter().zip(self.kept).any(|(keeps, kept)| *keeps && !kept)
+        let mut now_and_then = role.inputs().into_iter().zip(self.inputs);
+        self.released != Released::Nothing && now_and_then.any(|both| both == (Input::Kept, Input::OfThisRun))
     }
+}
+
+/// What a node does in this incarnation because of earlier and later runs.
+enum Behaviour<'a> {
+    /// The same as in a stream.
+    Ordinary,
+    /// A sink that gets a full result.
+    WritesFullResult(&'a SinkPlan),
+    /// A step that combines new rows with those of earlier runs.
+    KeepsInput,
+    /// A step whose state stays as it is. A new row fails for this reason.
+    RefusesRows(&'a str),
+    /// A step of an interrupted script that has sent its result. A new row fails.
+    EndedInScript,
 }
 
 /// How an incarnation continues. All members come to the same result.
@@ -104,11 +159,13 @@ impl Continuation {
         };
         let nodes = plan.nodes.iter().filter(|node| node.steps.first().is_some_and(is_restored));
         all.past = nodes.filter_map(|node| Some((node.id, Past::of(manifest, node)?))).collect();
-        all.is_later =
-            manifest.finished || manifest.tasks.iter().any(|task| task.ack.state.contains_key(LATER));
+        all.is_later = manifest.finished
+            || manifest.tasks.iter().any(|task| task.ack.state.contains_key(Marker::LaterRun.key()));
         match all.past.iter().find(|(node, past)| past.lacks_input(all.roles.get(**node))) {
             // A run that has begun to close windows by the watermark ends as it began.
-            Some((_, past)) if past.has_watermark && !all.is_later => all.roles = Roles::default(),
+            Some((_, past)) if past.released == Released::ByWatermark && !all.is_later => {
+                all.roles = Roles::default()
+            }
             Some((node, _)) => {
                 all.refusal =
                     Some(format!("`{}` has not kept the rows of earlier runs", plan.node(*node).name));
@@ -117,7 +174,9 @@ impl Continuation {
             None => {}
         }
         match &all.refusal {
-            Some(why) if all.past.values().any(|past| past.is_pending) => return Err(refused(why)),
+            Some(why) if all.past.values().any(|past| past.results == Results::Pending) => {
+                return Err(refused(why));
+            }
             Some(_) => {}
             None => plan.nodes.iter().try_for_each(|node| all.discard_obsolete(node))?,
         }
@@ -130,19 +189,33 @@ impl Continuation {
 
     fn discard_obsolete(&mut self, node: &Node) -> Result<()> {
         let (role, past) = (self.roles.get(node.id), self.past(node));
-        if role.keeps.contains(&true) {
+        if role.keeps_input() {
             return Ok(());
         }
-        let has_kept = past.kept.contains(&true);
-        if role.full_output || (has_kept && !past.is_pending) {
+        let has_kept = past.inputs.contains(&Input::Kept);
+        if role.output() == Output::FullResult || (has_kept && past.results == Results::Written) {
             self.discarded.extend(node.steps.iter().map(|step| step.id.clone()));
-        } else if has_kept && past.has_released && !is_join(node) {
+        } else if has_kept && past.released != Released::Nothing && !is_join(node) {
             let why = "the step has added the rows of an unfinished run to those of earlier runs, and cannot separate them";
             return Err(Error::bad_input(codes::LATER_RUN_REFUSED, why)
                 .at(&node.name)
                 .help("let the job finish under the previous manifest, or start again with `--reset`"));
         }
         Ok(())
+    }
+
+    fn behaviour<'a>(&'a self, plan: &Plan, node: &'a Node) -> Behaviour<'a> {
+        let role = self.roles.get(node.id);
+        match (&node.output, &self.refusal) {
+            (NodeOutput::Sink(sink), None) if role.output() == Output::FullResult => {
+                Behaviour::WritesFullResult(sink)
+            }
+            _ if !node.steps.first().is_some_and(Step::folds_rows) => Behaviour::Ordinary,
+            _ if is_script(plan) && self.past(node).released != Released::Nothing => Behaviour::EndedInScript,
+            (_, Some(why)) => Behaviour::RefusesRows(why),
+            (_, None) if role.keeps_input() => Behaviour::KeepsInput,
+            (_, None) => Behaviour::Ordinary,
+        }
     }
 
     /// Adapts the operators of a task before their state is restored, and returns the markers of its acks.
@@ -158,53 +231,64 @@ impl Continuation {
         if let Some((_, first)) = operators.first_mut() {
             first.set_upserts(Upserts::of(&part.plan, node, registry, context)?);
         }
-        let (mut role, past) = (self.roles.get(node.id), self.past(node));
-        if let NodeOutput::Sink(sink) = &node.output
-            && role.full_output
-            && self.refusal.is_none()
-        {
-            if role.write_mode == WriteMode::Upsert {
-                operators.extend(written::build((node, sink), part, registry, context)?);
+        let (role, past) = (self.roles.get(node.id), self.past(node));
+        let markers = match self.behaviour(&part.plan, node) {
+            Behaviour::Ordinary => Vec::new(),
+            Behaviour::WritesFullResult(sink) => {
+                if role.write_mode == WriteMode::Upsert {
+                    operators.extend(written::build((node, sink), part, registry, context)?);
+                }
+                vec![Marker::FullResult]
             }
-            return Ok(vec![FULL_RESULT]);
-        }
-        if past.has_released && is_script(&part.plan) {
-            let (info, inner) = operators.remove(0);
-            let grown = || {
-                Some(
-                    Error::bad_input(
-                        codes::LATER_RUN_REFUSED,
-                        "the input has grown since the script was interrupted",
-                    )
-                    .help("run it with `--reset`"),
-                )
-            };
-            operators
-                .insert(0, (info, Box::new(Kept::new(inner, AtEnd::Nothing, [grown(), grown()], false))));
-            return Ok(Vec::new());
-        }
-        if !node.steps.first().is_some_and(Step::folds_rows)
-            || (self.refusal.is_none() && role.keeps == [false; 2])
-        {
-            return Ok(Vec::new());
-        }
-        let refusals = [0, 1].map(|side| {
-            let is_unclear =
-                self.is_later && self.setting.is_none() && role.keeps[side] && role.may_repeat[side];
-            let unclear =
-                || may_repeat("a source of the step can deliver rows again, as with `onReplace: read`");
-            self.refusal.as_deref().map(refused).or_else(|| is_unclear.then(unclear))
-        });
-        let mut at_end = if is_join(node) { AtEnd::Delegate } else { AtEnd::SaveFirst };
-        if self.refusal.is_some() {
-            (role.keeps, role.full_input, at_end) = (past.kept, [false; 2], AtEnd::Nothing);
-        }
-        let (info, mut inner) = operators.remove(0);
-        inner.keep_input(role, self.setting);
-        operators.insert(0, (info, Box::new(Kept::new(inner, at_end, refusals, past.is_pending))));
-        let kept = KEPT.into_iter().zip(role.keeps).filter_map(|(marker, keeps)| keeps.then_some(marker));
-        Ok(kept.chain(self.is_later.then_some(LATER)).collect())
+            Behaviour::KeepsInput => {
+                let markers = self.keep_input(operators[0].1.as_mut(), role);
+                let at_end = if is_join(node) { AtEnd::Delegate } else { AtEnd::SaveFirst };
+                wrap_first(operators, at_end, self.repeated_rows(role), past.results);
+                markers
+            }
+            Behaviour::RefusesRows(why) => {
+                let markers = self.keep_input(operators[0].1.as_mut(), role.with_inputs(past.inputs));
+                wrap_first(operators, AtEnd::Nothing, PORTS.map(|_| Some(refused(why))), past.results);
+                markers
+            }
+            Behaviour::EndedInScript => {
+                wrap_first(operators, AtEnd::Nothing, PORTS.map(|_| Some(input_grown())), Results::Written);
+                Vec::new()
+            }
+        };
+        Ok(markers.into_iter().map(Marker::key).collect())
     }
+
+    /// Tells a step which inputs to keep, and returns the markers that record this.
+    fn keep_input(&self, step: &mut dyn Operator, role: Role) -> Vec<Marker> {
+        step.keep_input(role, self.setting);
+        let kept = PORTS.into_iter().zip(role.inputs()).filter(|(_, input)| *input == Input::Kept);
+        kept.map(|(port, _)| Marker::Kept(port)).chain(self.is_later.then_some(Marker::LaterRun)).collect()
+    }
+
+    /// For each input, the error of a new row that may be a repetition of a kept one.
+    fn repeated_rows(&self, role: Role) -> [Option<Error>; 2] {
+        [0, 1].map(|side| {
+            let may_double = self.is_later && role.inputs()[side] == Input::Kept && role.may_repeat[side];
+            (may_double && self.setting.is_none())
+                .then(|| may_repeat("a source of the step can deliver rows again, as with `onReplace: read`"))
+        })
+    }
+}
+
+fn wrap_first(
+    operators: &mut Vec<(StepInfo, Box<dyn Operator>)>,
+    at_end: AtEnd,
+    refusals: [Option<Error>; 2],
+    results: Results,
+) {
+    let (info, inner) = operators.remove(0);
+    operators.insert(0, (info, Box::new(Kept::new(inner, at_end, refusals, results == Results::Pending))));
+}
+
+fn input_grown() -> Error {
+    Error::bad_input(codes::LATER_RUN_REFUSED, "the input has grown since the script was interrupted")
+        .help("run it with `--reset`")
 }
 
 fn is_join(node: &Node) -> bool {

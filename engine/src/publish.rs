@@ -9,7 +9,6 @@ use conveyor_model::dead_letter::DeadLetterQueue;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::{Manifest, StagedRef};
 use conveyor_model::plan::{Node, Plan, Retry, SinkPlan};
-use conveyor_model::runs::FULL_RESULT;
 use conveyor_model::sink::{Committer, SinkConnector, SinkContext};
 use conveyor_model::waits::Waits;
 use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, Result, TaskId, planted};
@@ -18,7 +17,7 @@ use futures::future::try_join_all;
 use crate::codes;
 use crate::config::EngineComponents;
 use crate::failpoints::{self, pass};
-use crate::later_runs::has_marker;
+use crate::later_runs::Marker;
 use crate::member::Portion;
 use crate::metrics::{Metrics, StageMeter};
 use crate::staging::Rows;
@@ -65,7 +64,7 @@ impl Target {
             .collect();
         let mut backoff = self.backoff();
         let _busy: Vec<_> = self.meters.iter().map(StageMeter::busy).collect();
-        if manifest.finished && has_marker(manifest, &self.node, FULL_RESULT) {
+        if manifest.finished && Marker::FullResult.is_set(manifest, &self.node) {
             self.committer.replace_before(manifest.incarnation);
         }
         pass(failpoints::PUBLISH_SINK_BEFORE)?;

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::dead_letter::REPLAY;
+
 /// A pipeline: `namespace/name`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PipelineId {
@@ -17,6 +19,17 @@ impl PipelineId {
     /// A pipeline id from its two parts.
     pub fn new(namespace: impl Into<String>, name: impl Into<String>) -> Self {
         Self { namespace: namespace.into(), name: name.into() }
+    }
+
+    /// Whether this pipeline replays the dead letters of another.
+    pub fn is_replay(&self) -> bool {
+        self.name.contains(REPLAY)
+    }
+
+    /// The pipeline whose dead letters this one replays, or this one if it is no replay.
+    #[must_use]
+    pub fn original(&self) -> Self {
+        Self::new(&self.namespace, self.name.split_once(REPLAY).map_or(&*self.name, |(name, _)| name))
     }
 }
 

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
 use crate::connector::Registry;
-use crate::dead_letter::REPLAY;
 use crate::plan::{DEAD_LETTERS, Edge, Mode, Node, NodeInput, NodeOutput, Plan, Port};
 use crate::step::{Op, Step};
 use crate::windows::{Aggregate, Emit, Join, JoinType, TimeCondition, WINDOW_END, WINDOW_START};
@@ -60,7 +59,7 @@ pub enum WriteMode {
     Replace,
 }
 
-/// The part of one node. Arrays have the main or left input, then the right one.
+/// The part of one node, which [`Role::inputs`] and [`Role::output`] summarize. Arrays have the main or left input, then the right one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Role {
@@ -78,6 +77,57 @@ pub struct Role {
     pub is_self_join: bool,
     /// Of its sink.
     pub write_mode: WriteMode,
+}
+
+/// What an input of a node consists of, when a job runs more than once.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Input {
+    /// The new rows of this run, which are dropped at its end.
+    #[default]
+    OfThisRun,
+    /// The new rows of this run, which are added to those that the node has kept from earlier runs.
+    Kept,
+    /// A full result, which replaces what earlier incarnations have sent.
+    FullResult,
+}
+
+/// What a node sends or writes in each run of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Output {
+    /// The rows that follow from the new input of this run.
+    NewRows,
+    /// The rows that follow from all input so far.
+    FullResult,
+}
+
+impl Role {
+    /// The main or left input, then the right one.
+    pub fn inputs(self) -> [Input; 2] {
+        [0, 1].map(|side| match (self.full_input[side], self.keeps[side]) {
+            (true, _) => Input::FullResult,
+            (false, true) => Input::Kept,
+            (false, false) => Input::OfThisRun,
+        })
+    }
+
+    /// This role with other inputs.
+    #[must_use]
+    pub fn with_inputs(self, inputs: [Input; 2]) -> Self {
+        let are = |kind| inputs.map(|input| input == kind);
+        Self { keeps: are(Input::Kept), full_input: are(Input::FullResult), ..self }
+    }
+
+    /// Whether any input is [`Input::Kept`].
+    pub fn keeps_input(self) -> bool {
+        self.inputs().contains(&Input::Kept)
+    }
+
+    /// What the node sends or writes.
+    pub fn output(self) -> Output {
+        if self.full_output { Output::FullResult } else { Output::NewRows }
+    }
 }
 
 /// The roles of a plan's nodes.
@@ -110,7 +160,7 @@ impl Roles {
     /// Streams, replays and jobs with separate runs have no roles.
     pub fn of(plan: &Plan, registry: &Registry) -> Self {
         let is_separate = LaterRuns::of(plan) == Some(LaterRuns::Separate);
-        if plan.mode != Mode::Job || is_separate || plan.pipeline.name.contains(REPLAY) {
+        if plan.mode != Mode::Job || is_separate || plan.pipeline.is_replay() {
             return Self::default();
         }
         let (mut nodes, mut outputs) = (Vec::new(), Vec::new());
@@ -150,7 +200,7 @@ impl Roles {
 
     /// Whether any step keeps input.
     pub fn keeps_input(&self) -> bool {
-        self.nodes.iter().any(|role| role.keeps.contains(&true))
+        self.nodes.iter().any(|role| role.keeps_input())
     }
 }
 

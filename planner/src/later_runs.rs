@@ -3,7 +3,7 @@
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Mode, Node, NodeOutput, Plan, Port, SourcePlan};
-use conveyor_model::runs::{CODE, LaterRuns, Role, Roles, SETTING};
+use conveyor_model::runs::{CODE, Input, LaterRuns, Output, Role, Roles, SETTING};
 use conveyor_model::step::{Op, Step};
 use conveyor_model::transform::RemoteStep;
 use conveyor_model::windows::{Aggregate, Emit};
@@ -66,12 +66,14 @@ pub(crate) fn explain(
     }
     for (node, step) in windowed(plan).filter(|_| plan.mode == Mode::Job) {
         let role = roles.get(node.id);
-        if role.keeps.contains(&true) {
+        if role.keeps_input() {
             notes.push(format!(
                 "{}: it keeps its input, so that a later run of the job covers that too",
                 step.id
             ));
-        } else if !role.full_output && step.grouping().is_none_or(|groups| groups.emit == Emit::Final) {
+        } else if role.output() == Output::NewRows
+            && step.grouping().is_none_or(|groups| groups.emit == Emit::Final)
+        {
             notes
                 .push(format!("{}: a later run of the job uses only the rows that it reads itself", step.id));
         }
@@ -121,7 +123,7 @@ impl PlanDiff {
                 None => self.states.push(state),
             }
         }
-        let has_full_result = new.nodes.iter().any(|node| roles.get(node.id).full_output);
+        let has_full_result = new.nodes.iter().any(|node| roles.get(node.id).output() == Output::FullResult);
         for state in self.states.iter_mut().filter(|s| has_full_result && s.of == ObjectKind::Sink) {
             if matches!(state.verdict, StateVerdict::Drop | StateVerdict::Rebuild) {
                 state.reason +=
@@ -132,7 +134,7 @@ impl PlanDiff {
 }
 
 fn kept_ports(role: Role) -> impl Iterator<Item = Port> {
-    PORTS.into_iter().zip(role.keeps).filter_map(|(port, keeps)| keeps.then_some(port))
+    PORTS.into_iter().zip(role.inputs()).filter_map(|(port, input)| (input == Input::Kept).then_some(port))
 }
 
 type Placed<'p> = (&'p Plan, (&'p Node, &'p Step));

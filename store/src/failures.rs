@@ -1,7 +1,6 @@
 //! What a pipeline's store knows about its dead letters: the plans under which rows failed, and the state of replays.
 
 use bytes::Bytes;
-use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::manifest::{Manifest, ManifestRef};
 use conveyor_model::state::{ReplayState, StateRef};
 use conveyor_model::{Epoch, Kind, PipelineId, Result};
@@ -79,7 +78,7 @@ impl Store {
         id: &PipelineId,
         number: u64,
     ) -> Result<Option<ReplayState>> {
-        let key = paths::replay_state(&owner(id), number);
+        let key = paths::replay_state(&id.original(), number);
         let Some(bytes) = self.objects.get(&key).await? else { return Ok(None) };
         Ok(Some(self.parse::<Replayed>("state of a replay", &key, &bytes, FORMAT)?.state))
     }
@@ -126,10 +125,5 @@ impl Store {
 
 fn marker(epoch: &Manifest) -> Option<String> {
     let (id, since) = (&epoch.pipeline, epoch.forgotten.unwrap_or_default());
-    Some(paths::failure(&owner(id), since, &epoch.plan.as_ref()?.sha256, &id.name))
-}
-
-/// The pipeline itself, or that of a replay.
-fn owner(id: &PipelineId) -> PipelineId {
-    PipelineId::new(&id.namespace, id.name.split_once(REPLAY).map_or(id.name.as_str(), |(name, _)| name))
+    Some(paths::failure(&id.original(), since, &epoch.plan.as_ref()?.sha256, &id.name))
 }

@@ -6,7 +6,7 @@ use conveyor_engine::carries_dead_letters;
 use conveyor_model::Error;
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{NodeOutput, Plan};
-use conveyor_model::runs::Roles;
+use conveyor_model::runs::{Output, Roles};
 use conveyor_model::step::{Op, Step};
 use conveyor_model::windows::{Aggregate, Emit, Top};
 
@@ -22,8 +22,11 @@ pub(super) fn refusal(
     let steps = || replay.nodes.iter().flat_map(|node| &node.steps);
     let step = steps().find(|step| step.is_join()).or_else(|| steps().find(|step| step.folds_rows()))?;
     let roles = Roles::of(pipeline, registry);
-    let mut reports =
-        pipeline.nodes.iter().filter(|node| roles.get(node.id).full_output).flat_map(|node| &node.steps);
+    let mut reports = pipeline
+        .nodes
+        .iter()
+        .filter(|node| roles.get(node.id).output() == Output::FullResult)
+        .flat_map(|node| &node.steps);
     let otherwise =
         "replay without it, correct the input and read it again with `--reset`, or purge these dead letters";
     let is_report = reports.any(|of| steps().any(|step| step.id == of.id));

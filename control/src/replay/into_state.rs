@@ -8,7 +8,7 @@ use conveyor_model::manifest::{Manifest, TaskAck};
 use conveyor_model::plan::{
     Delivery, Edge, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Port, Retry, SinkPlan,
 };
-use conveyor_model::runs::{LaterRuns, Roles};
+use conveyor_model::runs::{self, LaterRuns, Output, Roles};
 use conveyor_model::step::{Op, Step};
 use conveyor_model::windows::{Emit, Join, JoinType, TimeCondition};
 use conveyor_model::{Error, NodeId, Result};
@@ -162,16 +162,17 @@ impl Held<'_> {
         let refused =
             |why, help: &str| Err(Error::bad_input(codes::REPLAY_INTO_STATE, because(why)).help(help));
         let has_written = checkpoint.totals.get(&node.name).is_some_and(|rows| rows.produced > 0);
-        if role.full_input[side] {
+        if role.inputs()[side] == runs::Input::FullResult {
             return if is_first {
                 refused("whose input each run computes again", "correct the manifest, and run the job again")
             } else {
                 Ok(true)
             };
         }
-        if role.keeps[side] && has_kept(checkpoint, &node.name, PORTS[side]) {
-            let is_strict =
-                has_written && !role.full_output && LaterRuns::of(self.plan) != Some(LaterRuns::Lenient);
+        if role.inputs()[side] == runs::Input::Kept && has_kept(checkpoint, &node.name, PORTS[side]) {
+            let is_strict = has_written
+                && role.output() == Output::NewRows
+                && LaterRuns::of(self.plan) != Some(LaterRuns::Lenient);
             if is_strict && changes_results(step, is_right) {
                 return refused(
                     "and could change results that were appended",

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use conveyor_model::connector::Registry;
-use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::log::{Log, Phase, PipelineState};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::{Delivery, Node, NodeInput, Plan, SinkPlan};
@@ -171,7 +170,7 @@ async fn unfinished(
     let mut names = Vec::new();
     for (other, state) in all.iter().filter(|(other, _)| objects.are_instances(id, other)) {
         let is_done = match &state.committed {
-            _ if state.plan.is_none() || other.name.contains(REPLAY) => true,
+            _ if state.plan.is_none() || other.is_replay() => true,
             Some(_) if state.phase == Phase::Finished => state.is_settled(),
             Some(last) => {
                 state.is_settled()
@@ -190,7 +189,7 @@ async fn unfinished(
 async fn earlier_plans(all: Vec<(PipelineId, PipelineState)>, store: &Store) -> Earlier {
     let mut reads = Vec::new();
     for (id, state) in all {
-        if state.newest_published().is_some() && !id.name.contains(REPLAY) {
+        if state.newest_published().is_some() && !id.is_replay() {
             reads.push(last_plan(store, id, state));
         }
     }

@@ -5,7 +5,7 @@ use conveyor_engine::Summary;
 use conveyor_model::Result;
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::Plan;
-use conveyor_model::runs::Roles;
+use conveyor_model::runs::{Output, Roles};
 use conveyor_model::windows::Emit;
 use serde_json::{Value, json};
 
@@ -42,7 +42,9 @@ impl Windows {
         let nodes =
             plan.nodes.iter().zip(&run.nodes).filter(|(_, ran)| had_finished && ran.counters.folded > 0);
         let own_rows_only = nodes
-            .filter(|(node, _)| !roles.get(node.id).full_output && !roles.get(node.id).keeps.contains(&true))
+            .filter(|(node, _)| {
+                roles.get(node.id).output() == Output::NewRows && !roles.get(node.id).keeps_input()
+            })
             .filter_map(|(node, _)| node.steps.first())
             .filter(|step| step.op.incremental().is_none())
             .filter(|step| step.grouping().is_none_or(|grouping| grouping.emit == Emit::Final))

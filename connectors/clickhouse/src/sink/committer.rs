@@ -8,7 +8,6 @@ use arrow::util::display::array_value_to_string;
 use async_trait::async_trait;
 use conveyor_connector_sdk::retry::Retry;
 use conveyor_model::changes::TABLE;
-use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Delivery;
@@ -249,7 +248,7 @@ impl Publisher {
 
     /// The table, after creating or altering it.
     async fn table(&mut self, layout: &Layout) -> Result<Table> {
-        let (name, is_replay) = (&layout.table, self.context.pipeline.name.contains(REPLAY));
+        let (name, is_replay) = (&layout.table, self.context.pipeline.is_replay());
         if std::mem::replace(&mut self.state.reset, self.context.forgotten) != self.context.forgotten {
             (self.state.tables, self.state.origins) = (BTreeMap::new(), BTreeSet::new());
         }

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::retry::Retry;
 use conveyor_connector_sdk::tables::{self, Part};
 use conveyor_model::changes::TABLE;
-use conveyor_model::dead_letter::{REPLAY, RowError};
+use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::{Refused, Sink, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
@@ -59,7 +59,7 @@ impl Writer {
             schema: context.schema.clone(),
             staging,
             incarnation: context.incarnation,
-            may_be_outdated: context.pipeline.name.contains(REPLAY)
+            may_be_outdated: context.pipeline.is_replay()
                 && config.mode != WriteMode::Append
                 && !config.replay_overwrites,
             tables: BTreeMap::new(),

@@ -64,7 +64,7 @@ impl Layout {
         let tag = fnv1a(format!("{}/{}", context.pipeline, context.name)) >> 32;
         Self {
             home: home(&context.pipeline.name),
-            replayed: context.pipeline.name.split_once(REPLAY).map(|(of, _)| home(of)),
+            replayed: context.pipeline.is_replay().then(|| home(&context.pipeline.original().name)),
             replay: (start, end),
             tag: format!("{tag:08x}"),
             extension: plan.extension.clone(),
@@ -76,7 +76,8 @@ impl Layout {
     pub(crate) fn writer(folder: &str) -> Option<(PipelineId, String)> {
         let (namespace, rest) = folder.split_once('.')?;
         let (name, sink) = rest.split_once('.')?;
-        (!name.contains(REPLAY)).then(|| (PipelineId::new(namespace, name), sink.to_owned()))
+        let pipeline = PipelineId::new(namespace, name);
+        (!pipeline.is_replay()).then(|| (pipeline, sink.to_owned()))
     }
 
     /// Name of a staged object.

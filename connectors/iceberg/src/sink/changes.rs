@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::staged::PART_BYTES;
 use conveyor_connector_sdk::tables::{self, CREATE, DEFINITION, Phase};
 use conveyor_model::changes::{CHANGE, MISSING, TABLE};
-use conveyor_model::dead_letter::{REPLAY, RowError};
+use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::relational::is_keyed_result;
 use conveyor_model::sink::{Refused, Sink, SinkContext, Staging};
@@ -78,7 +78,7 @@ impl Stager {
                 Part { uuid, source, fields, key, has_duplicates: false, step: Step::Changes },
             ));
         }
-        let may_be_outdated = context.pipeline.name.contains(REPLAY) && !target.config.replay_overwrites;
+        let may_be_outdated = context.pipeline.is_replay() && !target.config.replay_overwrites;
         Ok(Self {
             target,
             staging,

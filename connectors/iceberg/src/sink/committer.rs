@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use conveyor_connector_sdk::retry::Retry;
-use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::relational::is_keyed_result;
@@ -112,7 +111,7 @@ impl Publisher {
         let entry =
             record.entry.claimed(by, &self.ledger.release()).map_err(|error| error.in_split(&table.name))?;
         let accepts_rows = config.mode != WriteMode::Changes
-            || self.context.pipeline.name.contains(REPLAY)
+            || self.context.pipeline.is_replay()
             || config.keep_existing_rows && !is_keyed_result(&self.context.schema);
         if !accepts_rows && entry.epoch <= self.context.forgotten && table.has_data_files().await? {
             return Err(unfit(&table.name, "it already has rows, which the changes may never delete").help(

@@ -141,7 +141,7 @@ impl Publisher {
             for mut rows in
                 if target.as_ref().is_ok_and(Target::rows_interact) { batches } else { regrouped(batches)? }
             {
-                if let Some(target) = target.as_ref().ok().filter(|_| many::is_replay(&self.context)) {
+                if let Some(target) = target.as_ref().ok().filter(|_| self.context.pipeline.is_replay()) {
                     let changes = Change::all(&self.settings, &rows, None, &target.key)?;
                     rows = rejected_keys::current(connection, &self.settings, rows, &changes).await?;
                 }

@@ -19,8 +19,7 @@ use arrow::array::{AsArray, RecordBatch, StringViewArray};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Schema};
 use conveyor_connector_sdk::tables::{self, DEFINITION, Definition, PLACEHOLDER, ROW};
-use conveyor_model::dead_letter::{REPLAY, RowError};
-use conveyor_model::sink::SinkContext;
+use conveyor_model::dead_letter::RowError;
 use conveyor_model::{Error, Result};
 
 use self::apply::Texts;
@@ -54,10 +53,6 @@ pub(super) async fn check_rights(connection: &Connection, settings: &Settings) -
     }
     Texts::default().clear(connection, 1).await?;
     Ok(is_replica)
-}
-
-pub(super) fn is_replay(context: &SinkContext) -> bool {
-    context.pipeline.name.contains(REPLAY)
 }
 
 /// A text column, or nulls if a step has dropped it.

@@ -55,7 +55,7 @@ impl NewestChanges {
             "DELETE FROM {ledger} WHERE (target, pipeline) = ({ours}) AND start <> '{reset}' AND NOT {};
             INSERT INTO {ledger} AS known VALUES {values} ON CONFLICT (target, pipeline, sink) DO UPDATE
             SET incarnation = greatest(known.incarnation, excluded.incarnation), epoch = greatest(known.epoch, excluded.epoch)",
-            many::is_replay(context)
+            context.pipeline.is_replay()
         );
         Ok(connection.run(&statements).await?)
     }
@@ -63,7 +63,7 @@ impl NewestChanges {
 
 /// Whether the sink must check the order of its rows.
 pub(super) fn is_checked(settings: &Settings, context: &SinkContext) -> bool {
-    many::is_replay(context) && settings.mode != WriteMode::Append && !settings.replay_overwrites
+    context.pipeline.is_replay() && settings.mode != WriteMode::Append && !settings.replay_overwrites
 }
 
 /// The changes that a newer one of their key may have followed. Only a delete makes room for another insert.

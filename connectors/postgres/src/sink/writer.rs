@@ -17,7 +17,6 @@ use tokio::time::Instant;
 use super::dry_run::DryRun;
 use super::ledger::Ledger;
 use super::lines::Action;
-use super::many::is_replay;
 use super::merge::{BATCH, load};
 use super::rejected_keys::{Change, RejectedKeys};
 use super::target::Target;
@@ -87,7 +86,7 @@ impl Writer {
             staging,
         };
         let session = writer.take_session().await?;
-        if !is_replay(context) {
+        if !context.pipeline.is_replay() {
             writer.rejected = Some(RejectedKeys::read(&session.0, &writer.settings).await?);
         }
         writer.session = Some(session);

@@ -4,7 +4,7 @@
 //! that was written without a match stays open.
 
 use arrow::array::AsArray as _;
-use conveyor_model::runs::{LaterRuns, Role};
+use conveyor_model::runs::{Input, LaterRuns, Output, Role};
 use conveyor_model::{Error, Result, Watermark};
 
 use super::chunk::{Chunk, PAIRED};
@@ -27,11 +27,11 @@ pub(super) struct Keeping {
 
 impl Keeping {
     pub(super) fn is_on(&self) -> bool {
-        self.role.keeps.contains(&true)
+        self.role.keeps_input()
     }
 
     pub(super) fn pairs_at_end(&self) -> bool {
-        self.has_earlier || self.role.full_output
+        self.has_earlier || self.role.output() == Output::FullResult
     }
 }
 
@@ -45,7 +45,10 @@ pub(super) struct Earlier {
 
 impl Earlier {
     pub(super) fn new(role: Role, setting: Option<LaterRuns>) -> Self {
-        Self { are_appended: !role.full_output, may_be_outdated: setting == Some(LaterRuns::Lenient) }
+        Self {
+            are_appended: role.output() == Output::NewRows,
+            may_be_outdated: setting == Some(LaterRuns::Lenient),
+        }
     }
 
     /// Whether an earlier run has written the results of this row.
@@ -76,12 +79,14 @@ impl Join {
     /// Drops the restored rows that this run must not see.
     pub(super) fn continue_keeping(&mut self) {
         let (role, had_earlier) = (self.keeping.role, self.store.state.fact(HAS_EARLIER) == Some(1));
-        for (index, side) in self.sides.iter_mut().enumerate() {
-            if role.full_input[index] {
-                side.runs.append(&mut side.unpaired);
-            }
-            if role.full_input[index] || (had_earlier && !role.keeps[index]) {
-                drop_paired(side, &mut self.store);
+        for (side, input) in self.sides.iter_mut().zip(role.inputs()) {
+            match input {
+                Input::FullResult => {
+                    side.runs.append(&mut side.unpaired);
+                    drop_paired(side, &mut self.store);
+                }
+                Input::OfThisRun if had_earlier => drop_paired(side, &mut self.store),
+                _ => {}
             }
         }
         if had_earlier && self.keeping.is_on() {
@@ -105,7 +110,7 @@ impl Join {
 
     /// Prepares the output that the end of the input causes.
     pub(super) fn prepare_end(&mut self) {
-        for side in self.sides.iter_mut().filter(|_| self.keeping.role.full_output) {
+        for side in self.sides.iter_mut().filter(|_| self.keeping.role.output() == Output::FullResult) {
             if side.has_flags {
                 self.store.state.remove_slots(side.kind + 1, i64::MIN..=i64::MAX);
                 paired(side).for_each(|entry| set_flags(entry, Flags::all_open(entry.rows)));
@@ -127,7 +132,8 @@ impl Join {
     pub(super) fn keep(&mut self) -> Result<()> {
         let flags = std::mem::take(&mut self.keeping.flags);
         self.sides.iter_mut().flat_map(paired).zip(flags).for_each(|(entry, flags)| set_flags(entry, flags));
-        for (side, _) in self.sides.iter_mut().zip(self.keeping.role.keeps).filter(|(_, keeps)| !keeps) {
+        let sides = self.sides.iter_mut().zip(self.keeping.role.inputs());
+        for (side, _) in sides.filter(|(_, input)| *input != Input::Kept) {
             drop_paired(side, &mut self.store);
         }
         self.store.state.set_fact(HAS_EARLIER, 1);

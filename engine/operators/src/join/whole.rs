@@ -17,7 +17,7 @@ use arrow::compute::concat_batches;
 use arrow::datatypes::{Schema, SchemaRef};
 use bytes::Bytes;
 use conveyor_model::plan::Port;
-use conveyor_model::runs::{LaterRuns, Role};
+use conveyor_model::runs::{self, LaterRuns, Role};
 use conveyor_model::step_status::StepStatus;
 use conveyor_model::{Batch, Result, Watermark, credit};
 
@@ -175,9 +175,9 @@ impl WholeJoin {
     fn finish(&mut self) -> Result<()> {
         [LEFT, RIGHT]
             .into_iter()
-            .filter(|side| !self.role.keeps[*side])
+            .filter(|side| self.role.inputs()[*side] != runs::Input::Kept)
             .for_each(|side| self.state.remove_slots(side, ALL));
-        if self.role.keeps.contains(&true) {
+        if self.role.keeps_input() {
             self.state.set_fact(HAS_EARLIER, self.earlier_runs() + 1);
         }
         (self.ranges, self.is_done) = (None, true);
@@ -224,7 +224,7 @@ impl Operator for WholeJoin {
             let bytes = |side| state.row_bytes(ids.iter().filter(|id| id.kind == side));
             bytes(LEFT).min(bytes(RIGHT)) <= MOST_TABLES * table_bytes(state)
         })?;
-        if self.setting.is_none() && self.role.keeps == [true; 2] && !self.role.is_self_join {
+        if self.setting.is_none() && self.role.inputs() == [runs::Input::Kept; 2] && !self.role.is_self_join {
             ranges.iter().try_for_each(|range| self.check_repeated_keys(*range))?;
         }
         self.ranges = Some(ranges);
@@ -281,9 +281,9 @@ impl Operator for WholeJoin {
     /// Drops the restored rows that this run must not see.
     fn on_restored(&mut self) -> Result<()> {
         for side in [LEFT, RIGHT] {
-            if self.role.full_input[side] {
+            if self.role.inputs()[side] == runs::Input::FullResult {
                 self.state.remove_slots(side, ALL);
-            } else if !self.role.keeps[side] && self.earlier_runs() > 0 {
+            } else if self.role.inputs()[side] != runs::Input::Kept && self.earlier_runs() > 0 {
                 self.state.remove_slots(side, 1 - self.earlier_runs()..=i64::MAX);
             }
         }

@@ -15,7 +15,7 @@ use super::apply::{Run, Texts};
 use super::destination::Destination;
 use super::piece::{self, Original, Piece};
 use super::record::Records;
-use super::{create, is_replay, or_misfit, replica, source, texts};
+use super::{create, or_misfit, replica, source, texts};
 use crate::catalog::Table;
 use crate::changes::MISSING;
 use crate::connection::Connection;
@@ -73,12 +73,12 @@ impl<'a> Commit<'a> {
         let mut newest = NewestChanges::default();
         for part in staged {
             let Some(mut rows) = load(staging, part).await? else { continue };
-            if is_replay(self.context) {
+            if self.context.pipeline.is_replay() {
                 let changes = piece::changes(self.settings, &piece::split(&rows, true)?.0)?;
                 rows = rejected_keys::current(self.connection, self.settings, rows, &changes).await?;
             }
             newest.add(self.settings, &rows)?;
-            let (pieces, mut refused) = piece::split(&rows, is_replay(self.context))?;
+            let (pieces, mut refused) = piece::split(&rows, self.context.pipeline.is_replay())?;
             for piece in &pieces {
                 refused.extend(self.take(piece, &rows).await?);
             }
@@ -91,7 +91,7 @@ impl<'a> Commit<'a> {
 
     /// Applies the unpublished rows of some tables, before a dry run.
     pub(super) async fn repeat(&mut self, rows: &RecordBatch, tables: &BTreeSet<TableName>) -> Result<()> {
-        for piece in piece::split(rows, is_replay(self.context))?.0 {
+        for piece in piece::split(rows, self.context.pipeline.is_replay())?.0 {
             if tables.contains(&source(&piece.original.definition)) {
                 self.take(&piece, rows).await?;
             }
@@ -176,7 +176,7 @@ impl<'a> Commit<'a> {
                 .await?;
         }
         // A dead letter's definition may be an old one.
-        if is_replay(context) {
+        if context.pipeline.is_replay() {
             return Ok(());
         }
         let (mut record, is_new) =
@@ -268,7 +268,7 @@ impl<'a> Commit<'a> {
         rows: &RecordBatch,
         changes: &StringViewArray,
     ) -> Result<()> {
-        if !self.settings.create || is_replay(self.context) || !original.has_layout() {
+        if !self.settings.create || self.context.pipeline.is_replay() || !original.has_layout() {
             return Ok(());
         }
         for (at, column) in &target.columns {

@@ -18,7 +18,7 @@ use super::commit::{Commit, load};
 use super::destination::{Destination, Doubt};
 use super::piece::{self, Original, Piece};
 use super::record::Records;
-use super::{alter, check_rights, create, is_replay, or_misfit, replica, source, texts};
+use super::{alter, check_rights, create, or_misfit, replica, source, texts};
 use crate::codes;
 use crate::connection::Connection;
 use crate::rows::broken;
@@ -116,7 +116,7 @@ impl Writer {
             let pieces: Vec<_> = writable.into_iter().map(|(_, piece, _)| piece).collect();
             refused.extend(self.dry_run(&connection, &pieces, rows, &repeated).await?);
         }
-        if !is_replay(&self.context) && self.rejected.are_affected(&refused) {
+        if !self.context.pipeline.is_replay() && self.rejected.are_affected(&refused) {
             let changes = piece::changes(&self.settings, pieces)?;
             self.rejected.record(&connection, &self.settings, &changes, &refused).await?;
         }
@@ -220,7 +220,7 @@ impl Writer {
         if !self.settings.create {
             destination.target(&original.definition)?;
         }
-        if is_replay(&self.context) {
+        if self.context.pipeline.is_replay() {
             return Ok(Doubt::Conflicts);
         }
         let before = Records::new(connection, &self.settings, original)?.read().await?.original();
@@ -245,7 +245,7 @@ impl Sink for Writer {
     }
 
     async fn write(&mut self, batch: Batch) -> Result<Refused> {
-        let (pieces, mut refused) = piece::split(batch.rows(), is_replay(&self.context))?;
+        let (pieces, mut refused) = piece::split(batch.rows(), self.context.pipeline.is_replay())?;
         let (rejected, markers) = loop {
             match self.check(&pieces, batch.rows()).await {
                 Ok(checked) => break checked,

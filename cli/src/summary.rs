@@ -2,6 +2,7 @@
 
 use conveyor_api::windows::StepWindows;
 use conveyor_engine::{COUNTED_EXACTLY, NodeSnapshot, NodeSummary, Summary};
+use conveyor_epoch::{failed_results, script};
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{Node, NodeOutput, Plan};
 use conveyor_model::source::SetAside;
@@ -148,12 +149,15 @@ pub fn too_many_failed(summary: &Summary, max_ratio: f64) -> Option<Error> {
     ))
 }
 
-/// [`too_many_failed`], or the same for the results of a step.
+/// [`too_many_failed`], or the same for a script or for the results of a step.
 pub(crate) fn ratio_error(plan: &Plan, summary: &Summary) -> Option<Error> {
-    let counters =
-        |name: &str| summary.nodes.iter().find(|n| n.name == name).map(|n| n.counters).unwrap_or_default();
-    too_many_failed(summary, plan.dlq.max_ratio)
-        .or_else(|| conveyor_router::failed_results::check(plan, counters).filter(|_| summary.finished))
+    if !summary.finished {
+        return None;
+    }
+    let node = |name: &str| summary.nodes.iter().find(|n| n.name == name);
+    script::failure(plan, |name| node(name).map(|n| n.totals).unwrap_or_default())
+        .or_else(|| too_many_failed(summary, plan.dlq.max_ratio))
+        .or_else(|| failed_results::check(plan, |name| node(name).map(|n| n.counters).unwrap_or_default()))
 }
 
 fn finished_before(pipeline: &PipelineId, summary: &Summary) -> String {

@@ -24,6 +24,7 @@ use crate::staging::Rows;
 
 /// Applies committed epochs to the targets assigned to this member.
 pub(crate) struct Publisher {
+    plan: Plan,
     /// Only if this member publishes the dead letters.
     dlq: Option<Arc<dyn DeadLetterQueue>>,
     incarnation: Incarnation,
@@ -166,7 +167,16 @@ impl Publisher {
         }
         let (life, since) = (part.life.clone(), part.forgotten.unwrap_or(Epoch(0)));
         let joins = part.level >= 2;
-        Ok(Self { dlq, incarnation: part.incarnation, life, joins, since, swept: false, sinks: targets })
+        Ok(Self {
+            plan: plan.clone(),
+            dlq,
+            incarnation: part.incarnation,
+            life,
+            joins,
+            since,
+            swept: false,
+            sinks: targets,
+        })
     }
 
     pub(crate) fn has_nothing_to_do(&self) -> bool {
@@ -269,8 +279,10 @@ impl Publisher {
             }
             pass(failpoints::PUBLISH_DEAD_LETTERS_AFTER)?;
         }
-        // Concurrently, so that a slow or unavailable target does not delay the others.
-        try_join_all(self.sinks.iter_mut().map(|target| target.publish(manifest))).await?;
+        if conveyor_epoch::script::failure_at(&self.plan, manifest).is_none() {
+            // Concurrently, so that a slow or unavailable target does not delay the others.
+            try_join_all(self.sinks.iter_mut().map(|target| target.publish(manifest))).await?;
+        }
         self.sweep(manifest).await;
         if let Some(dlq) = self.dlq.as_ref().filter(|_| self.joins && !dead.is_empty())
             && let Err(error) = dlq.join(&manifest.pipeline, self.since, epoch, &dead).await

@@ -13,7 +13,6 @@ pub mod control;
 mod controller;
 mod deployment;
 #[doc(hidden)]
-pub mod failed_results;
 mod graph;
 mod graphql;
 mod hub;
@@ -46,9 +45,10 @@ mod tests;
 
 pub use config::{Config, HttpSettings, Options, RouterComponents, Settings};
 pub use control::Control;
-#[doc(hidden)]
 pub use conveyor_compile::{folders, instances, manifests, migration, renamed, targets};
 pub use conveyor_epoch::Settings as EpochSettings;
+#[doc(hidden)]
+pub use conveyor_epoch::failed_results;
 pub use isolation::Isolation;
 #[doc(hidden)]
 pub use migration as succession;

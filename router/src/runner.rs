@@ -164,10 +164,12 @@ impl Job {
         }
         tracing::info!(%pipeline, %incarnation, ?end, "the pipeline has ended");
         match end {
-            End::Finished => match too_many_failed(&self.plan, driver.counters()) {
-                Some(error) => driver.set_failed_at_end(&error).await,
-                None => driver.set_phase(Phase::Finished, FINISHED).await,
-            },
+            End::Finished => {
+                match driver.script_failure().or_else(|| too_many_failed(&self.plan, driver.counters())) {
+                    Some(error) => driver.set_failed_at_end(&error).await,
+                    None => driver.set_phase(Phase::Finished, FINISHED).await,
+                }
+            }
             _ => {
                 if let Some(reason) = self.pause_reason().await {
                     driver.set_phase(Phase::Paused, &reason).await;

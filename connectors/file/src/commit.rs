@@ -6,6 +6,7 @@
 mod append_lock;
 mod compact;
 pub(crate) mod ledger;
+mod overwrite;
 pub(crate) mod published;
 mod replace;
 mod types;
@@ -120,7 +121,10 @@ impl FileCommitter {
 
     /// Refuses to modify a file that this sink did not create, or to append to one with different columns.
     async fn check_file(&self) -> Result<()> {
-        let Some(name) = &self.plan.single else { return self.check_types().await };
+        let Some(name) = &self.plan.single else {
+            self.check_overwrite().await?;
+            return self.check_types().await;
+        };
         let ours = self.target.exists(name).await? && self.has_made(name).await?;
         let help = "move it away, or set `existing: append` or `existing: replace`";
         self.check_there(name, ours)
@@ -231,7 +235,7 @@ impl FileCommitter {
         self.verify(staged.iter().map(|object| object.staged.as_str()).collect()).await?;
         self.note_earlier().await?;
         publish(&self.target, staged).await?;
-        self.replace_earlier(last).await?;
+        self.replace_earlier(staged, last).await?;
         self.replace_report().await?;
         let joined = if last { self.join(staged).await? } else { None };
         let writer = self.ledger.write(epoch, staged, last, joined, self.replace_before).await?;

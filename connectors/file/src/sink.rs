@@ -119,7 +119,7 @@ impl TypedSink for FileSinkConnector {
 
     fn output_mode(&self, config: SinkConfig, delivery: Delivery) -> WriteMode {
         let has_ledger = delivery == Delivery::ExactlyOnce || is_one_file(&config.path);
-        if config.existing == Existing::Replace && has_ledger {
+        if matches!(config.existing, Existing::Replace | Existing::ReplaceAll) && has_ledger {
             WriteMode::Replace
         } else {
             WriteMode::Append

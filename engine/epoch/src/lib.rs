@@ -10,12 +10,14 @@ mod conserve;
 mod crew;
 mod driver;
 mod epoch_size;
+pub mod failed_results;
 mod failpoints;
 mod hold;
 pub mod inbox;
 mod metrics;
 #[doc(hidden)]
 pub mod reset;
+pub mod script;
 mod start;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -8,21 +8,22 @@ use conveyor_model::{Error, Result};
 
 use crate::codes;
 
-/// The name of a source at or before this node that cannot be read again.
-pub fn one_time_source<'a>(plan: &'a Plan, node: &Node, registry: &Registry) -> Option<&'a str> {
-    let (mut left, mut seen) = (vec![node.id], BTreeSet::new());
+/// A node and all that lead to it.
+pub fn upstream<'a>(plan: &'a Plan, node: &Node) -> Vec<&'a Node> {
+    let (mut left, mut seen) = (vec![node.id], BTreeSet::from([node.id]));
     while let Some(id) = left.pop() {
-        if let NodeInput::Source(source) = &plan.node(id).input
-            && registry
-                .sources
-                .get(source.connector.as_str())
-                .is_some_and(|of| !of.can_read_again(&source.config))
-        {
-            return Some(&source.name);
-        }
         left.extend(plan.inputs(id).map(|edge| edge.from).filter(|from| seen.insert(*from)));
     }
-    None
+    seen.into_iter().map(|id| plan.node(id)).collect()
+}
+
+/// The name of a source at or before this node that cannot be read again.
+pub fn one_time_source<'a>(plan: &'a Plan, node: &Node, registry: &Registry) -> Option<&'a str> {
+    upstream(plan, node).into_iter().find_map(|node| {
+        let NodeInput::Source(source) = &node.input else { return None };
+        let connector = registry.sources.get(source.connector.as_str())?;
+        (!connector.can_read_again(&source.config)).then_some(source.name.as_str())
+    })
 }
 
 /// Refuses to replace `rows` rows of such a source in `place`.

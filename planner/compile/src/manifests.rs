@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::Plan;
+use conveyor_model::relational::is_script;
 use conveyor_model::{Error, Kind, PipelineId, Positions, Result, instance};
 use conveyor_planner::{
     Answers, Catalog, Compiled, Diagnostic, Document, Objects, Options, Question, Severity,
@@ -218,9 +219,11 @@ async fn discover(objects: &Objects, id: &PipelineId, registry: &Registry, selec
             Some(restore) => source.examine_on(&request, restore).await,
             None => source.examine(&request).await,
         };
-        // Input that was read and then removed is no mistake: the source keeps its columns.
+        // Input that was read and then removed is no mistake: the source keeps its columns. A script reads all input
+        // again, so it would replace its output with nothing.
         if examined.as_ref().is_err_and(|error| error.code() == codes::NO_FILES)
             && let Some(plan) = selection.kept.get(id).or(selection.ended.get(id))
+            && !is_script(plan)
             && let Some(request) = conveyor_planner::without_input(plan, source.as_ref(), &request)
         {
             examined = source.examine(&request).await;

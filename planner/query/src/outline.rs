@@ -133,6 +133,7 @@ fn settings(format: &str, options: &[conveyor_sql::ast::FunctionArg]) -> Option<
             || Some(value.strip_prefix('\'')?.strip_suffix('\'')?.replace("\\t", "\t").replace("''", "'"));
         match (name.to_lowercase().as_str(), value) {
             ("auto_detect" | "union_by_name" | "hive_partitioning", "true") => {}
+            _ if format != "csv" => return None,
             ("header", "true") => all["header"] = true.into(),
             ("delim" | "sep" | "delimiter", _) => all["delimiter"] = text()?.into(),
             ("nullstr", _) => all["nullValues"] = json!([text()?]),

@@ -1,9 +1,11 @@
 //! Turns an SQL script into the document of a job: a source for each path, and a step and a sink for each result.
 
+mod copy;
+
 use std::collections::BTreeSet;
 
 use conveyor_query::{Outline, Output, TableName};
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
 use super::{Entry, Node, Value};
 use crate::codes;
@@ -68,7 +70,7 @@ pub(super) fn job(
         sinks.push(match &output.path {
             None => Node::of(&json!({"name": name, "from": name, "stdout": {"format": "csv"}}), &statement),
             Some((path, offset)) => Node::of(
-                &json!({"name": name, "from": name, "file": target(path, output, &at, diags)}),
+                &json!({"name": name, "from": name, "file": copy::settings(path, output, &outline, &at, diags)}),
                 &at(*offset),
             ),
         });
@@ -105,37 +107,4 @@ fn only(output: &Output, outline: &Outline, text: &str) -> String {
         );
     }
     kept
-}
-
-/// The settings of the sink for a `COPY`.
-fn target(path: &str, output: &Output, at: &impl Fn(Option<usize>) -> At, diags: &mut Diagnostics) -> Json {
-    let mut settings = json!({"path": path, "existing": "replace"});
-    for (option, values, offset) in &output.options {
-        let text = values.first().map_or("true", String::as_str);
-        let (key, value) = match (option.as_str(), text.to_lowercase().as_str()) {
-            ("format", "json") => ("format", json!("ndjson")),
-            ("format", format) => ("format", json!(format)),
-            ("compression" | "codec", codec) => ("compression", json!(codec.replace("uncompressed", "none"))),
-            ("header", flag @ ("true" | "1" | "false" | "0")) => {
-                ("header", json!(matches!(flag, "true" | "1")))
-            }
-            ("delimiter" | "delim" | "sep", _) => ("delimiter", json!(text.replace("\\t", "\t"))),
-            ("quote", _) => ("quote", json!(text)),
-            ("null" | "nullstr", _) => ("nullValue", json!(text)),
-            ("partition_by", _) => ("partitionBy", json!(values)),
-            ("overwrite" | "overwrite_or_ignore", "true" | "1") => continue,
-            _ => {
-                let help = "the options are FORMAT, COMPRESSION, HEADER, DELIMITER, QUOTE, NULLSTR and PARTITION_BY; a sink in a manifest has more";
-                diags.error_help(
-                    codes::UNKNOWN_KEY,
-                    &at(*offset),
-                    format!("COPY does not support this `{option}`"),
-                    help.to_owned(),
-                );
-                continue;
-            }
-        };
-        settings[key] = value;
-    }
-    settings
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use conveyor_model::{Error, Result};
+use futures::TryStreamExt as _;
 use object_store::path::Path;
 
 use crate::copies;
@@ -263,6 +264,20 @@ impl Folder {
         Ok(names)
     }
 
+    /// The names of the objects at any depth. Links are not followed, and files and folders whose names `skip` accepts are left out.
+    pub async fn walk(&self, skip: fn(&str) -> bool) -> Result<Vec<String>> {
+        match self {
+            Folder::Local(root) => aside(root.to_path_buf(), move |root| local_walk(root, skip)).await,
+            Folder::Remote(store, prefix) => {
+                let listed = store.objects.list(Some(prefix)).try_collect::<Vec<_>>().await;
+                let listed = listed.map_err(|e| store_error(e, &store.url(prefix)))?;
+                let below = listed.iter().filter_map(|object| object.location.prefix_match(prefix));
+                let names = below.map(|parts| Path::from_iter(parts).to_string());
+                Ok(names.filter(|name| !name.is_empty() && !name.split('/').any(skip)).collect())
+            }
+        }
+    }
+
     /// Deletes an object, if it is there.
     pub async fn delete(&self, name: &str) -> Result<()> {
         match self {
@@ -321,6 +336,23 @@ impl Folder {
             }
         }
     }
+}
+
+fn local_walk(root: &FsPath, skip: fn(&str) -> bool) -> io::Result<Vec<String>> {
+    let (mut folders, mut names) = (vec![String::new()], Vec::new());
+    while let Some(folder) = folders.pop() {
+        for entry in none_if_absent(fs::read_dir(root.join(&folder)))?.into_iter().flatten() {
+            let entry = entry?;
+            let Some(name) = entry.file_name().into_string().ok().filter(|name| !skip(name)) else {
+                continue;
+            };
+            match entry.file_type()?.is_dir() {
+                true => folders.push(format!("{folder}{name}/")),
+                false => names.push(format!("{folder}{name}")),
+            }
+        }
+    }
+    Ok(names)
 }
 
 fn local_names(folder: &FsPath) -> io::Result<Vec<String>> {

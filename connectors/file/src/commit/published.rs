@@ -14,7 +14,6 @@ use crate::base::listing::RESERVED;
 use crate::base::overlap;
 use crate::base::store::{store_error, unescape};
 use crate::codes;
-use crate::write::config::Existing;
 use crate::write::layout::Layout;
 use crate::write::target::{Target, aside, is_one_file};
 
@@ -89,7 +88,7 @@ impl FileCommitter {
     /// What the target holds from this pipeline.
     pub(super) async fn held(&self) -> Result<Holdings> {
         let name = self.plan.single.as_deref().unwrap_or_default();
-        let replaced = self.plan.config.existing == Existing::Replace;
+        let replaced = self.plan.config.existing.replaces();
         let mut held = Holdings { place: self.target.display(name), replaced, ..Holdings::default() };
         if self.plan.single.is_some() {
             let (mut rows, mut made, mut first) = (0, false, None);

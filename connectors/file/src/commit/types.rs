@@ -12,7 +12,7 @@ use object_store::path::Path;
 use super::{FileCommitter, compact};
 use crate::base::store::Store;
 use crate::codes;
-use crate::write::config::{Encoding, Existing, SinkPlan};
+use crate::write::config::{Encoding, SinkPlan};
 use crate::write::encode::encoder;
 use crate::write::target::{self, Target};
 
@@ -55,7 +55,7 @@ impl FileCommitter {
 
     /// An existing file to compare this run's types with.
     async fn earlier_file(&self) -> Result<Option<String>> {
-        let replaces = self.plan.config.existing == Existing::Replace;
+        let replaces = self.plan.config.existing.replaces();
         let epochs = self.ledger.epochs().await?.into_iter().rev();
         for epoch in epochs.filter(|epoch| !replaces || self.is_ours(*epoch)).take(ENTRIES) {
             for file in self.ledger.entry(epoch).await?.files {

@@ -15,7 +15,7 @@ use crate::base::decompress::Compression;
 use crate::base::store::StoreOptions;
 use crate::codes;
 
-/// What a single-file sink does if its file exists before the first run.
+/// What a sink does with output that exists before the first run, or before a reset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 pub(crate) enum Existing {
     /// The pipeline does not start.
@@ -24,6 +24,24 @@ pub(crate) enum Existing {
     Append,
     /// It is replaced when the job finishes.
     Replace,
+    /// In a folder, the partitions that get rows are replaced when the job finishes.
+    #[setting(name = "replacePartitions")]
+    ReplacePartitions,
+    /// All files of a folder are replaced when the job finishes, also those of other programs.
+    #[setting(name = "replaceAll")]
+    ReplaceAll,
+}
+
+impl Existing {
+    /// Whether a run after a reset deletes earlier output.
+    pub(crate) fn replaces(self) -> bool {
+        !matches!(self, Self::Error | Self::Append)
+    }
+
+    /// Whether it also replaces files that are not in the sink's ledger.
+    pub(crate) fn overwrites_folder(self) -> bool {
+        matches!(self, Self::ReplacePartitions | Self::ReplaceAll)
+    }
 }
 
 /// Writes CSV, NDJSON, Parquet, Arrow IPC, Avro or plain text files exactly once, locally or to an object store.
@@ -74,6 +92,7 @@ pub struct SinkConfig {
     pub(crate) spreadsheet: bool,
     /// What to do with existing output. For a single file: fail, append to it, or replace it. For a folder: after `--reset`, `replace`
     /// deletes this pipeline's old files once the new ones are written. With `replace`, each run of a job replaces its report.
+    /// For a job with `partitionBy`, `replacePartitions` replaces only the partitions that get rows, and `replaceAll` every file in the folder.
     #[setting(default = "error", operational)]
     pub(crate) existing: Existing,
     /// Rate limit for each subtask.
@@ -151,6 +170,12 @@ impl SinkPlan {
         if config.spreadsheet && format != Format::Csv {
             return Err(Error::bad_input(codes::SETTING_VALUE, "`spreadsheet` applies only to CSV")
                 .help("set `format: csv`, or leave it out"));
+        }
+        if config.existing.overwrites_folder() && (mode != Mode::Job || config.partition_by.is_empty()) {
+            let why = "`replacePartitions` and `replaceAll` require a job and `partitionBy`";
+            return Err(
+                Error::bad_input(codes::SETTING_VALUE, why).help("add these, or set `existing: replace`")
+            );
         }
         let encoding = encoding(&config, format, named_compression)?;
         let (root, tables) = split_tables(&config.path);

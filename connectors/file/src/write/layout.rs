@@ -12,6 +12,8 @@
 //! out/_conveyor/default.flights.late/parts/base-0.part      its previous content: epoch of the last reset
 //! out/_conveyor/default.flights.late/earlier-7.json         files to replace, from before a reset at epoch 7
 //! out/_conveyor/default.flights.late/replaced-7             those files have been deleted
+//! out/_conveyor/default.flights.late/by-partition           files of several runs, by `replacePartitions`
+//! out/_conveyor/default.flights.late/overwrites             the sink has used that, or `replaceAll`
 //! out/_conveyor/default.flights.late/left/….part            parts of a file that was edited out of the plan
 //! out/_conveyor/turn-86d0819f3ac2d01e                       append lock, naming the sink: hash of file name
 //! ```
@@ -61,12 +63,11 @@ impl Layout {
         escape(&context.name, &mut end);
         let start = replay.strip_suffix(&*end).unwrap_or(&replay);
         let start = start.strip_prefix(RESERVED).unwrap_or(start).trim_start_matches('/').to_owned();
-        let tag = fnv1a(format!("{}/{}", context.pipeline, context.name)) >> 32;
         Self {
             home: home(&context.pipeline.name),
             replayed: context.pipeline.is_replay().then(|| home(&context.pipeline.original().name)),
             replay: (start, end),
-            tag: format!("{tag:08x}"),
+            tag: Self::tag(&context.pipeline, &context.name),
             extension: plan.extension.clone(),
             single: plan.single.is_some(),
         }
@@ -78,6 +79,26 @@ impl Layout {
         let (name, sink) = rest.split_once('.')?;
         let pipeline = PipelineId::new(namespace, name);
         (!pipeline.is_replay()).then(|| (pipeline, sink.to_owned()))
+    }
+
+    /// What the names of a sink's files have before their extension.
+    pub(crate) fn tag(pipeline: &PipelineId, sink: &str) -> String {
+        format!("{:08x}", fnv1a(format!("{pipeline}/{sink}")) >> 32)
+    }
+
+    /// The [`Layout::tag`] in the name of a published file.
+    pub(crate) fn tag_of(file_name: &str) -> Option<&str> {
+        file_name.strip_prefix("part-")?.split('.').next()?.split('-').nth(4)
+    }
+
+    /// Marker that the sink with this ledger folder has written with `replacePartitions` or `replaceAll`.
+    pub(crate) fn overwrites(ledger: &str) -> String {
+        format!("{RESERVED}/{ledger}/overwrites")
+    }
+
+    /// Marker that the sink's files may be from several runs with `replacePartitions`.
+    pub(crate) fn by_partition(&self) -> String {
+        format!("{}/by-partition", self.home)
     }
 
     /// Name of a staged object.

@@ -1,0 +1,100 @@
+"""What a script does to existing output, against DuckDB with the same statements. COPY_SEEDS sets the number of sequences."""
+
+import os
+import random
+import subprocess
+from pathlib import Path
+
+import duckdb
+import pytest
+from rigs import PROGRAM, SEED
+
+DAILY = "COPY (FROM 'today.csv') TO '{}' (FORMAT {}, PARTITION_BY (day, shop){})"
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def run(sql, name="daily.sql", **env):
+    Path(name).write_text(sql)
+    return subprocess.run([PROGRAM, "run", name], capture_output=True, text=True, timeout=120, env=os.environ | env)
+
+
+def succeeds(*script):
+    done = run(*script)
+    assert done.returncode == 0, done.stderr
+
+
+def today(*rows):
+    Path("today.csv").write_text("day,shop,v\n" + "".join(f"2026-01-0{day},{shop},{v}\n" for day, shop, v in rows))
+
+
+def rows(folder, kind):
+    return sorted(duckdb.sql(f"SELECT day, shop, v FROM read_{kind}('{folder}/day=*/*/*', hive_partitioning = true)").fetchall())
+
+
+@pytest.mark.parametrize("seed", range(SEED, SEED + int(os.environ.get("COPY_SEEDS", 3))))
+def test_nightly_copies_leave_the_rows_that_duckdb_leaves(seed):
+    dice, kind = random.Random(seed), ["csv", "parquet", "json"][seed % 3]
+    for night in range(8):
+        today(*[(dice.randint(1, 3), dice.choice(["a", "b c"]), 10 * night + n) for n in range(dice.randint(1, 4))])
+        option = dice.choice([", OVERWRITE", *[", OVERWRITE_OR_IGNORE"] * 3])
+        duckdb.sql(DAILY.format("theirs", kind, option))
+        script = DAILY.format("ours", kind, option), dice.choice(["daily.sql", "daily.sql", "backfill.sql"])
+        if night == 0:
+            duckdb.sql(script[0])
+            continue
+        if dice.random() < 0.3:
+            run(*script, CONVEYOR_CRASH_AT=dice.choice(["file-publish-after-rename", "file-clean-after-delete", "file-ledger-before-write"]))
+        succeeds(*script)
+        assert rows("ours", kind) == rows("theirs", kind), (night, script)
+
+
+def test_only_overwrite_deletes_other_files_and_collected_partitions():
+    note = Path("lake/day=2026-01-01/shop=a/by-hand.csv")
+    note.parent.mkdir(parents=True)
+    note.write_text("v\n0\n")
+    for day in 1, 2:
+        today((day, "a", day))
+        succeeds(DAILY.format("lake", "csv", ", OVERWRITE_OR_IGNORE"))
+    assert "OVERWRITE_OR_IGNORE" in run(DAILY.format("lake", "csv", "")).stderr
+    assert [v for *_, v in rows("lake", "csv")] == [0, 1, 2]
+    for option in ", OVERWRITE", "":
+        succeeds(DAILY.format("lake", "csv", option))
+        assert [v for *_, v in rows("lake", "csv")] == [2]
+
+
+@pytest.mark.parametrize(("target", "message"), [
+    ("'out.parquet' (DELIMITER ';')", "only to CSV"),
+    ("'out.csv' (FORMAT json, NULLSTR 'x')", "only to CSV"),
+    ("'out.csv' (DELIMITER ';', SEP '|')", "contradicts"),
+    ("'out' (PARTITION_BY (day), OVERWRITE, OVERWRITE_OR_IGNORE)", "contradicts"),
+    ("'out' (PARTITION_BY (day), APPEND)", "does not support"),
+    ("'.' (PARTITION_BY (day), OVERWRITE)", "also uses 'today.csv'"),
+])
+def test_an_option_is_refused_instead_of_ignored(target, message):
+    today((1, "a", 1))
+    done = run(f"COPY (FROM 'today.csv') TO {target}")
+    assert done.returncode == 2 and message in done.stderr, done.stderr
+
+
+@pytest.mark.parametrize(("query", "target", "files"), [
+    ("SELECT sum(v::int) AS v FROM 'to*.csv'", "'out.csv'", "out.csv"),
+    ("SELECT v::int AS v FROM 'today.csv'", "'out.parquet'", "out.parquet"),
+    ("SELECT day, v::int AS v FROM read_csv(['to*.csv', 'none.csv'])", "'out' (FORMAT csv, PARTITION_BY (day), OVERWRITE)", "out/day=*/*.csv"),
+])
+def test_a_failed_script_keeps_its_output(query, target, files):
+    sql = f"COPY ({query}) TO {target}"
+    Path("none.csv").write_text("day,shop,v\n")
+    for good, breaks in enumerate([lambda: os.remove("today.csv"), lambda: today((1, "a", "pending"), (2, "a", 7))]):
+        today((1, "a", good))
+        succeeds(sql)
+        breaks()
+        assert [run(sql).returncode != 0 for _ in range(2)] == [True, True]
+        assert duckdb.sql(f"SELECT v FROM '{files}'").fetchall() == [(good,)]
+    assert subprocess.call([PROGRAM, "dlq", "replay", "-f", "daily.sql"]) != 0
+    today((1, "a", 5))
+    succeeds(sql)
+    assert duckdb.sql(f"SELECT v FROM '{files}'").fetchall() == [(5,)]

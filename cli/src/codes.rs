@@ -64,8 +64,6 @@ pub(crate) const NOT_CONFIRMED: &str = "not-confirmed";
 pub(crate) const NOT_THERE_YET: &str = "not-there-yet";
 /// The manifests contain no Test of the selected pipelines. (input)
 pub(crate) const NO_TEST: &str = "no-test";
-/// Output written earlier is missing from the target. Restore it, or write it again with `--reset`. (failed)
-pub(crate) const OUTPUT_GONE: &str = "output-gone";
 /// `--peers` names a router twice. (input)
 pub(crate) const PEERS_TWICE: &str = "peers-twice";
 /// `--peers` does not include this router. List it with a fixed id, or omit `--peers`. (input)

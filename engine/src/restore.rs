@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use conveyor_epoch::{source_records, state_parts};
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Forget, Node};
 use conveyor_model::source::SavedRecords;
@@ -16,7 +17,6 @@ use crate::inbox::{self, Inbox};
 use crate::later_runs::{Continuation, WRITTEN, is_marker};
 use crate::member::Portion;
 use crate::rewind::Rewind;
-use crate::source_records;
 use crate::staging::is_rows;
 use crate::start_watermarks::StartWatermarks;
 use crate::state::{StepState, is_part};
@@ -30,20 +30,6 @@ pub(crate) struct Run {
     pub(crate) objects: Vec<StateRef>,
 }
 
-/// The ack key of a state object, from its run (counted from the newest) and its index in the run. The last
-/// object of the newest run uses the plain step id, as a full snapshot does.
-pub(crate) fn part_key(step: &str, age: usize, number: usize) -> String {
-    format!("{step}#{age:06}.{number:06}")
-}
-
-/// The inverse of [`part_key`].
-fn parse_part(key: &str) -> Option<(&str, usize)> {
-    let (step, place) = key.rsplit_once('#')?;
-    let (age, number) = place.split_once('.')?;
-    let is_number = |text: &str| text.len() >= 6 && text.bytes().all(|b| b.is_ascii_digit());
-    (is_number(age) && is_number(number)).then_some((step, age.parse().ok()?))
-}
-
 /// One subtask's saved state for a step.
 #[derive(Debug)]
 struct Saved {
@@ -51,8 +37,8 @@ struct Saved {
     /// The parallelism at the time; 0 if the state is from another pipeline.
     of: u32,
     head: (StateRef, Bytes),
-    /// All other objects, by the age of their run and in order.
-    parts: BTreeMap<usize, Vec<StateRef>>,
+    /// The oldest first.
+    runs: Vec<Run>,
 }
 
 impl Saved {
@@ -63,25 +49,23 @@ impl Saved {
         step: &str,
     ) -> Result<Option<Self>> {
         let Some(head) = states.get(step) else { return Ok(None) };
-        let mut parts = BTreeMap::<usize, Vec<StateRef>>::new();
-        for (key, object) in states {
-            if let Some((_, age)) = parse_part(key).filter(|(of, _)| *of == step) {
-                parts.entry(age).or_default().push(object.clone());
-            }
-        }
         let bytes = state.get(head).await.map_err(|e| e.at(step))?;
-        Ok(Some(Self { subtask, of, head: (head.clone(), bytes), parts }))
+        Ok(Some(Self { subtask, of, head: (head.clone(), bytes), runs: runs(states, step) }))
     }
 
-    /// Its runs, the oldest first.
-    fn runs(&self) -> Vec<Run> {
-        let mut runs = self.parts.clone();
-        runs.entry(0).or_default().push(self.head.0.clone());
-        // Compression roughly halves their size.
-        let run =
-            |objects: Vec<StateRef>| Run { size: 2 * objects.iter().map(|o| o.bytes).sum::<u64>(), objects };
-        runs.into_values().rev().map(run).collect()
+    /// All objects but the head, those of the newest run first.
+    fn parts(&self) -> impl Iterator<Item = &StateRef> {
+        let by_age = self.runs.iter().rev().enumerate();
+        by_age.flat_map(|(age, run)| &run.objects[..run.objects.len() - usize::from(age == 0)])
     }
+}
+
+/// The runs of a step among the state of an ack, the oldest first.
+fn runs(states: &BTreeMap<String, StateRef>, step: &str) -> Vec<Run> {
+    // Compression roughly halves their size.
+    let run =
+        |objects: Vec<StateRef>| Run { size: 2 * objects.iter().map(|o| o.bytes).sum::<u64>(), objects };
+    state_parts::runs(states, step).into_iter().map(run).collect()
 }
 
 /// The state to restore.
@@ -135,7 +119,8 @@ impl StartState {
         for task in manifest.tasks.iter().filter(|t| !forget.sources.contains(&t.node)) {
             let positions = all.positions.entry(task.node.clone()).or_default();
             positions.extend(task.ack.positions.iter().map(|(id, state)| (id.clone(), state.clone())));
-            let heads = task.ack.state.keys().filter(|key| parse_part(key).is_none() && !is_rows(key));
+            let heads =
+                task.ack.state.keys().filter(|key| state_parts::parse_part(key).is_none() && !is_rows(key));
             for step in heads.filter(|step| *step != source_records::STEP && !forget.steps.contains(*step)) {
                 if is_marker(step)
                     || step.starts_with(conveyor_epoch::inbox::PREFIX)
@@ -174,12 +159,10 @@ impl StartState {
         let kept = tasks.len() == node.parallelism as usize;
         let (mut entries, mut continued) = (Vec::new(), BTreeMap::new());
         for task in tasks {
-            let subtask = task.ack.task.subtask;
-            let saved = Saved::read(state, (subtask, 0), &task.ack.state, source_records::STEP).await?;
-            let Some(runs) = saved.map(|saved| saved.runs()) else { continue };
-            source_records::read(state, &runs, &mut entries).await?;
-            if kept {
-                continued.insert(subtask, runs);
+            entries.extend(source_records::read(state, &task.ack.state).await?);
+            let runs = runs(&task.ack.state, source_records::STEP);
+            if kept && !runs.is_empty() {
+                continued.insert(task.ack.task.subtask, runs);
             }
         }
         self.records.insert(node.name.clone(), (SavedRecords::new(entries, kept), continued));
@@ -243,13 +226,13 @@ impl StartState {
                 false => saved.iter().map(|s| s.head.1.clone()).collect(),
             };
             operator.restore(&heads).map_err(|e| e.at(&step.name))?;
-            for object in saved.iter().flat_map(|s| s.parts.values().flatten()) {
+            for object in Vec::from_iter(saved.iter().flat_map(|s| s.parts())) {
                 let bytes = state.get(object).await.map_err(|e| e.at(&step.name))?;
                 operator.restore_part(&bytes).map_err(|e| e.at(&step.name))?;
             }
             if let Some(own) = own {
                 operator.mark_clean();
-                runs.insert(step.id.to_string(), own.runs());
+                runs.insert(step.id.to_string(), own.runs.clone());
             } else if all.iter().all(|seed| seed.of == 0) {
                 // A replay saves only what it adds, for the pipeline to merge. It reads no rows after a restart.
                 operator.mark_clean();

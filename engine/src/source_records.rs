@@ -1,24 +1,19 @@
-//! Saves and restores the records of sources, as incremental keyed state with one text key.
+//! Saves the records of sources, as incremental keyed state with one text key.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, StringArray};
+use arrow::array::{ArrayRef, StringArray};
 use arrow::datatypes::{DataType, Field, Schema};
+use conveyor_epoch::source_records::FORM;
+pub(crate) use conveyor_epoch::source_records::STEP;
 use conveyor_model::Result;
 use conveyor_model::source::RecordChange;
-use conveyor_model::state::StateStore;
 
-use crate::operators::snapshot::Snapshot;
 use crate::partition::KeyEncoder;
-use crate::restore::Run;
 use crate::state::{KeyedState, Layout, MemoryBudget};
 use crate::task::uploader::State;
 
-/// What stands for the step's id among a source task's states.
-pub(crate) const STEP: &str = "source-records:";
-/// Kind and version of the stored parts.
-const FORM: &str = "source-records/1";
 const KEY: &str = "key";
 /// Keys that are encoded at once.
 const BATCH: usize = 8192;
@@ -45,34 +40,12 @@ pub(crate) fn state(changes: &[RecordChange], budget: &MemoryBudget) -> Result<S
     Ok(State::Changes(Box::new(state.changes(&layout, HashMap::new(), Arc::new(|_: &[u8]| true)))))
 }
 
-/// Appends the records in one subtask's runs, which are given oldest first.
-/// Fails with `Corrupt` if an object is damaged.
-pub(crate) async fn read(
-    store: &dyn StateStore,
-    runs: &[Run],
-    entries: &mut Vec<(Arc<str>, Vec<u8>)>,
-) -> Result<()> {
-    let fields = vec![Field::new(KEY, DataType::Utf8, true), Field::new("value", DataType::Binary, true)];
-    let schema = Arc::new(Schema::new(fields));
-    let objects: Vec<_> = runs.iter().rev().flat_map(|run| run.objects.clone()).collect();
-    let mut seen = HashSet::<Arc<str>>::new();
-    for object in objects {
-        let bytes = store.get(&object).await?;
-        for rows in Snapshot::read(&bytes, FORM, &schema)?.rows {
-            let (keys, values) = (rows.column(0).as_string::<i32>(), rows.column(1).as_binary::<i32>());
-            for (key, value) in keys.iter().zip(values) {
-                let key: Arc<str> = key.unwrap_or_default().into();
-                let is_newest = seen.insert(key.clone());
-                entries.extend(value.filter(|_| is_newest).map(|value| (key, value.to_vec())));
-            }
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
+    use conveyor_epoch::source_records::read;
+    use conveyor_epoch::state_parts::part_key;
     use conveyor_epoch::testing::MemoryStore;
+    use conveyor_model::state::StateStore as _;
     use conveyor_model::{Incarnation, NodeId, PipelineId, TaskId};
 
     use super::*;
@@ -91,10 +64,10 @@ mod tests {
             let (bytes, last) = changes.next_object().unwrap();
             assert!(last);
             let object = store.put(&pipeline, Incarnation(1), task, STEP, bytes).await.unwrap();
-            runs.push(Run { size: 1, objects: vec![object] });
+            runs.push(object);
         }
-        let mut entries = Vec::new();
-        read(&store, &runs, &mut entries).await.unwrap();
+        let saved = [part_key(STEP, 1, 0), STEP.to_owned()].into_iter().zip(runs).collect();
+        let mut entries = read(&store, &saved).await.unwrap();
         entries.sort();
         assert_eq!(entries, [(Arc::from("a"), vec![2]), (Arc::from("c"), vec![3])]);
         assert!(matches!(state(&[], &budget).unwrap(), State::Unchanged));

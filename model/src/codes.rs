@@ -128,6 +128,8 @@ pub const NOT_LEADER: &str = "not-leader";
 pub const NOT_RUNNING: &str = "not-running";
 /// A required object is gone from the store. (corrupt)
 pub const OBJECT_MISSING: &str = "object-missing";
+/// Output written earlier is missing from the target. Restore it, or write it again with `--reset`. (failed)
+pub const OUTPUT_GONE: &str = "output-gone";
 /// A file path, URL or request path is not usable. (input, request)
 pub const PATH_INVALID: &str = "path-invalid";
 /// The TLS handshake failed. Both sides need valid certificates from the same CA. (unavailable)
@@ -154,6 +156,8 @@ pub const QUERY_INVALID: &str = "query-invalid";
 pub const RECORD_TOO_LONG: &str = "record-too-long";
 /// Another process reported an error whose code is in the message. (input, unavailable, conflict, exhausted, corrupt, failed)
 pub const REPORTED: &str = "reported";
+/// A reset would delete rows that the source cannot read again. (input)
+pub const RESET_LOSES_ROWS: &str = "reset-loses-rows";
 /// The restore is still in progress. Repeat the request to wait for it. (request)
 pub const RESTORE_GOES_ON: &str = "restore-goes-on";
 /// This router was removed from the cluster. Stop it, and ask a current member. (unavailable)
@@ -184,6 +188,8 @@ pub const STAGED_ROWS: &str = "staged-rows";
 pub const STALE_PLAN: &str = "stale-plan";
 /// The pipeline was started concurrently. (conflict)
 pub const START_REFUSED: &str = "start-refused";
+/// Saved state is unreadable. Restore the store, or reset the pipeline. (corrupt)
+pub const STATE_DAMAGED: &str = "state-damaged";
 /// The manifest would discard saved state. `--accept-state-loss` allows it. (input)
 pub const STATE_WOULD_BE_LOST: &str = "state-would-be-lost";
 /// The SQL has a syntax error. (input)

@@ -2,6 +2,7 @@
 
 mod backlog;
 mod connector;
+mod earlier;
 mod records;
 mod reread;
 mod set_aside;
@@ -15,6 +16,7 @@ use async_trait::async_trait;
 
 pub use self::backlog::{Backlog, BacklogGauge};
 pub use self::connector::SourceConnector;
+pub use self::earlier::EarlierInput;
 pub use self::records::{RECORDS_POSITION, RecordChange, SavedRecords};
 pub(crate) use self::reread::no_rereader;
 pub use self::reread::{Reread, Rereader};

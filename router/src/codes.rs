@@ -115,8 +115,6 @@ pub(crate) const ROUTER_NOT_REACHED: &str = "router-not-reached";
 pub(crate) const ROUTER_UNANSWERED: &str = "router-unanswered";
 /// A router does not answer. Check its `GRPC_PORT`, and TLS on both sides. (unavailable)
 pub(crate) const ROUTER_UNREACHABLE: &str = "router-unreachable";
-/// Earlier rows stay in the target after a reset, so they would be duplicated. (warning)
-pub(crate) const ROWS_STAY: &str = "rows-stay";
 /// A stored schema version is unreadable. If a newer release registered it, upgrade this router. (corrupt)
 pub(crate) const SCHEMA_UNREADABLE: &str = "schema-unreadable";
 /// The cluster allows only secrets of the manifest's namespace. Refer to them by `name` and `key`. (input)

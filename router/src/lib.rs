@@ -12,7 +12,6 @@ mod config;
 pub mod control;
 mod controller;
 mod deployment;
-#[doc(hidden)]
 mod graph;
 mod graphql;
 mod hub;
@@ -45,6 +44,7 @@ mod tests;
 
 pub use config::{Config, HttpSettings, Options, RouterComponents, Settings};
 pub use control::Control;
+#[doc(hidden)]
 pub use conveyor_compile::{folders, instances, manifests, migration, renamed, targets};
 pub use conveyor_epoch::Settings as EpochSettings;
 #[doc(hidden)]

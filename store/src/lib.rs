@@ -11,6 +11,7 @@ pub mod dlq;
 mod failures;
 mod holder;
 mod instances;
+mod missing_input;
 mod newest;
 mod objects;
 mod paths;

@@ -139,6 +139,10 @@ pub(crate) fn instance(id: &PipelineId) -> String {
     format!("{}/instance.json", pipeline(id))
 }
 
+pub(crate) fn missing_input(id: &PipelineId) -> String {
+    format!("{}/missing-input.json", pipeline(id))
+}
+
 /// The newest starts of the pipeline.
 pub(crate) fn starts(id: &PipelineId) -> String {
     format!("{}/starts/", pipeline(id))

@@ -8,7 +8,6 @@ mod host;
 mod pipeline;
 mod ports;
 mod restored;
-mod stale_targets;
 mod windows;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -10,7 +10,8 @@ use conveyor_model::connector::Probe;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, Examined, Pushdown, Rereader, SavedRecords, Source, SourceContext, Survival,
+    DiscoverRequest, Discovered, EarlierInput, Examined, Pushdown, Rereader, SavedRecords, Source,
+    SourceContext, Survival,
 };
 use conveyor_model::{Error, Positions, Result};
 use conveyor_objects::EnvSecrets;
@@ -23,8 +24,8 @@ use crate::codes;
 use crate::read::quarantine::Known;
 use crate::read::{discover, replay};
 use crate::watch::follow::LogSource;
-use crate::watch::may_be_absent;
 use crate::watch::source::FileSource;
+use crate::watch::{may_be_absent, missing};
 
 /// Reads files.
 pub struct FileSourceConnector {
@@ -166,6 +167,15 @@ impl TypedSource for FileSourceConnector {
         let mut names =
             patterns.iter().filter_map(|path| overlap::name(config.store.endpoint.as_deref(), path));
         names.any(|pattern| overlap::covers(&pattern, product))
+    }
+
+    async fn find_missing_input(
+        &self,
+        config: SourceConfig,
+        context: &SourceContext,
+        earlier: &EarlierInput,
+    ) -> Result<Option<String>> {
+        missing::find(config, context, &earlier.records, &*self.secrets).await
     }
 
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {

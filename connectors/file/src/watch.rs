@@ -6,6 +6,7 @@
 mod events;
 pub(crate) mod follow;
 mod local;
+pub(crate) mod missing;
 mod quiescence;
 mod recognize;
 mod record;

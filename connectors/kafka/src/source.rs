@@ -8,6 +8,7 @@ mod group;
 mod keys;
 mod lag;
 mod letter;
+mod missing;
 mod partitions;
 mod place;
 mod rows;
@@ -22,7 +23,9 @@ use conveyor_connector_sdk::settings::Setting as _;
 use conveyor_connector_sdk::typed::{InputInfo, TypedSource};
 use conveyor_model::connector::Probe;
 use conveyor_model::plan::Mode;
-use conveyor_model::source::{DiscoverRequest, Examined, Rereader, Source, SourceContext, Survival};
+use conveyor_model::source::{
+    DiscoverRequest, EarlierInput, Examined, Rereader, Source, SourceContext, Survival,
+};
 use conveyor_model::{Positions, Result};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -84,6 +87,16 @@ impl TypedSource for KafkaSource {
 
     fn is_rereadable(&self, config: &Self::Settings) -> bool {
         config.start != "latest" && config.start_group.is_none()
+    }
+
+    async fn find_missing_input(
+        &self,
+        config: SourceConfig,
+        context: &SourceContext,
+        earlier: &EarlierInput,
+    ) -> Result<Option<String>> {
+        let client = Client::new(&config.connection);
+        retry_until_ready(|| missing::find(&client, &config, &context.restore, earlier.rows)).await
     }
 
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {

@@ -186,6 +186,12 @@ impl Subscription for Config {
         }
     }
 
+    async fn removed_messages(&self) -> Result<Option<String>> {
+        let stream = Stream::get(&self.server.connect().await?, &self.stream).await?;
+        let removed = stream.end().saturating_sub(number(&stream.info["state"]["messages"]));
+        Ok((removed > 0).then(|| format!("the stream `{}` has removed {removed} messages", self.stream)))
+    }
+
     async fn check(&self) -> Result<Vec<String>> {
         let connection = self.server.connect().await?;
         let (stream, _) = self.inspect(&connection).await?;

@@ -36,7 +36,7 @@ pub(super) struct Settings {
     #[setting(alters_rows)]
     pub(super) query: String,
     /// With `mode: query`: a column that increases with each new or changed row. Without it the query is read once.
-    incremental: Option<String>,
+    pub(super) incremental: Option<String>,
     /// With `mode: query`: columns that distinguish rows with the same value of `incremental`. By default all columns.
     #[setting(default)]
     key: Vec<String>,
@@ -103,7 +103,7 @@ pub(super) async fn probe(server: &Arc<Server>, from: &str) -> Result<String> {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Progress {
     /// Rows with a lower value of the incremental column have been read. Null is the lowest.
-    value: Option<String>,
+    pub(super) value: Option<String>,
     /// Sorted digests of the rows read with that value, one per row.
     seen: Vec<u64>,
     /// By column, the sum of the hashes of those rows' values. It identifies them after a column is dropped. Empty if unknown.

@@ -1,6 +1,7 @@
 //! The PostgreSQL source connector and its settings.
 
 mod feed;
+mod missing;
 mod reader;
 mod replica;
 
@@ -12,7 +13,9 @@ use conveyor_connector_sdk::settings::{Setting as _, Settings, names};
 use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
 use conveyor_model::connector::Probe;
 use conveyor_model::relational::KEYS;
-use conveyor_model::source::{DiscoverRequest, Examined, Rereader, Source, SourceContext, Survival};
+use conveyor_model::source::{
+    DiscoverRequest, EarlierInput, Examined, Rereader, Source, SourceContext, Survival,
+};
 use conveyor_model::{Error, Positions, Result};
 use serde_json::{Value, json};
 
@@ -171,6 +174,15 @@ impl TypedSource for PostgresSource {
 
     fn is_rereadable(&self, config: &Config) -> bool {
         config.changes.as_ref().is_none_or(|changes| changes.snapshot)
+    }
+
+    async fn find_missing_input(
+        &self,
+        config: Config,
+        context: &SourceContext,
+        earlier: &EarlierInput,
+    ) -> Result<Option<String>> {
+        missing::find(&config, context, earlier).await
     }
 
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {

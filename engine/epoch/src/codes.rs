@@ -9,8 +9,6 @@ pub(crate) const CRASH_POINT: &str = "crash-point";
 pub(crate) const MANIFEST_MISMATCH: &str = "manifest-mismatch";
 /// All processes that ran the pipeline's tasks are gone. (failed)
 pub(crate) const MEMBERS_GONE: &str = "members-gone";
-/// A reset would delete rows that the source cannot read again. (input)
-pub(crate) const RESET_LOSES_ROWS: &str = "reset-loses-rows";
 /// Row counts do not add up, so the epoch is not committed. Report this bug. (failed)
 pub(crate) const ROWS_NOT_CONSERVED: &str = "rows-not-conserved";
 /// Another data directory or cluster owns this pipeline in the store. Use that one, or another store. (conflict)

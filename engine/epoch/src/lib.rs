@@ -18,7 +18,11 @@ mod metrics;
 #[doc(hidden)]
 pub mod reset;
 pub mod script;
+#[doc(hidden)]
+pub mod source_records;
 mod start;
+#[doc(hidden)]
+pub mod state_parts;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

@@ -72,8 +72,6 @@ pub(crate) const REGEX_SYNTAX: &str = "regex-syntax";
 pub const RESULT_OUTDATED: &str = "result-outdated";
 /// A service did not answer, so the pipeline stopped without a last commit. (unavailable)
 pub(crate) const SERVICE_SILENT: &str = "service-silent";
-/// Saved state is unreadable. Restore the store, or reset the pipeline. (corrupt)
-pub(crate) const STATE_DAMAGED: &str = "state-damaged";
 /// The saved state does not fit the step. Run the earlier plan, or rename the step to discard it. (input)
 pub(crate) const STATE_FORM: &str = "state-form";
 /// A subtask's state exceeds `maxBytes`. Raise it or `parallelism`, or shorten the windows. (failed)

@@ -11,13 +11,11 @@ use arrow::ipc::CompressionType;
 use arrow::ipc::reader::{FileReaderBuilder, StreamReader};
 use arrow::ipc::writer::{FileWriter, IpcWriteOptions, StreamWriter};
 use bytes::Bytes;
+use conveyor_epoch::state_parts::FORM_KEY;
 use conveyor_model::nested::MAX_LEVELS;
 use conveyor_model::{Error, Result, credit};
 
 use crate::codes;
-
-/// Metadata key of the snapshot's kind and version, `dedupe/1`.
-const FORM: &str = "conveyor.state";
 
 /// State that is saved whole.
 #[derive(Debug)]
@@ -69,7 +67,7 @@ impl Snapshot {
 
     fn tagged_schema(&self) -> SchemaRef {
         let mut metadata = self.facts.clone();
-        metadata.insert(FORM.to_owned(), self.form.to_owned());
+        metadata.insert(FORM_KEY.to_owned(), self.form.to_owned());
         Arc::new(self.schema.as_ref().clone().with_metadata(metadata))
     }
 
@@ -109,7 +107,7 @@ impl Snapshot {
         };
         let (found, reader) = open(bytes).map_err(damaged)?;
         let mut facts = found.metadata().clone();
-        let written = facts.remove(FORM).unwrap_or_default();
+        let written = facts.remove(FORM_KEY).unwrap_or_default();
         if written != form || !same_columns(&found, schema) {
             return Err(other_form(form, &written));
         }
@@ -129,13 +127,13 @@ pub(crate) fn facts(bytes: &[u8]) -> Option<HashMap<String, String>> {
 
 /// Whether a snapshot is of this kind and version.
 pub(crate) fn has_form(bytes: &[u8], form: &str) -> bool {
-    facts(bytes).is_some_and(|facts| facts.get(FORM).is_some_and(|written| written == form))
+    facts(bytes).is_some_and(|facts| facts.get(FORM_KEY).is_some_and(|written| written == form))
 }
 
 /// Whether a snapshot of this kind and version has no rows, whatever its columns are.
 pub fn is_empty(bytes: &[u8], form: &str) -> bool {
     let Ok((schema, mut rows)) = open(bytes) else { return false };
-    schema.metadata().get(FORM).is_some_and(|written| written == form)
+    schema.metadata().get(FORM_KEY).is_some_and(|written| written == form)
         && rows.all(|rows| rows.is_ok_and(|rows| rows.num_rows() == 0))
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use conveyor_epoch::Backoff;
+use conveyor_epoch::state_parts::part_key;
 use conveyor_model::manifest::TaskAck;
 use conveyor_model::plan::Retry;
 use conveyor_model::progress::Report;
@@ -21,7 +22,7 @@ use super::Shared;
 use crate::codes;
 use crate::failpoints::{self, pass};
 use crate::operator::StateCopy;
-use crate::restore::{Run, part_key};
+use crate::restore::Run;
 use crate::state::{Changes, Compaction, Compactor, Next, oldest_to_compact};
 
 /// Number of runs per step, besides the newest, above which some are compacted.

@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 
 use super::{
-    DiscoverRequest, Discovered, Examined, Rereader, SavedRecords, Source, SourceContext, Survival,
-    no_dry_run, no_rereader,
+    DiscoverRequest, Discovered, EarlierInput, Examined, Rereader, SavedRecords, Source, SourceContext,
+    Survival, no_dry_run, no_rereader,
 };
 use crate::connector::{ConnectorSpec, Probe, released};
 use crate::plan::Mode;
@@ -133,6 +133,19 @@ pub trait SourceConnector: Send + Sync {
     /// Whether a start without positions delivers earlier rows again. False if clients push them, for example.
     fn can_read_again(&self, _config: &serde_json::Value) -> bool {
         true
+    }
+
+    /// Names input that was read and that a start without positions would not deliver, such as deleted files. A reset does
+    /// not replace output then. `None` if nothing is known to be missing. It must change nothing.
+    ///
+    /// # Errors
+    /// If the system cannot be asked.
+    async fn missing_input(
+        &self,
+        _context: &SourceContext,
+        _earlier: &EarlierInput,
+    ) -> Result<Option<String>> {
+        Ok(None)
     }
 
     /// Whether changing this setting changes the rows produced from the same data. False for settings that

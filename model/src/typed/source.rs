@@ -7,8 +7,8 @@ use crate::connector::{ConnectorSpec, Probe, released};
 use crate::plan::Mode;
 use crate::settings::{ConnectorSettings, Role};
 use crate::source::{
-    DiscoverRequest, Discovered, Examined, Rereader, SavedRecords, Source, SourceConnector, SourceContext,
-    Survival, no_dry_run, no_rereader,
+    DiscoverRequest, Discovered, EarlierInput, Examined, Rereader, SavedRecords, Source, SourceConnector,
+    SourceContext, Survival, no_dry_run, no_rereader,
 };
 use crate::{Positions, Result};
 
@@ -138,6 +138,19 @@ pub trait TypedSource: Send + Sync {
         true
     }
 
+    /// See [`SourceConnector::missing_input`].
+    ///
+    /// # Errors
+    /// If the system cannot be asked.
+    async fn find_missing_input(
+        &self,
+        _settings: Self::Settings,
+        _context: &SourceContext,
+        _earlier: &EarlierInput,
+    ) -> Result<Option<String>> {
+        Ok(None)
+    }
+
     /// Tests the connection for `doctor` and `plan --check`, without side effects. By default it calls `discover`.
     ///
     /// # Errors
@@ -241,6 +254,10 @@ impl<T: TypedSource> SourceConnector for T {
 
     fn can_read_again(&self, config: &Value) -> bool {
         T::Settings::from_config(config).is_ok_and(|settings| self.is_rereadable(&settings))
+    }
+
+    async fn missing_input(&self, context: &SourceContext, earlier: &EarlierInput) -> Result<Option<String>> {
+        self.find_missing_input(T::Settings::from_config(&context.config)?, context, earlier).await
     }
 
     fn alters_rows(&self, setting: &str) -> bool {

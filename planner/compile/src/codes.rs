@@ -4,6 +4,8 @@ pub(crate) use conveyor_model::codes::*;
 
 /// The job read its input with another parameter default. Run it once with the previous default. (input)
 pub(crate) const DEFAULT_CHANGED: &str = "default-changed";
+/// An edit does not apply to the rows that were read before it. `--reset` reads them again. (warning)
+pub(crate) const EDITED: &str = "edited";
 /// The job has not finished with other parameter values. If it has stopped, run it with them again. (warning)
 pub(crate) const INSTANCE_UNFINISHED: &str = "instance-unfinished";
 /// The pipeline is skipped because it has `enabled: false`. (input)
@@ -14,3 +16,5 @@ pub(crate) const RELATIVE_PATH: &str = "relative-path";
 pub(crate) const RESET_REQUIRED: &str = "reset-required";
 /// The pipeline would repeat rows that the target has. Use the earlier state, remove them, or change the target. (input)
 pub(crate) const ROWS_AGAIN: &str = "rows-again";
+/// Earlier rows stay in the target after a reset, so they would be duplicated. (warning)
+pub(crate) const ROWS_STAY: &str = "rows-stay";

@@ -7,4 +7,5 @@ pub mod instances;
 pub mod manifests;
 pub mod migration;
 pub mod renamed;
+pub mod start;
 pub mod targets;

@@ -92,7 +92,7 @@ async fn from_checkpoint(
     Ok(diff.loses_state().is_empty().then_some(diff))
 }
 
-fn can_commit(state: &PipelineState) -> bool {
+pub(crate) fn can_commit(state: &PipelineState) -> bool {
     matches!(state.phase, Phase::Running | Phase::Draining | Phase::Degraded)
 }
 

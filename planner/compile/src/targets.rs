@@ -27,6 +27,7 @@ pub struct Ahead {
 }
 
 /// The context for querying targets.
+#[derive(Clone, Copy)]
 pub struct Targets<'a> {
     /// The connectors.
     pub registry: &'a Registry,

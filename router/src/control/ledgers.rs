@@ -1,5 +1,6 @@
 //! Reads the newest epoch in each sink's ledger.
 
+use conveyor_compile::start::{Caller, Checks};
 use conveyor_model::Result;
 use conveyor_model::log::PipelineState;
 use conveyor_model::plan::Plan;
@@ -12,6 +13,11 @@ impl Control {
     /// Asks targets.
     pub(super) fn targets(&self) -> Targets<'_> {
         Targets { registry: &self.0.registry, clock: &self.0.clock }
+    }
+
+    /// The checks before a start.
+    pub(super) fn checks(&self) -> Checks<'_> {
+        Checks::new(&self.0.store, self.targets(), Caller::Server)
     }
 
     /// The first sink of a plan whose target is ahead of what is published.

@@ -337,7 +337,7 @@ impl Control {
         done: Option<Prepared>,
     ) -> Result<Option<u64>> {
         if let Some(done) = done {
-            self.retry_stopped(&target.id, done.version, done.same).await?;
+            self.retry_stopped(&target.id, done.version, done.applied).await?;
             return Ok(Some(done.version));
         }
         let is_disabled = matches!(planned, Planned::Waits(waits) if waits.cause == Waiting::DISABLED);

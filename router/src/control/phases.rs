@@ -59,18 +59,30 @@ impl Control {
     /// As its own.
     pub async fn check_resume(&self, id: &PipelineId) -> Result<()> {
         self.claim(&*self.stored().await?, &record::key(id))?;
-        can_resume(id, &self.state(id).await?).map(drop)
+        can_resume(id, &self.state(id).await?)?;
+        self.check_targets(id).await
+    }
+
+    /// Refuses to resume into a target that lacks published rows.
+    async fn check_targets(&self, id: &PipelineId) -> Result<()> {
+        let state = self.state(id).await?;
+        // The start reports a plan that cannot be read.
+        match (can_resume(id, &state), self.current_plan(&state).await) {
+            (Ok(true), Ok(Some(plan))) => self.checks().resume(&state, &plan).await,
+            _ => Ok(()),
+        }
     }
 
     /// Resumes a paused, failed or finished pipeline.
     ///
     /// # Errors
     /// `unknown-pipeline`; `stale-plan` if the current version is not `expect`; `still-draining` if it is
-    /// about to pause; or the log's error.
+    /// about to pause; `output-gone` if a target is an older copy; or the log's error.
     pub async fn resume(&self, id: &PipelineId, by: &str, expect: Option<u64>) -> Result<()> {
         let decide = |state: &PipelineState| {
             Ok(can_resume(id, state)?.then(|| (Phase::Pending, format!("resumed by {by}"))))
         };
+        self.check_targets(id).await?;
         if self.requester().once.is_empty() {
             self.check_manager(id).await?;
             return self.change_phase(id, expect, decide).await;

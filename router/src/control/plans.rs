@@ -86,8 +86,16 @@ pub(super) struct Prepared {
     pub(super) put: Command,
     /// The version after them.
     pub(super) version: u64,
-    /// The plan is the current one already.
-    pub(super) same: bool,
+    pub(super) applied: Applied,
+}
+
+/// What an apply amounts to, which decides whether a stopped pipeline starts again.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Applied {
+    NewPlan,
+    SamePlan,
+    /// The same plan, with consent to rows that a target has lost. A `resume` cannot give that consent.
+    AcceptedLoss,
 }
 
 impl Control {
@@ -291,7 +299,7 @@ impl Control {
             Outcome::Refused(Refusal::WrongParent { .. }) => return Ok(None),
             other => return Err(refused(&id, "the plan", &other)),
         };
-        self.retry_stopped(&id, version, prepared.same).await?;
+        self.retry_stopped(&id, version, prepared.applied).await?;
         Ok(Some(version))
     }
 
@@ -312,23 +320,18 @@ impl Control {
         if expect != current {
             return Err(stale(expect, current).in_pipeline(&id));
         }
-        let accept = accept.for_plan(&self.0.store, &state, old.as_ref(), &plan).await?;
-        let plan =
-            migration::migrate(&self.0.store, &self.0.registry, &state, old.as_ref(), plan, accept).await?;
-        self.check_settings_supported(&plan).await?;
-        if accept.reset && state.committed.is_some() {
-            // If a target does not respond in time, the start waits for it instead.
-            let refused = timeout(LEDGERS_WITHIN, self.targets().take_reset(&plan, &state)).await;
-            refused.unwrap_or(Ok(())).map_err(|e| e.in_pipeline(&id))?;
-        }
+        let admitted = self.checks().admit(&state, old.as_ref(), plan, accept).await?;
+        let (plan, accept) = (&admitted.plan, admitted.accept);
+        self.check_settings_supported(plan).await?;
         if validate_only {
             return Ok(None);
         }
+        admitted.record(&self.0.store).await?;
         let state = match old.filter(|_| accept.reset && !accept.state_loss) {
             Some(old) => self.drain_for_reset(&old, state).await?,
             None => state,
         };
-        let reference = self.0.store.put_plan(&plan).await?;
+        let reference = self.0.store.put_plan(plan).await?;
         let same = state.plan.as_ref() == Some(&reference);
         let at_us = self.0.clock.wall_us();
         let reset = (same && accept.reset).then(|| Command::Reset {
@@ -345,17 +348,26 @@ impl Control {
             reset: accept.reset && !same,
             at_us,
         };
-        Ok(Some(Prepared { reset, put, version: state.version + u64::from(!same), same }))
+        let applied = match (same, admitted.stale_targets.is_empty()) {
+            (false, _) => Applied::NewPlan,
+            (true, true) => Applied::SamePlan,
+            (true, false) => Applied::AcceptedLoss,
+        };
+        Ok(Some(Prepared { reset, put, version: state.version + u64::from(!same), applied }))
     }
 
-    /// Starts a stopped pipeline again after `version` was applied, which was current before if it is the `same`.
-    pub(super) async fn retry_stopped(&self, id: &PipelineId, version: u64, same: bool) -> Result<()> {
+    /// Starts a stopped pipeline again after `version` was applied.
+    pub(super) async fn retry_stopped(&self, id: &PipelineId, version: u64, applied: Applied) -> Result<()> {
         // Retry a pipeline that stopped by itself, since the cause may have been fixed outside the plan. One
         // that a user paused stays paused, and a finished one needs a different plan. Reread its state, as it
         // may have ended meanwhile. The leader does the same for a new version if this router fails first.
         let again = |s: &PipelineState| {
             is_untried(s)
-                || same && s.version == version && (s.phase == Phase::Failed || s.paused_itself())
+                || applied == Applied::AcceptedLoss
+                    && matches!(s.phase, Phase::Paused | Phase::Failed | Phase::Finished)
+                || applied == Applied::SamePlan
+                    && s.version == version
+                    && (s.phase == Phase::Failed || s.paused_itself())
                 || s.phase == Phase::Paused && [DISABLED, RELEASED, RESETTING].contains(&s.reason.as_str())
         };
         let why = format!("version {version} was applied");

@@ -1,20 +1,12 @@
 //! Checks and warnings about re-applying a pipeline: the effect on rows that it has already read or published.
 
-use std::time::Duration;
-
 use conveyor_model::Result;
 use conveyor_model::log::PipelineState;
-use conveyor_model::manifest::Manifests as _;
-use conveyor_model::plan::{Mode, NodeInput};
 use conveyor_planner::{Diagnostic, Document, Objects};
-use tokio::time::timeout;
 
 use super::Control;
 use super::plans::{Accept, PlanProposal};
-use crate::{codes, instances, renamed, targets};
-
-/// Timeout for querying targets while planning.
-const TARGETS_WITHIN: Duration = Duration::from_secs(5);
+use crate::{instances, renamed};
 
 impl Control {
     /// See [`instances::resolve`].
@@ -45,52 +37,15 @@ impl Control {
         state: &PipelineState,
         accept: Accept,
     ) -> Vec<Diagnostic> {
-        let found = match accept.reset {
-            true => timeout(TARGETS_WITHIN, self.doubled(planned, state)).await.unwrap_or_default(),
-            false => self.edited(planned, state).await.unwrap_or_else(|error| {
+        // A reset is also the way out of a plan that cannot be read.
+        let old = self.current_plan(state).await.ok().flatten();
+        let found = self.checks().warnings(state, old.as_ref(), &planned.plan, accept).await.unwrap_or_else(
+            |error| {
                 tracing::debug!(%error, "the effect of an edit on rows cannot be determined");
                 Vec::new()
-            }),
-        };
+            },
+        );
         let id = &planned.plan.pipeline;
-        found
-            .into_iter()
-            .filter_map(|(code, message, help)| objects.warning(id, code, message, help))
-            .collect()
-    }
-
-    /// Rows that a reset writes a second time.
-    async fn doubled(
-        &self,
-        planned: &PlanProposal,
-        state: &PipelineState,
-    ) -> Vec<(&'static str, String, String)> {
-        // A reset is also the way out of a plan that cannot be read.
-        let old = match &state.plan {
-            Some(reference) => self.0.store.get_plan(reference).await.ok(),
-            None => None,
-        };
-        let doubled = self.targets().doubled(&planned.plan, old.as_ref(), state).await;
-        doubled.into_iter().map(|(why, help)| (codes::ROWS_STAY, why, help)).collect()
-    }
-
-    /// Rows processed by the previous version.
-    async fn edited(
-        &self,
-        planned: &PlanProposal,
-        state: &PipelineState,
-    ) -> Result<Vec<(&'static str, String, String)>> {
-        // Editing a streaming pipeline is routine: the change applies from now on.
-        let Some(committed) = state.committed.as_ref().filter(|_| planned.plan.mode == Mode::Job) else {
-            return Ok(Vec::new());
-        };
-        let manifest = self.0.store.read(&planned.plan.pipeline, &committed.manifest).await?;
-        let Some(reference) = &manifest.plan else { return Ok(Vec::new()) };
-        let before = self.0.store.get_plan(reference).await?;
-        let sources = before.nodes.iter().filter(|node| matches!(node.input, NodeInput::Source(_)));
-        let rows = sources.filter_map(|node| manifest.totals.get(&node.name)).map(|c| c.rows_in).sum();
-        let edits = conveyor_planner::edits(&before, &planned.plan, &self.0.registry);
-        let said = targets::edited(&planned.plan.pipeline, rows, &edits);
-        Ok(said.into_iter().map(|(message, help)| ("edited", message, help)).collect())
+        found.into_iter().filter_map(|one| objects.warning(id, one.code, one.message, one.help)).collect()
     }
 }

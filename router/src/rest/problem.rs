@@ -111,6 +111,7 @@ const BY_CODE: &[(&str, StatusCode)] = &[
     (codes::UNKNOWN_NODE, StatusCode::NOT_FOUND),
     (codes::SCHEMA_INCOMPATIBLE, StatusCode::CONFLICT),
     (codes::STALE_SCHEMA, StatusCode::PRECONDITION_FAILED),
+    (codes::OUTPUT_GONE, StatusCode::CONFLICT),
     (codes::MEMBERSHIP_REFUSED, StatusCode::CONFLICT),
 ];
 

@@ -2,21 +2,21 @@
 
 use std::sync::Arc;
 
-use conveyor_compile::targets::{self, Targets};
+use conveyor_compile::start::{Admitted, Caller, Checks};
+use conveyor_compile::targets::Targets;
 use conveyor_compile::{instances, migration, renamed};
 use conveyor_engine::{Summary, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Outcome, PipelineState};
-use conveyor_model::manifest::{Manifest, Manifests as _};
-use conveyor_model::plan::{Mode, NodeInput, NodeOutput, Plan, SinkPlan};
-use conveyor_model::runs::{FULL_RESULT, Roles, WriteMode};
+use conveyor_model::manifest::Manifest;
+use conveyor_model::plan::{Mode, Plan, SinkPlan};
+use conveyor_model::runs::FULL_RESULT;
 use conveyor_model::sink::Holdings;
 use conveyor_model::{Clock, Error, PipelineId, Result};
 use conveyor_planner::{Diagnostic, ObjectKind, StateVerdict};
 use conveyor_router::control::Accept;
 use futures::future::join_all;
 
-use super::stale_targets;
 use crate::args::RunArgs;
 use crate::codes;
 use crate::manifests::Loaded;
@@ -25,7 +25,7 @@ use crate::output::talk;
 
 /// A plan that may run.
 pub(super) struct Accepted {
-    plan: Plan,
+    admitted: Admitted,
     /// The version that it follows.
     version: u64,
     /// Whether committed progress is to be discarded.
@@ -47,70 +47,30 @@ impl Accepted {
     pub(super) async fn check(node: &Node, registry: &Registry, plan: Plan, args: &RunArgs) -> Result<Self> {
         let id = plan.pipeline.clone();
         let (state, old) = node.known(&plan, args.reset).await?;
-        // Check before the plan is written next to another log's data.
-        conveyor_epoch::check_holder(node.store.as_ref(), &id, &state).await?;
-        let accept = Accept { state_loss: args.accept_state_loss, reset: args.reset };
-        let accept = accept.for_plan(&node.store, &state, old.as_ref(), &plan).await?;
-        let plan = migration::migrate(&node.store, registry, &state, old.as_ref(), plan, accept).await;
-        let plan = plan.map_err(crate::commands::with_flags)?;
-        let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+        let (old, clock) = (old.as_ref(), Arc::new(SystemClock::new()) as Arc<dyn Clock>);
         let targets = Targets { registry, clock: &clock };
+        let checks = Checks::new(&node.store, targets, Caller::Run);
+        let accept = Accept { state_loss: args.accept_state_loss, reset: args.reset };
+        let admitted = checks.admit(&state, old, plan, accept).await.map_err(crate::commands::with_flags)?;
+        let reset = admitted.accept.reset && state.committed.is_some();
         let mut accepted =
-            Self { version: state.version, reset: false, warnings: Vec::new(), outputs: Vec::new(), plan };
-        match &state.committed {
-            Some(_) if accept.reset => {
-                targets.take_reset(&accepted.plan, &state).await.map_err(|e| e.in_pipeline(&id))?;
-                accepted.reset = true;
-                let doubled = targets.doubled(&accepted.plan, old.as_ref(), &state).await;
-                accepted
-                    .warnings
-                    .extend(doubled.iter().map(|(why, help)| format!("warning: {why}\n  {help}")));
-            }
-            Some(committed) => {
-                let diff =
-                    migration::diff(&node.store, registry, &state, old.as_ref(), &accepted.plan).await?;
-                let changed = diff
-                    .states
-                    .iter()
-                    .filter(|s| s.of == ObjectKind::Step && s.verdict != StateVerdict::Keep);
-                accepted.warnings.extend(changed.map(|s| format!("warning: {id}: {}: {}", s.what, s.reason)));
-                let manifest = node.store.read(&id, &committed.manifest).await?;
-                let before = match &manifest.plan {
-                    Some(reference) => Some(node.store.get_plan(reference).await?),
-                    None => old,
-                };
-                if let Some(before) = before {
-                    accepted.warn_of_edits(&before, &manifest, registry);
-                    let stale =
-                        stale_targets::find(node, &targets, (&before, &accepted.plan), &manifest, &state)
-                            .await;
-                    accepted.warnings.extend(
-                        stale_targets::judge(&stale, args.accept_state_loss)
-                            .map_err(|e| e.in_pipeline(&id))?,
-                    );
-                    accepted.find_missing_outputs(node, &targets, &before, &manifest, &state).await;
-                }
-            }
-            None => {}
+            Self { version: state.version, reset, warnings: Vec::new(), outputs: Vec::new(), admitted };
+        if !reset && let Some((manifest, before)) = checks.checkpoint(&state, old).await? {
+            let diff = migration::diff(&node.store, registry, &state, old, &accepted.admitted.plan).await?;
+            let changed =
+                diff.states.iter().filter(|s| s.of == ObjectKind::Step && s.verdict != StateVerdict::Keep);
+            accepted.warnings.extend(changed.map(|s| format!("warning: {id}: {}: {}", s.what, s.reason)));
+            accepted.find_missing_outputs(node, &targets, &before, &manifest, &state).await;
+        }
+        if state.committed.is_some() {
+            let Admitted { plan, accept, stale_targets, .. } = &accepted.admitted;
+            let found = checks.warnings(&state, old, plan, *accept).await?;
+            accepted
+                .warnings
+                .extend(found.iter().map(|one| format!("warning: {}\n  {}", one.message, one.help)));
+            accepted.warnings.extend(stale_targets.iter().map(|why| format!("warning: {why}")));
         }
         Ok(accepted)
-    }
-
-    /// Explains what an edit means for rows that were read before it.
-    fn warn_of_edits(&mut self, before: &Plan, manifest: &Manifest, registry: &Registry) {
-        let roles = Roles::of(&self.plan, registry);
-        let sinks = self.plan.nodes.iter().filter(|node| node.output != NodeOutput::Edges);
-        if sinks
-            .map(|node| roles.get(node.id))
-            .all(|role| role.full_output && role.write_mode != WriteMode::Append)
-        {
-            return;
-        }
-        let edits = conveyor_planner::edits(before, &self.plan, registry);
-        let sources = before.nodes.iter().filter(|node| matches!(node.input, NodeInput::Source(_)));
-        let rows: u64 = sources.filter_map(|node| manifest.totals.get(&node.name)).map(|c| c.rows_in).sum();
-        let warnings = targets::edited(&self.plan.pipeline, rows, &edits);
-        self.warnings.extend(warnings.map(|(message, help)| format!("warning: {message}\n  {help}")));
     }
 
     /// Checks what a finished job's targets still hold.
@@ -123,7 +83,7 @@ impl Accepted {
         state: &PipelineState,
     ) {
         // Unpublished output is published at the next start.
-        if !manifest.finished || !state.is_settled() || self.plan.mode != Mode::Job {
+        if !manifest.finished || !state.is_settled() || self.admitted.plan.mode != Mode::Job {
             return;
         }
         for (node, mut held) in targets.holdings(before, state).await {
@@ -134,7 +94,7 @@ impl Accepted {
             }
             let sink =
                 |plan: &Plan| plan.nodes.iter().find(|n| n.name == node).and_then(|n| n.sink().cloned());
-            let Some(now) = sink(&self.plan) else { continue };
+            let Some(now) = sink(&self.admitted.plan) else { continue };
             let same = sink(before).is_some_and(|old| targets.registry.same_target(&now, &old));
             let written = manifest.totals.get(&node).map_or(0, |counters| counters.rows_out);
             if held.rows + held.gone == 0 && written > 0 {
@@ -160,11 +120,12 @@ impl Accepted {
         if !quiet {
             self.warnings.iter().for_each(talk);
         }
+        self.admitted.record(&node.store).await?;
         if self.reset {
-            reset(node, &self.plan.pipeline).await?;
+            reset(node, &self.admitted.plan.pipeline).await?;
         }
-        let version = node.put_plan(&self.plan, self.version).await?;
-        Ok((self.plan, version, self.outputs))
+        let version = node.put_plan(&self.admitted.plan, self.version).await?;
+        Ok((self.admitted.plan, version, self.outputs))
     }
 }
 

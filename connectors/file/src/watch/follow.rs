@@ -138,6 +138,7 @@ impl LogSource {
         });
         *source.records() = Records::new(restored.files, 1, false);
         source.records().event_times = restored.event_times;
+        source.records().has_expired = restored.has_expired;
         source.scan().await?;
         Ok(source)
     }

@@ -87,6 +87,17 @@ impl Scanner {
         error.map_or(Ok(()), Err)
     }
 
+    /// Only updates the records of files that were renamed, moved, touched or compressed.
+    pub(super) async fn recognize(&mut self, mut come: Vec<&Found>) -> Result<()> {
+        for by_node in [true, false] {
+            come.retain(|found| !self.match_metadata(&found.file(), by_node));
+        }
+        for found in come {
+            self.match_content(&found.file(), found.entry.is_copy(), true).await?;
+        }
+        Ok(())
+    }
+
     /// Matches a missing file of the same length and date: the same file on the disk, or one at the same URL.
     fn match_metadata(&self, file: &Arc<SourceFile>, by_node: bool) -> bool {
         let now = Metadata::of(file);

@@ -19,6 +19,9 @@ use crate::base::listing::SourceFile;
 use crate::read::resume::LEFT_OUT;
 use crate::read::split::{Progress, Split, file_and_range, reader_of, url_of};
 
+/// The key of [`Records::has_expired`] in a position.
+pub(super) const EXPIRED: &str = "expired";
+
 /// A split that is to be read.
 #[derive(Clone)]
 pub(super) struct Work {
@@ -83,6 +86,8 @@ pub(super) struct Records {
     pub(super) keyed: bool,
     /// Increases whenever a file is removed or its presence changes.
     pub(super) revision: u64,
+    /// A file that was read has been gone for `forgetAfter`, and has no record any more.
+    pub(super) has_expired: bool,
     tickets: u64,
     pub(super) unread: Arc<Unread>,
     /// The greatest restored event time of each subtask's finished files.
@@ -263,6 +268,7 @@ impl Records {
         for id in old {
             self.partial.remove(&id);
             self.take(&id);
+            self.has_expired = true;
         }
     }
 
@@ -452,7 +458,10 @@ impl Records {
         }
         if self.keyed {
             // Earlier releases can parse this, and then report its id as a missing file.
-            let position = Position(json!({"next": 0, "size": 0, "modifiedUs": 0}));
+            let mut position = Position(json!({"next": 0, "size": 0, "modifiedUs": 0}));
+            if self.has_expired {
+                position.0[EXPIRED] = true.into();
+            }
             let event_time_max_us = self.event_times.get(&subtask).copied();
             let state = SplitState { position, done: true, event_time_max_us };
             positions.insert(format!("{RECORDS_POSITION}{subtask}"), state);

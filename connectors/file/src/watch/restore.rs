@@ -14,7 +14,7 @@ use serde::Deserialize as _;
 use super::Found;
 use super::local::Local;
 use super::record::{Metadata, Part, Presence, Record, Stored};
-use super::records::Records;
+use super::records::{EXPIRED, Records};
 use super::released::Summaries;
 use super::scan::Scanner;
 use super::scope::Scope;
@@ -37,6 +37,7 @@ pub(super) struct Restored {
     /// Ids of the splits that have to be saved again, or removed.
     changed: Vec<Arc<str>>,
     pub(super) event_times: BTreeMap<u32, i64>,
+    pub(super) has_expired: bool,
     /// Whether the files are followed now.
     follows: bool,
     /// They were followed, so one subtask saved them all.
@@ -64,6 +65,7 @@ impl Restored {
         for (split, state) in positions.iter().filter(|(split, state)| {
             follows && state.position.0.get("log").is_some() || !is_unread(split, state)
         }) {
+            all.has_expired |= state.position.0[EXPIRED] == true;
             let reader = match split.strip_prefix(RECORDS_POSITION) {
                 Some(number) => number.parse::<u32>().unwrap_or(0) % parallelism,
                 None => {
@@ -110,7 +112,7 @@ impl Restored {
     }
 
     /// Sets the presence of each file. Returns which entries of the listing are exactly as they were recorded.
-    fn locate(&mut self, listing: &[Found], scope: &Scope, now_us: i64) -> Vec<bool> {
+    pub(super) fn locate(&mut self, listing: &[Found], scope: &Scope, now_us: i64) -> Vec<bool> {
         let listed: HashMap<u64, usize> = listing.iter().map(|found| found.known.name).zip(0..).collect();
         let taken: HashSet<u64> = self.files.values().map(|record| fnv1a(&*record.url)).collect();
         let mut unchanged = vec![false; listing.len()];
@@ -167,7 +169,7 @@ impl Scanner {
         let unchanged = restored.locate(&listing, &scope, self.context.clock.wall_us());
         let parallelism = self.context.parallelism.max(1);
         let mut records = Records::new(restored.files, parallelism, saved.is_some());
-        records.event_times = restored.event_times;
+        (records.event_times, records.has_expired) = (restored.event_times, restored.has_expired);
         for split in restored.changed {
             // Any subtask may have saved a piece.
             let reader = reader_of(&split, 0, parallelism);

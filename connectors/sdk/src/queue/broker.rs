@@ -95,6 +95,11 @@ pub trait Subscription: ConnectorSettings + Send + Sync + 'static {
         false
     }
 
+    /// With [`Subscription::starts_with_all`]: describes the messages that the broker has removed, if there are any.
+    async fn removed_messages(&self) -> Result<Option<String>> {
+        Ok(None)
+    }
+
     /// What else `plan` should say.
     fn notes(&self) -> Vec<String> {
         Vec::new()

@@ -10,7 +10,8 @@ use conveyor_model::dataset::Dataset;
 use conveyor_model::plan::Mode;
 use conveyor_model::sink::{Committer, Product, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::source::{
-    DiscoverRequest, Examined, Rereader, SavedRecords, Source, SourceContext, Survival, no_dry_run,
+    DiscoverRequest, EarlierInput, Examined, Rereader, SavedRecords, Source, SourceContext, Survival,
+    no_dry_run,
 };
 use conveyor_model::typed::{InputInfo, OutputInfo, TargetInfo, TypedSink, TypedSource};
 use conveyor_model::{Error, Positions, Result};
@@ -104,6 +105,15 @@ impl<S: Subscription> TypedSource for QueueSource<S> {
 
     fn reads_product(&self, settings: &S, product: &str) -> bool {
         identity(settings.dataset()) == product
+    }
+
+    async fn find_missing_input(
+        &self,
+        config: S,
+        _: &SourceContext,
+        _: &EarlierInput,
+    ) -> Result<Option<String>> {
+        config.removed_messages().await
     }
 
     fn is_rereadable(&self, settings: &S) -> bool {

@@ -2,37 +2,34 @@
 
 use std::collections::BTreeMap;
 
-use conveyor_compile::targets::Targets;
 use conveyor_model::log::PipelineState;
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::Plan;
-use conveyor_model::{Epoch, Error, Result};
+use conveyor_model::{Epoch, Error};
+use conveyor_store::Store;
 
+use super::Checks;
 use crate::codes;
-use crate::node::Node;
 
-/// Refuses to continue after what [`find`] has found, or warns of it if that `is_accepted`.
-pub(super) fn judge(found: &[String], is_accepted: bool) -> Result<Vec<String>> {
-    match found.first().filter(|_| !is_accepted) {
-        Some(why) => Err(Error::runtime(codes::OUTPUT_GONE, why.clone()).help(
-            "restore the newest copy; or `--reset` writes all rows again, and replaces the old ones if the sink has \
-             `existing: replace`; or --accept-state-loss continues without them, after which a PostgreSQL sink names \
-             the statement that clears its ledger",
-        )),
-        None => Ok(found.iter().map(|why| format!("warning: {why}")).collect()),
-    }
+/// The error for one of the findings of [`find`].
+pub(super) fn refusal(why: &str) -> Error {
+    Error::runtime(codes::OUTPUT_GONE, why).help(
+        "restore the newest copy; or repeat `run` or `apply` with `--reset`, which writes all rows again, and replaces the old \
+         ones if the sink has `existing: replace`; or with --accept-state-loss, which continues without them, after which a \
+         PostgreSQL sink names the statement that clears its ledger",
+    )
 }
 
 /// Describes each target whose ledger ends before the newest epoch published there, among the epochs that
 /// the store retains. Takes the committed epoch's plan and the one that is to run.
 pub(super) async fn find(
-    node: &Node,
-    targets: &Targets<'_>,
-    (before, now): (&Plan, &Plan),
+    Checks { store, targets, .. }: &Checks<'_>,
+    before: &Plan,
+    now: &Plan,
     committed: &Manifest,
     state: &PipelineState,
 ) -> Vec<String> {
-    let published = published(node, committed, state.is_settled()).await;
+    let published = published(store, committed, state.is_settled()).await;
     let same = |name: &str| {
         let sink = |plan: &Plan| plan.nodes.iter().find(|n| n.name == name).and_then(|n| n.sink().cloned());
         sink(before).zip(sink(now)).is_some_and(|(before, now)| targets.registry.same_target(&now, &before))
@@ -52,7 +49,11 @@ pub(super) async fn find(
 }
 
 /// For each sink node, its epochs with their row counts, newest first. Excludes any that may be unpublished.
-async fn published(node: &Node, committed: &Manifest, settled: bool) -> BTreeMap<String, Vec<(Epoch, u64)>> {
+async fn published(
+    store: &Store,
+    committed: &Manifest,
+    settled: bool,
+) -> BTreeMap<String, Vec<(Epoch, u64)>> {
     let mut found = BTreeMap::<String, Vec<(Epoch, u64)>>::new();
     let (mut manifest, mut counts) = (committed.clone(), settled);
     loop {
@@ -66,7 +67,7 @@ async fn published(node: &Node, committed: &Manifest, settled: bool) -> BTreeMap
         }
         // Older plans may have had other targets.
         let Some((_, parent)) = &manifest.parent else { return found };
-        match node.store.read(&manifest.pipeline, parent).await {
+        match store.read(&manifest.pipeline, parent).await {
             Ok(earlier) if earlier.plan_version == committed.plan_version => {
                 (manifest, counts) = (earlier, true)
             }

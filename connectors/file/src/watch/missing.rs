@@ -1,0 +1,65 @@
+//! Finds the files that were read and that a start without records would not read again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use conveyor_model::Result;
+use conveyor_model::plan::Mode;
+use conveyor_model::secret::Secrets;
+use conveyor_model::source::{SavedRecords, SourceContext};
+
+use super::record::{Presence, Record};
+use super::records::Records;
+use super::scan::Scanner;
+use super::scope::Scope;
+use crate::base::config::{OnReplace, SourceConfig};
+use crate::read::split::url_of;
+
+/// Describes them. Files are recognized as at any start, so one that was renamed or compressed is not missing.
+pub(crate) async fn find(
+    mut config: SourceConfig,
+    context: &SourceContext,
+    saved: &SavedRecords,
+    secrets: &dyn Secrets,
+) -> Result<Option<String>> {
+    // Receiving notifications would take them from the running pipeline.
+    config.notifications = None;
+    let once = SourceContext { mode: Mode::Job, ..context.clone() };
+    let mut scanner = Scanner::new(&once, &config, secrets, Arc::default())?;
+    let (listed, error) = scanner.look(true).await;
+    error.map_or(Ok(()), Err)?;
+    let mut restored = scanner.restore(once.restore, Some(saved), &listed.come, secrets).await?;
+    if restored.has_expired {
+        return Ok(Some("files that were read have been gone for longer than `forgetAfter`".to_owned()));
+    }
+    let unchanged = restored.locate(&listed.come, &Scope::new(&config, secrets)?, context.clock.wall_us());
+    *scanner.shared.records.lock() = Records::new(restored.files, 1, false);
+    let others = listed.come.iter().zip(unchanged).filter(|(_, is_unchanged)| !is_unchanged);
+    scanner.recognize(others.map(|(found, _)| found).collect()).await?;
+
+    let is_stream = context.mode == Mode::Streaming;
+    let is_readable = |record: &Record| match record.presence {
+        Presence::Here => true,
+        // Other content under the same name is a correction, unless names are reused for new rows.
+        Presence::Displaced => config.on_replace == OnReplace::Error && !(config.follow && is_stream),
+        // The job was given other input, and the file still exists.
+        Presence::Excluded => !is_stream,
+        Presence::Gone(_) => false,
+    };
+    Ok(describe(&scanner.shared.records.lock(), is_readable))
+}
+
+fn describe(records: &Records, is_readable: impl Fn(&Record) -> bool) -> Option<String> {
+    let read = records.all().filter(|(_, record)| record.parts.iter().any(|part| part.next > 0));
+    let (readable, mut missing): (Vec<_>, Vec<_>) = read.partition(|(_, record)| is_readable(record));
+    // The id of a copy, such as a compressed one, begins with that of its original.
+    let content = |record: &Record| record.whole().and_then(|whole| whole.content);
+    let copies = readable.iter().filter(|(id, record)| *record.url != *url_of(id));
+    let copies: BTreeMap<_, _> = copies.map(|(id, record)| (url_of(id), content(record))).collect();
+    missing.retain(|(id, record)| copies.get(url_of(id)) != Some(&content(record)));
+    let first = &missing.first()?.1.url;
+    Some(match missing.len() {
+        1 => format!("{first} was read, and is gone"),
+        count => format!("{count} files that were read are gone, such as {first}"),
+    })
+}

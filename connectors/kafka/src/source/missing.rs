@@ -1,0 +1,57 @@
+//! Finds records that were read and that a start without offsets would not read again.
+
+use std::collections::BTreeMap;
+
+use conveyor_model::{Positions, Result};
+
+use super::config::SourceConfig;
+use super::place::{self, Place};
+use crate::wire::Client;
+
+/// Describes the first partition with such records. `rows` is the number of records that were read.
+pub(super) async fn find(
+    client: &Client,
+    config: &SourceConfig,
+    saved: &Positions,
+    rows: u64,
+) -> Result<Option<String>> {
+    let mut topics = BTreeMap::<&str, BTreeMap<i32, Place>>::new();
+    for (split, state) in saved {
+        let ((topic, partition), at) = (place::parts(split), Place::of(split, state)?);
+        if at.offset > 0 || at.generation.is_some() {
+            topics.entry(topic).or_default().insert(partition, at);
+        }
+    }
+    let (mut readable, mut shortened) = (0, None);
+    for (name, read) in topics {
+        let Some(topic) = client.topic(name).await?.filter(|_| config.reads(name)) else {
+            return Ok(Some(format!("the topic `{name}` is gone, or is not among `topics`")));
+        };
+        if read
+            .values()
+            .any(|at| at.generation.is_some() || !at.topic_id.is_empty() && at.topic_id != topic.id_text())
+        {
+            return Ok(Some(format!("the topic `{name}` was replaced or truncated")));
+        }
+        if client.topic_config(name).await?.compacts {
+            return Ok(Some(format!(
+                "the topic `{name}` is compacted, so it may have only the last record of each key"
+            )));
+        }
+        let (numbers, given) = (Vec::from_iter(read.keys().copied()), config.start_offsets(name)?);
+        for ((number, at), start) in
+            read.iter().zip(client.offsets(&topic, &numbers, config.start_spec()?).await?)
+        {
+            // There is no offset for a time after the last record.
+            let start = given.get(number).copied().unwrap_or(if start < 0 { at.offset } else { start });
+            readable += (at.offset - start).max(0) as u64;
+            if start > 0 {
+                shortened.get_or_insert_with(|| {
+                    format!("`{name}/{number}` would be read only from offset {start}")
+                });
+            }
+        }
+    }
+    // The first run may have begun at these offsets too. It has then read one record for each offset after them.
+    Ok(shortened.filter(|_| readable != rows))
+}

@@ -152,6 +152,8 @@ pub const PREDICATE_FAILED: &str = "predicate-failed";
 pub const PROTO_UNKNOWN: &str = "proto-unknown";
 /// A query parameter or argument is invalid. (request)
 pub const QUERY_INVALID: &str = "query-invalid";
+/// A read or folder scan was cancelled. (failed)
+pub const READ_STOPPED: &str = "read-stopped";
 /// A record exceeds `maxRecordBytes`. Raise it, or check `format`. (input, row)
 pub const RECORD_TOO_LONG: &str = "record-too-long";
 /// Another process reported an error whose code is in the message. (input, unavailable, conflict, exhausted, corrupt, failed)

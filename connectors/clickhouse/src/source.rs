@@ -1,7 +1,6 @@
 //! The source: the result of a query, once or incrementally.
 
 mod poll;
-mod reader;
 
 use async_trait::async_trait;
 use conveyor_connector_sdk::plain::NoSplits;
@@ -10,7 +9,9 @@ use conveyor_connector_sdk::settings::invalid;
 use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
 use conveyor_formats::TextFormat;
 use conveyor_model::plan::Mode;
-use conveyor_model::source::{DiscoverRequest, Examined, Rereader, Source, SourceContext, Survival};
+use conveyor_model::source::{
+    DiscoverRequest, EarlierInput, Examined, Rereader, Source, SourceContext, Survival,
+};
 use conveyor_model::{Positions, Result};
 use serde_json::{Value, json};
 
@@ -50,6 +51,17 @@ return Err(invalid(format!("`{name}` is a float, and NaN has no place in an orde
         }
     }
 
+    async fn find_missing_input(
+        &self,
+        config: Config,
+        context: &SourceContext,
+        earlier: &EarlierInput,
+    ) -> Result<Option<String>> {
+        let Some(name) = &config.incremental else { return Ok(None) };
+        let rows = poll::rows_up_to(&config.selected.open().await?, name, context).await?;
+        Ok(earlier.missing_rows(rows, name))
+    }
+
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {
         let differs = |setting: &str| before[setting] != after[setting];
         if ["incremental", "table", "database"].into_iter().any(differs)
@@ -82,6 +94,6 @@ return Err(invalid(format!("`{name}` is a float, and NaN has no place in an orde
             let mode = if config.incremental.is_some() { context.mode } else { Mode::Job };
             return Ok(Box::new(NoSplits::new(converter.projected, mode)));
         }
-        Ok(Box::new(reader::Reader::open(config, context, converter).await?))
+        poll::open(config, &context, converter).await
     }
 }

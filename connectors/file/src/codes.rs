@@ -51,8 +51,6 @@ pub(crate) const PARTITION_TWICE: &str = "partition-twice";
 pub(crate) const PATH_MISSING: &str = "path-missing";
 /// Columns cannot be selected. (failed)
 pub(crate) const PROJECT_FAILED: &str = "project-failed";
-/// A read or folder scan was cancelled. (failed)
-pub(crate) const READ_STOPPED: &str = "read-stopped";
 /// A text record was read as another format. (failed)
 pub(crate) const RECORD_NOT_TEXT: &str = "record-not-text";
 /// A binary file was treated as text. (failed)

@@ -1,7 +1,6 @@
 //! The source: a table's rows, and then those that are appended to it.
 
 mod follow;
-mod reader;
 pub(crate) mod snapshot;
 
 use async_trait::async_trait;
@@ -69,7 +68,7 @@ impl TypedSource for TableSource {
     /// One subtask reads, so that all rows are from one snapshot.
     async fn open(&self, config: Config, context: SourceContext) -> Result<Box<dyn Source>> {
         if context.subtask == 0 {
-            return Ok(Box::new(reader::Reader::open(config, context).await?));
+            return follow::open(config, &context).await;
         }
         let columns: Result<Vec<_>, _> =
             context.projection.iter().map(|name| context.full_schema.index_of(name)).collect();

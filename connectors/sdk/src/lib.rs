@@ -10,6 +10,7 @@ pub mod conformance;
 #[cfg(feature = "http-client")]
 pub mod oauth;
 pub mod plain;
+pub mod polling;
 pub mod queue;
 pub mod reread;
 pub mod retry;

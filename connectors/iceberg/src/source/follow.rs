@@ -3,18 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
+use conveyor_connector_sdk::polling::{self, Output, Poll};
 use conveyor_connector_sdk::retry::Retry;
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_formats::read::Piece;
 use conveyor_model::plan::Mode;
+use conveyor_model::source::{Source, SourceContext};
+use conveyor_model::waits::Waiting;
 use conveyor_model::{Error, Result};
 use serde::{Deserialize, Serialize};
-use tokio::sync::mpsc;
 
 use super::snapshot::{Projection, tasks};
 use crate::catalog::{Catalog, Connection};
 use crate::codes;
 use crate::errors::unfit;
+use crate::rest::TableName;
 use crate::scan::{FileRows, Task};
 use crate::spec::metadata::Snapshot;
 use crate::table::Table;
@@ -44,7 +48,7 @@ enum OnOverwrite {
 /// The stored position.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Place {
+struct Position {
     /// The table's UUID.
     table: Option<String>,
     /// All rows up to this snapshot are read.
@@ -53,33 +57,35 @@ pub(super) struct Place {
     reading: Option<(i64, String, u64)>,
 }
 
-impl Place {
-    pub(super) fn is_within_snapshot(&self) -> bool {
-        self.reading.is_some()
-    }
-}
-
-pub(super) struct Item {
-    /// With their file.
-    pub(super) rows: (Piece, Arc<str>),
-    /// The position after them.
-    pub(super) place: Place,
-    /// Rows of the snapshot that follow, deleted ones included.
-    pub(super) unread: u64,
-}
-
-pub(super) struct Follower {
-    pub(super) config: Config,
-    pub(super) catalog: Catalog,
+struct Follower {
+    config: Config,
+    catalog: Catalog,
     /// As it was when it was opened.
-    pub(super) opened: Table,
-    pub(super) projection: Projection,
+    opened: Table,
+    projection: Projection,
     /// The plan has all columns of the table, and passes them all on.
-    pub(super) reads_all_columns: bool,
-    pub(super) mode: Mode,
-    pub(super) place: Place,
-    pub(super) retry: Retry,
-    pub(super) out: mpsc::Sender<Item>,
+    reads_all_columns: bool,
+    mode: Mode,
+    position: Position,
+    retry: Retry,
+    out: Output<Position>,
+}
+
+pub(super) async fn open(config: Config, context: &SourceContext) -> Result<Box<dyn Source>> {
+    let catalog = Catalog::new(&config.connection)?;
+    let opened = catalog.load(&TableName::qualified(&config.table)?).await?;
+    let projection = Projection::new(&opened, &context.full_schema, &context.projection, &context.predicate)?;
+    polling::open(context, projection.schema.clone(), |position, out| Follower {
+        reads_all_columns: context.projection.len() == opened.metadata.schema().fields.len(),
+        retry: config.connection.catalog.retry(),
+        mode: context.mode,
+        position,
+        config,
+        catalog,
+        opened,
+        projection,
+        out,
+    })
 }
 
 fn lost(table: &Table, why: &str) -> Error {
@@ -87,38 +93,54 @@ fn lost(table: &Table, why: &str) -> Error {
         .help("`--reset` reads the table's current rows again, so empty the destinations or let them replace theirs")
 }
 
-impl Follower {
+#[async_trait]
+impl Poll for Follower {
+    type Position = Position;
+
+    const SPLIT: &str = "table";
+
     /// Returns the position at which a job ends. An interrupted one ends with its first snapshot too, so that is not sent earlier.
-    pub(super) async fn run(mut self) -> Result<Place> {
+    async fn run(mut self) -> Result<Position> {
         loop {
             match self.poll().await {
                 Err(error) => self.retry.pause(error).await?,
-                Ok(()) if self.mode == Mode::Job => return Ok(self.place),
+                Ok(()) if self.mode == Mode::Job => return Ok(self.position),
                 Ok(()) => {
                     self.retry.done();
-                    self.send((self.projection.no_rows(0), "".into()), 0).await;
+                    self.send(self.projection.no_rows(0), "".into(), 0).await;
                     tokio::time::sleep(self.config.poll_interval).await;
                 }
             }
         }
     }
 
-    async fn send(&mut self, rows: (Piece, Arc<str>), unread: u64) {
-        // The task is aborted when the receiver goes.
-        _ = self.out.send(Item { rows, place: self.place.clone(), unread }).await;
+    fn set_waiting(&mut self, waiting: Waiting) {
+        self.retry.set_waiting(waiting);
+    }
+
+    /// The order of its files says nothing about time.
+    fn is_in_snapshot(position: &Position) -> bool {
+        position.reading.is_some()
+    }
+}
+
+impl Follower {
+    /// `unread` counts the rows of the snapshot that follow, deleted ones included.
+    async fn send(&mut self, rows: Piece, file: Arc<str>, unread: u64) {
+        self.out.send(rows, file, self.position.clone(), Some(unread)).await;
     }
 
     async fn poll(&mut self) -> Result<()> {
         let table = self.catalog.load(&self.opened.name).await?;
         let metadata = &table.metadata;
-        if *self.place.table.get_or_insert_with(|| self.opened.metadata.table_uuid.clone())
+        if *self.position.table.get_or_insert_with(|| self.opened.metadata.table_uuid.clone())
             != metadata.table_uuid
         {
             return Err(lost(&table, "another table has taken its name"));
         }
         self.check_columns(&table)?;
-        let Some(read) = self.place.read else {
-            let first = match &self.place.reading {
+        let Some(read) = self.position.read else {
+            let first = match &self.position.reading {
                 Some((id, ..)) => Some(
                     metadata
                         .snapshot(*id)
@@ -135,7 +157,7 @@ impl Follower {
             .map_or(metadata.current().map(|of| of.snapshot_id), |oldest| oldest.parent_snapshot_id)
             != Some(read)
             || self
-                .place
+                .position
                 .reading
                 .as_ref()
                 .is_some_and(|(id, ..)| newer.last().is_none_or(|next| next.snapshot_id != *id))
@@ -162,7 +184,7 @@ impl Follower {
                     return Err(error.help(help));
                 }
             }
-            self.place.read = Some(snapshot.snapshot_id);
+            self.position.read = Some(snapshot.snapshot_id);
         }
         Ok(())
     }
@@ -185,7 +207,7 @@ impl Follower {
 
     async fn read(&mut self, table: &Table, snapshot: Option<&Snapshot>, only_added: bool) -> Result<()> {
         let Some(id) = snapshot.map(|snapshot| snapshot.snapshot_id) else { return Ok(()) };
-        let (_, first, start) = self.place.reading.clone().unwrap_or_default();
+        let (_, first, start) = self.position.reading.clone().unwrap_or_default();
         let mut tasks = tasks(table, snapshot, only_added).await?;
         if tasks.windows(2).any(|pair| pair[0].data.file.path == pair[1].data.file.path) {
             return Err(unfit(&table.name, "a snapshot lists a file twice").help("rewrite its data files"));
@@ -197,7 +219,7 @@ impl Follower {
             self.read_file(table, task, (id, if task.data.file.path == first { start } else { 0 }), unread)
                 .await?;
         }
-        (self.place.read, self.place.reading) = (Some(id), None);
+        (self.position.read, self.position.reading) = (Some(id), None);
         Ok(())
     }
 
@@ -213,8 +235,8 @@ impl Follower {
         let (path, end) = (Arc::<str>::from(file.path.as_str()), file.rows as u64);
         if !self.projection.may_match(file) {
             let pruned = end - from - deleted.iter().filter(|at| (from..end).contains(at)).count() as u64;
-            self.place.reading = Some((snapshot, file.path.clone(), end));
-            self.send((self.projection.no_rows(pruned), path), later).await;
+            self.position.reading = Some((snapshot, file.path.clone(), end));
+            self.send(self.projection.no_rows(pruned), path, later).await;
             return Ok(());
         }
         let mut rows = FileRows::open(table, &task.data, &self.projection.fields, from).await?;
@@ -224,9 +246,9 @@ impl Follower {
                 bytes: file.bytes as u64 * count / end,
                 ..self.projection.piece(&deleted, start, rows)?
             };
-            self.place.reading = Some((snapshot, file.path.clone(), next));
+            self.position.reading = Some((snapshot, file.path.clone(), next));
             self.retry.done();
-            self.send((piece, path.clone()), later + end - next).await;
+            self.send(piece, path.clone(), later + end - next).await;
         }
         Ok(())
     }

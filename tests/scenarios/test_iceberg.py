@@ -217,6 +217,28 @@ def test_expiry_keeps_a_file_that_was_removed_and_added_again(lake, job):
     assert lake.numbers() == [0, 1, 2, 3] and len(lake.table().snapshots()) == 1
 
 
+@pytest.mark.parametrize(("properties", "maintenance", "snapshots"), [
+    ({}, {}, 2),
+    ({}, {"expire": True}, 1),
+    ({"history.expire.max-snapshot-age-ms": "86400000"}, {}, 1),
+    (None, {}, 1),
+], ids=["a team's table", "by a setting", "by a property", "created by the sink"])
+def test_snapshots_expire_only_where_that_was_asked_for(properties, maintenance, snapshots, lake, job):
+    if properties is not None:
+        lake.create(pa.schema({"n": pa.int64()}), properties=properties)
+    job.add(numbered(0, 1))
+    job.define(sink=lake.at(maintenance=maintenance)).run()
+    path = Path(lake.table().metadata_location.removeprefix("file:"))
+    metadata = json.loads(path.read_text())
+    for entry in metadata["snapshots"] + metadata["snapshot-log"]:
+        entry["timestamp-ms"] -= 7 * 86_400_000
+    (aged := path.with_name("00009-aged.metadata.json")).write_text(json.dumps(metadata))
+    lake.restore(str(aged))
+    job.add(numbered(1, 2))
+    job.run()
+    assert lake.numbers() == [0, 1] and len(lake.table().snapshots()) == snapshots
+
+
 def test_a_commit_replaces_rows_of_its_own_earlier_rounds(lake, job):
     """The rows are more than one round of the committer takes."""
     add(job, {"n": [*range(400), 0, 399], "text": ["x" * 100_000] * 400 + ["new"] * 2})

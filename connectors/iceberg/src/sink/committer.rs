@@ -243,7 +243,7 @@ impl Publisher {
                 Err(error) => tracing::warn!(%error, "`{name}` is not compacted"),
             }
         }
-        if config.expires()
+        if config.expires(expire::is_requested(&table.metadata))
             && let Err(error) = expire::run(catalog, &table, config.maintenance.keep_snapshots, now_ms).await
         {
             tracing::warn!(%error, "old snapshots of `{name}` are not expired");

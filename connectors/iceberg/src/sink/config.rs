@@ -77,7 +77,8 @@ pub(super) enum SchemaChanges {
 pub(super) struct Maintenance {
     /// Rewrites small files, and those with many deleted rows.
     compact: Option<bool>,
-    /// Expires old snapshots, and deletes the files that only they list.
+    /// Expires old snapshots, and deletes the files that only they list. By default only with `keepSnapshots`, or if the table has
+    /// `history.expire.max-snapshot-age-ms`, as those do that the sink creates.
     expire: Option<bool>,
     /// The age at which a snapshot expires. By default that of the table's properties, or else five days.
     pub(super) keep_snapshots: Option<Duration>,
@@ -122,8 +123,10 @@ impl Config {
         self.maintenance.compact.unwrap_or(!self.connection.catalog.maintains_tables())
     }
 
-    pub(super) fn expires(&self) -> bool {
-        self.maintenance.expire.unwrap_or(!self.connection.catalog.maintains_tables())
+    /// `is_requested` says whether the table's own properties ask for expiry.
+    pub(super) fn expires(&self, is_requested: bool) -> bool {
+        let is_requested = is_requested || self.maintenance.keep_snapshots.is_some();
+        self.maintenance.expire.unwrap_or(is_requested && !self.connection.catalog.maintains_tables())
     }
 
     /// The transform and the column of each entry of `partitionBy`.

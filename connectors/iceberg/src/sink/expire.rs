@@ -13,18 +13,34 @@ use crate::spec::manifest_list::Manifest;
 use crate::spec::metadata::{MAIN, Metadata, Snapshot};
 use crate::table::{CONCURRENCY, Table};
 
+const MAX_AGE: &str = "max-snapshot-age-ms";
 const USUAL_AGE_MS: i64 = 5 * 24 * 3600 * 1000;
 /// Expiry reads the manifests of all snapshots, so it waits until one in this many has expired.
 const SHARE: usize = 10;
 
+/// A retention setting of the main branch, or else of the table.
+fn retention(table: &Metadata, name: &str) -> Option<i64> {
+    let own = table.refs.get(MAIN).and_then(|main| main.more.get(name)?.as_i64());
+    own.or(table.property(&format!("history.expire.{name}")))
+}
+
+/// Whether a table says how long its snapshots are kept. Without that, its owners may want all of them.
+pub(super) fn is_requested(table: &Metadata) -> bool {
+    retention(table, MAX_AGE).is_some()
+}
+
+/// The property with which a table that the sink creates says so. A shorter `keep` applies only while the manifest has it.
+pub(super) fn property(keep: Option<Duration>) -> (String, String) {
+    (
+        format!("history.expire.{MAX_AGE}"),
+        keep.map_or(0, |keep| keep.as_millis() as i64).max(USUAL_AGE_MS).to_string(),
+    )
+}
+
 /// Tags keep their snapshots, and other branches all their ancestors.
 fn expired(table: &Metadata, keep: Option<Duration>, now_ms: i64) -> Vec<&Snapshot> {
-    let retention = |name: &str| {
-        let own = table.refs.get(MAIN).and_then(|main| main.more.get(name)?.as_i64());
-        own.or(table.property(&format!("history.expire.{name}")))
-    };
     let age_ms =
-        keep.map(|keep| keep.as_millis() as i64).or(retention("max-snapshot-age-ms")).unwrap_or(USUAL_AGE_MS);
+        keep.map(|keep| keep.as_millis() as i64).or(retention(table, MAX_AGE)).unwrap_or(USUAL_AGE_MS);
     let mut held = HashSet::new();
     for (_, reference) in table.refs.iter().filter(|(name, _)| *name != MAIN) {
         let depth = if reference.more.get("type").is_some_and(|kind| kind == "tag") { 1 } else { usize::MAX };
@@ -35,7 +51,7 @@ fn expired(table: &Metadata, keep: Option<Duration>, now_ms: i64) -> Vec<&Snapsh
     // A snapshot behind an expired one is no ancestor any more, so this does not follow the branch.
     let newest = table
         .ancestors(table.current())
-        .take(retention("min-snapshots-to-keep").unwrap_or(1).max(1) as usize);
+        .take(retention(table, "min-snapshots-to-keep").unwrap_or(1).max(1) as usize);
     held.extend(newest.map(|of| of.snapshot_id));
     let is_old =
         |of: &&Snapshot| of.timestamp_ms < now_ms.saturating_sub(age_ms) && !held.contains(&of.snapshot_id);

@@ -124,6 +124,9 @@ impl Target {
             ("format-version".to_owned(), self.config.format_version.to_string()),
             ("write.metadata.delete-after-commit.enabled".to_owned(), "true".to_owned()),
         ]);
+        if self.config.expires(true) {
+            properties.extend([super::expire::property(self.config.maintenance.keep_snapshots)]);
+        }
         properties.extend(self.config.properties.clone());
         let mut request = json!({
             "name": name.name, "schema": schema, "partition-spec": {"spec-id": 0, "fields": partitions},

@@ -8,6 +8,7 @@ import urllib.request
 import pytest
 from answers import difference
 from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 from queries import COLUMNS, Queries
 from rigs import PASSWORD, SEED, reserved_port
 
@@ -263,6 +264,22 @@ def test_another_encoding_of_keys_needs_a_new_topic(server, job):
     job.define(sink={"kafka": kafka | {"key": "id"}}, steps=[{"table": {"key": ["id"]}}]).run()
     job.add([{"_change": "delete", "id": 1}])
     job.define(sink={"kafka": kafka | {"keyColumns": ["id"]}}, steps=[{"table": {"key": ["id"]}}]).fails("result-target-used", "run", "--accept-state-loss")
+
+
+def test_the_topic_of_a_result_is_compacted(server, job):
+    client = {"bootstrap.servers": f"127.0.0.1:{server('kafka').port}"}
+    admin, kafka = AdminClient(client), {"brokers": list(client.values()), "key": "k", "tombstoneColumn": "gone", "partitions": 1}
+    steps = [{"table": {"key": ["id"]}}, {"sql": "SELECT k, count(*) AS n FROM input GROUP BY k"}]
+    job.add({"_change": "insert", "id": n, "k": k} for n, k in enumerate(["a", "", None]))
+    admin.create_topics([NewTopic("expiring", 1)])["expiring"].result()
+    job.define(sink={"kafka": kafka | {"topic": "expiring"}}, steps=steps).fails("deletes old records", "doctor")
+    job.define(sink={"kafka": kafka | {"topic": "lasting"}}, steps=steps).run()
+    job.run("doctor")
+    [settings] = admin.describe_configs([ConfigResource("topic", "lasting")]).values()
+    assert settings.result()["cleanup.policy"].value == "compact"
+    consumer = Consumer(client | {"group.id": "lasting"})
+    consumer.assign([TopicPartition("lasting", 0, 0)])
+    assert sorted(record.key() for record in consumer.consume(3, 60)) == [b"", b"\0", b"a"]
 
 
 def test_a_loss_that_would_leave_a_result_wrong_cannot_be_accepted(pg, job):

@@ -41,6 +41,8 @@ pub(crate) const KAFKA_PRODUCER_ENDED: &str = "kafka-producer-ended";
 pub(crate) const KAFKA_RECORDS_REFUSED: &str = "kafka-records-refused";
 /// Kafka refuses a request or the transaction timeout. (input)
 pub(crate) const KAFKA_REFUSED: &str = "kafka-refused";
+/// The topic of a result deletes rows that have not changed for a while. Set its `cleanup.policy` to `compact`. (input)
+pub(crate) const KAFKA_RESULT_EXPIRES: &str = "kafka-result-expires";
 /// The record's timestamp is before 1970. (row)
 pub(crate) const KAFKA_TIMESTAMP: &str = "kafka-timestamp";
 /// The broker requires TLS, or the TLS connection failed. Check `tls`. (input)

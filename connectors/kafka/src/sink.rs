@@ -110,7 +110,7 @@ impl TypedSink for KafkaSink {
 
     async fn test_connection(&self, mut config: SinkConfig, request: &SinkRequest) -> Result<Probe> {
         config.connection.shorten_timeout();
-        let target = Target::new(config);
+        let target = Target::new(config, &request.schema);
         let Target { config, client, .. } = &target;
         let mut seen = Vec::new();
         retry_until_ready(|| target.ensure(true)).await?;
@@ -123,6 +123,7 @@ impl TypedSink for KafkaSink {
                         .help("set `key`"));
                 }
                 Some(found) => {
+                    target.check_retention(&found)?;
                     Producer::probe_topic(client, name).await?;
                     format!(
                         "may write `{name}` (partitions: {}, largest record: {} bytes)",
@@ -181,7 +182,7 @@ impl TypedSink for KafkaSink {
         if context.delivery == Delivery::AtLeastOnce {
             return Ok(Box::new(conveyor_connector_sdk::plain::NoLedger::default()));
         }
-        let target = Target::new(config);
+        let target = Target::new(config, &context.schema);
         let ledger = ledger(&target, &context.pipeline, &context.name);
         Ok(Box::new(commit::Transactions::new(target, ledger, context, staging)))
     }

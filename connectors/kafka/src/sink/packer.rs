@@ -24,6 +24,8 @@ pub(super) struct Packer {
     pub(super) turn: usize,
     /// Whether records go to the partition that they were read from.
     pub(super) keeps_partitions: bool,
+    /// The key of a row whose `key` column is null.
+    pub(super) null_key: Option<&'static [u8]>,
     codec: Codec,
     /// For a record that is too large without compression.
     large_codec: Option<Codec>,
@@ -47,6 +49,7 @@ impl Packer {
             .chain(others.into_iter().filter(|_| config.format == Format::Record));
         Self {
             keeps_partitions,
+            null_key: None,
             large_codec: codecs.find(|codec| *codec != Codec::None && rules.keeps(*codec)),
             codec: config.compression,
             batch_bytes: config.connection.properties.batch_bytes.min(rules.max_bytes),

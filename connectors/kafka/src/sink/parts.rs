@@ -77,7 +77,7 @@ impl Parts {
         };
         let key = match self.keys_encoded && change != Some("truncate") {
             true => Some(keys.value(row - refusals_before(&keys.refused, row)?, packer.ids.key)),
-            false => cell(self.key.as_ref(), row),
+            false => cell(self.key.as_ref(), row).or(packer.null_key),
         };
         let time_ms = cell(self.time_ms.as_ref(), row)
             .map_or(Ok(self.now_ms), |time| packer.check_time(time, self.now_ms))?;

@@ -84,7 +84,7 @@ impl Subtask {
             tables: BTreeMap::new(),
             registry,
             retry: config.connection.retry(),
-            target: Target::new(config),
+            target: Target::new(config, &context.schema),
             clock: context.clock,
             number: context.subtask as usize,
             packers: Packers::new(),
@@ -107,6 +107,10 @@ impl Subtask {
                 target.packer(&name).await?.ok_or_else(|| topic_unavailable(&name))
             })
             .await?;
+            // Consumers that follow the topic get every change, so this is no reason to stop.
+            if let Some(error) = target.check_retention(&packer).err().filter(|_| this.number == 0) {
+                tracing::warn!("{}: {}", error.message(), error.help_text().unwrap_or_default());
+            }
             this.adopt(packer).await?;
         }
         Ok(this)

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
+use arrow::datatypes::Schema;
+use conveyor_model::relational::is_keyed_result;
 use conveyor_model::{Error, Result};
 
 use super::config::SinkConfig;
@@ -13,6 +15,9 @@ use crate::codes;
 use crate::config::topic_missing;
 use crate::wire::{Client, OffsetSpec, PartitionBatch, TopicShape, topic_unavailable};
 
+/// Null is an ordinary key of a result, but a compacted topic rejects a record without a key.
+const NULL_KEY: &[u8] = &[0];
+
 /// Packers by topic name, based on the last metadata fetched.
 pub(super) type Packers = BTreeMap<Arc<str>, Packer>;
 
@@ -20,11 +25,14 @@ pub(super) struct Target {
     pub(super) config: SinkConfig,
     pub(super) client: Arc<Client>,
     pub(super) originals: Option<Originals>,
+    /// The rows are the changes of a keyed result, so the topic must keep the last record of each key.
+    is_result: bool,
 }
 
 impl Target {
-    pub(super) fn new(config: SinkConfig) -> Self {
-        Self { client: Client::new(&config.connection), originals: Originals::of(&config), config }
+    pub(super) fn new(config: SinkConfig, schema: &Schema) -> Self {
+        let is_result = is_keyed_result(schema);
+        Self { client: Client::new(&config.connection), originals: Originals::of(&config), is_result, config }
     }
 
     /// Makes sure that `topic` exists, or with `validate_only` that it could be made. "Not there" until brokers know it.
@@ -41,7 +49,9 @@ impl Target {
             None if !self.config.create_topic => return Err(topic_missing(name)),
             None => {}
         }
-        if validate_only || !self.create_copy(name).await? {
+        if self.is_result {
+            self.client.create(name, shape, &[("cleanup.policy", "compact")], validate_only).await?;
+        } else if validate_only || !self.create_copy(name).await? {
             self.client.create(name, shape, &[], validate_only).await?;
         }
         if validate_only { Ok(()) } else { Err(topic_unavailable(name)) }
@@ -68,10 +78,24 @@ impl Target {
         Err(Error::bad_input(codes::KAFKA_TOPIC_USED, why).help("delete the topic, or write to a new one"))
     }
 
+    /// Fails if the topic of a result deletes old records.
+    pub(super) fn check_retention(&self, found: &Packer) -> Result<()> {
+        if !(self.is_result && found.rules.expires) {
+            return Ok(());
+        }
+        let why = format!(
+            "the topic `{}` deletes old records, so it loses the rows of the result that do not change",
+            found.topic.name
+        );
+        Err(Error::bad_input(codes::KAFKA_RESULT_EXPIRES, why).help("set its `cleanup.policy` to `compact`"))
+    }
+
     /// A packer for the topic's current settings, if it exists.
     pub(super) async fn packer(&self, name: &str) -> Result<Option<Packer>> {
         let Some(topic) = self.client.topic(name).await? else { return Ok(None) };
-        Ok(Some(Packer::new(&self.config, topic, self.client.topic_config(name).await?)))
+        let mut packer = Packer::new(&self.config, topic, self.client.topic_config(name).await?);
+        packer.null_key = (self.is_result && packer.rules.compacts).then_some(NULL_KEY);
+        Ok(Some(packer))
     }
 
     /// Repacks batches whose topic has different partitions or a lower size limit, keeping the order per key.

@@ -33,7 +33,7 @@ pub const ONLY_TABLES: &str = "conveyor.only-tables";
 /// In the same metadata: a change that the source rejects also stays in its batch, as [`REJECTED`].
 pub const MARKS_REJECTED: &str = "conveyor.marks-rejected";
 /// The `_change` of a row that is a dead letter. Its unreadable values are null, and `table` deletes its key.
-pub const REJECTED: &str = "rejected";
+pub const REJECTED: &str = crate::changes::REJECTED;
 /// Among the settings of `table`: true if a change that fails before it may leave the previous row.
 pub const KEEPS_PREVIOUS: &str = "keepsPrevious";
 

@@ -103,6 +103,18 @@ def test_another_table_name_stops_a_copy_until_it_is_reset(edit, pg, ch, job):
     assert ch("SELECT n, _table FROM t FINAL") == [[2, "public.b"]]
 
 
+def test_a_truncate_from_one_of_two_sources_stops(pg, ch, job):
+    pg.execute(TWO_TABLES)
+    job.define(sink=ch.at(mode="changes", key=["_table", "n"])).spec.pop("source")
+    job.spec["sources"] = [{"name": t, "postgres": pg.changes(f"public.{t}")["postgres"] | {"slot": pg.info.dbname + t}} for t in "ab"]
+    job.run()
+    pg.execute("TRUNCATE a; INSERT INTO a VALUES (7)")
+    job.fails("a truncate has no order")
+    ch("DROP TABLE t")
+    job.run("run", "--reset")
+    assert ch.numbers("t FINAL") == [7]
+
+
 def test_several_tables_need_their_name_in_the_key(pg, ch, job):
     pg.execute(TWO_TABLES)
     source = pg.changes("public.a")

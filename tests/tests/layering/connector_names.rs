@@ -9,7 +9,7 @@ use conveyor_tests::workspace::{files, short};
 /// Connector names or settings that mean something else in a file: the file, the word, and its meaning there.
 const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
     ("engine/operators/src/changes/store.rs", "rows", "a kind of state"),
-    ("engine/operators/src/changes/table.rs", "create", "a kind of change"),
+    ("model/src/changes.rs", "create", "a kind of change"),
     ("engine/operators/src/changes/table.rs", "table", "a fact of the state"),
     ("model/src/relational.rs", "table", "a step"),
     ("model/src/step.rs", "incremental", "a setting of a step"),

@@ -4,7 +4,7 @@ use arrow::array::{Array as _, AsArray, RecordBatch, StringViewArray};
 use arrow::compute::cast;
 use arrow::datatypes::DataType;
 use conveyor_model::Result;
-use conveyor_model::changes::{CHANGE, MISSING, TABLE};
+use conveyor_model::changes::{self, CHANGE, Effect, MISSING, Op, TABLE};
 
 use super::layout::Layout;
 use crate::client::broken;
@@ -60,27 +60,25 @@ pub(super) fn is_listed(listed: &[String], origin: &str) -> bool {
 pub(super) fn actions(rows: &RecordBatch, layout: &Layout, is_ordered: bool) -> Result<Vec<Action>> {
     let (changes, missing, tables) = (texts(rows, CHANGE)?, texts(rows, MISSING)?, texts(rows, TABLE)?);
     let action = |((change, missing), table): ((Option<&str>, Option<&str>), Option<&str>)| {
-        let unchanged: Option<Vec<String>> = missing.and_then(|text| serde_json::from_str(text).ok());
-        Ok(match (change.unwrap_or_default(), unchanged) {
-            ("update" | "delete", _) if layout.key.is_empty() => {
-                return Err(unfit(&layout.table, "a row was updated or deleted, and the table has no key")
-                    .help("run once with the table in the source's `exclude`; to copy it, give it a primary key that is not deferrable, and drop its copy"));
+        let op = Op::of(change);
+        if matches!(op, Op::Update | Op::Delete) && layout.key.is_empty() {
+            return Err(unfit(&layout.table, "a row was updated or deleted, and the table has no key")
+                .help("run once with the table in the source's `exclude`; to copy it, give it a primary key that is not deferrable, and drop its copy"));
+        }
+        Ok(match Effect::of(op, missing, &layout.key) {
+            Effect::WriteExcept(names) if names.iter().any(|name| layout.has(name)) => {
+                Action::Refuse(changes::LACKS_VALUES)
             }
-            ("insert" | "update", Some(names)) if names.iter().any(|name| layout.has(name)) => {
-                Action::Refuse(
-                    "the update lacks its unchanged values: give the source's table `REPLICA IDENTITY FULL`",
-                )
+            Effect::Write | Effect::WriteExcept(_) => Action::Write,
+            Effect::Delete => Action::Delete,
+            Effect::Truncate if is_ordered => Action::Truncate(table.map(str::to_owned)),
+            Effect::Truncate => {
+                return Err(
+                    unfit(&layout.table, changes::UNORDERED_TRUNCATE).help(changes::UNORDERED_TRUNCATE_HELP)
+                );
             }
-            // The source could not read the values because the row is gone, so its delete follows.
-            ("insert" | "update", None) if missing.is_some_and(|names| !names.is_empty()) => Action::Skip,
-            ("insert" | "update", _) => Action::Write,
-            ("delete", Some(names)) if layout.key.iter().all(|name| names.contains(name)) => Action::Skip,
-            ("delete", _) => Action::Delete,
-            ("truncate", _) if is_ordered => Action::Truncate(table.map(str::to_owned)),
-            ("truncate", _) => Action::Refuse(
-                "a truncate cannot be ordered among several sources or the partitions of a topic",
-            ),
-            _ => Action::Refuse("`_change` is not `insert`, `update`, `delete` or `truncate`"),
+            Effect::Skip => Action::Skip,
+            _ => Action::Refuse(changes::UNKNOWN_CHANGE),
         })
     };
     changes.iter().zip(&missing).zip(&tables).map(action).collect()

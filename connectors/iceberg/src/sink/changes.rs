@@ -9,7 +9,7 @@ use arrow::datatypes::{DataType, Field as ArrowField, Schema};
 use async_trait::async_trait;
 use conveyor_connector_sdk::staged::PART_BYTES;
 use conveyor_connector_sdk::tables::{self, CREATE, DEFINITION, Phase};
-use conveyor_model::changes::{CHANGE, MISSING, TABLE};
+use conveyor_model::changes::{self, CHANGE, Effect, MISSING, Op, TABLE};
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::relational::is_keyed_result;
@@ -97,23 +97,18 @@ impl Stager {
         }
         let (changes, missing) = (texts(rows, CHANGE)?, texts(rows, MISSING)?);
         let action = |(change, missing): (Option<&str>, Option<&str>)| {
-            let unchanged: Option<Vec<String>> = missing.and_then(|text| serde_json::from_str(text).ok());
-            match (change.unwrap_or_default(), unchanged) {
-                ("insert" | "update", Some(names)) if !names.is_empty() => Action::Refuse(
-                    "the update lacks its unchanged values: give the source's table `REPLICA IDENTITY FULL`",
-                ),
-                // The source could not read the values because the row is gone, so its delete follows.
-                ("insert" | "update", None) if missing.is_some_and(|names| !names.is_empty()) => Action::Skip,
-                ("update", _) if part.has_duplicates => {
+            let op = Op::of(change);
+            match Effect::of(op, missing, &part.key) {
+                Effect::WriteExcept(_) => Action::Refuse(changes::LACKS_VALUES),
+                Effect::Write if op == Op::Update && part.has_duplicates => {
                     Action::Refuse("an update needs a key, and the table has none")
                 }
-                ("insert" | "update", _) => Action::Write,
-                ("delete", Some(names)) if part.key.iter().all(|name| names.contains(name)) => Action::Skip,
-                ("delete", _) => Action::Delete,
-                ("truncate", _) => Action::Truncate,
-                (START, _) if part.uuid.is_none() => Action::Start,
-                (CREATE, _) => Action::Skip,
-                _ => Action::Refuse("`_change` is not `insert`, `update`, `delete` or `truncate`"),
+                Effect::Write => Action::Write,
+                Effect::Delete => Action::Delete,
+                Effect::Truncate => Action::Truncate,
+                Effect::Skip => Action::Skip,
+                _ if change == Some(START) && part.uuid.is_none() => Action::Start,
+                _ => Action::Refuse(changes::UNKNOWN_CHANGE),
             }
         };
         Ok(changes.iter().zip(&missing).map(action).collect())
@@ -224,9 +219,7 @@ impl Stager {
 
     fn truncate(&mut self, name: &TableName, part: &Part, row: RecordBatch) -> Result<()> {
         if !self.target.config.ordered {
-            return Err(unfit(name, "a truncate has no order with the changes of other sources or partitions").help(
-                "drop the table and use `--reset` with changes from after it; to ignore truncates, filter by `_change <> 'truncate'`",
-            ));
+            return Err(unfit(name, changes::UNORDERED_TRUNCATE).help(changes::UNORDERED_TRUNCATE_HELP));
         }
         match part.key.iter().any(|column| column == TABLE) {
             true => self.push(name, &Part { key: vec![TABLE.to_owned()], ..part.clone() }, row),

@@ -8,6 +8,7 @@ use arrow::array::{
     StringViewArray,
 };
 use conveyor_model::RowRef;
+use conveyor_model::changes::Op;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::sink::Refused;
 
@@ -64,7 +65,8 @@ impl Parts {
         refusals_before(&self.unfit, row)?;
         let change = cell(self.change.as_ref(), row);
         // The row was gone when its large values were looked up, so its delete follows.
-        if change != Some("delete") && cell(self.missing.as_ref(), row).is_some_and(|names| !names.is_empty())
+        if Op::of(change) != Op::Delete
+            && cell(self.missing.as_ref(), row).is_some_and(|names| !names.is_empty())
         {
             return Ok(());
         }
@@ -75,7 +77,7 @@ impl Parts {
             Some(raw) => cell(Some(raw), row),
             None => Some(values.value(row - unencoded, packer.ids.value)),
         };
-        let key = match self.keys_encoded && change != Some("truncate") {
+        let key = match self.keys_encoded && Op::of(change) != Op::Truncate {
             true => Some(keys.value(row - refusals_before(&keys.refused, row)?, packer.ids.key)),
             false => cell(self.key.as_ref(), row).or(packer.null_key),
         };
@@ -88,7 +90,7 @@ impl Parts {
             cell(self.partition.as_ref(), row).or(kept).or((change.is_some() && key.is_none()).then_some(0));
         let record = Content { time_ms, key, value, headers };
         packer.push(record, partition, out)?;
-        if self.are_events && change == Some("delete") && key.is_some() {
+        if self.are_events && Op::of(change) == Op::Delete && key.is_some() {
             packer.push(Content { value: None, ..record }, partition, out)?;
         }
         Ok(())

@@ -6,11 +6,11 @@ use arrow::datatypes::DataType;
 use arrow::util::display::array_value_to_string;
 use bytes::Bytes;
 use conveyor_model::Result;
+use conveyor_model::changes::{Effect, Op};
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::sink::Refused;
 
 use super::target::Target;
-use super::unchanged::listed;
 use crate::catalog::Column;
 use crate::changes::TABLE;
 use crate::codes;
@@ -35,21 +35,16 @@ impl Action {
         let Some(change) = target.change else { return Ok(vec![Self::Write; rows.num_rows()]) };
         let changes = cast(rows.column(change), &DataType::Utf8View).map_err(broken)?;
         let missing = target.missing.and_then(|field| rows.column(field).as_string_view_opt());
-        let action = |(row, change)| match change {
-            Some("insert" | "update")
-                if missing.is_some_and(|of| of.is_valid(row) && !of.value(row).is_empty()) =>
-            {
-                Self::Skip
+        let action = |(row, change)| {
+            let missing = missing.filter(|of| of.is_valid(row)).map(|of| of.value(row));
+            match Effect::of(Op::of(change), missing, &target.key) {
+                Effect::Write => Self::Write,
+                Effect::Delete => Self::Delete,
+                Effect::Truncate => Self::Truncate,
+                // `unchanged::load` writes the rows that lack values.
+                Effect::Skip | Effect::WriteExcept(_) => Self::Skip,
+                _ => Self::Unknown,
             }
-            Some("insert" | "update") => Self::Write,
-            Some("delete")
-                if listed(missing, row).is_some_and(|same| target.key.iter().all(|of| same.contains(of))) =>
-            {
-                Self::Skip
-            }
-            Some("delete") => Self::Delete,
-            Some("truncate") => Self::Truncate,
-            _ => Self::Unknown,
         };
         Ok(changes.as_string_view().iter().enumerate().map(action).collect())
     }

@@ -18,7 +18,7 @@ use crate::rows::broken;
 use crate::sql::{joined, list, names, quoted};
 
 /// The columns that a row lists as unchanged.
-pub(super) fn listed(lists: Option<&StringViewArray>, row: usize) -> Option<Vec<String>> {
+fn listed(lists: Option<&StringViewArray>, row: usize) -> Option<Vec<String>> {
     serde_json::from_str(lists.filter(|lists| lists.is_valid(row))?.value(row)).ok()
 }
 

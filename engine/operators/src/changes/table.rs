@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use arrow::array::{Array as _, AsArray as _, RecordBatch, StringViewArray};
 use arrow::compute::cast;
 use arrow::datatypes::DataType;
-use conveyor_model::changes::{CHANGE, MISSING, TABLE};
+use conveyor_model::changes::{CHANGE, Effect, LACKS_VALUES, MISSING, Op, TABLE};
 use conveyor_model::dead_letter::RowError;
-use conveyor_model::relational::REJECTED;
 use conveyor_model::step::{Extension, Step};
 use conveyor_model::{Batch, Error, Result};
 
@@ -31,7 +30,7 @@ struct Table {
     key: RowCodec,
     rows: RowCodec,
     has_one_log: bool,
-    is_keyed_by_table: bool,
+    key_names: Vec<String>,
 }
 
 pub(crate) fn build(step: &Step, _: &Extension, context: &BuildContext<'_>) -> Result<Box<dyn Operator>> {
@@ -41,7 +40,7 @@ pub(crate) fn build(step: &Step, _: &Extension, context: &BuildContext<'_>) -> R
         key: RowCodec::of_key(&step.output, &grouping.key)?,
         rows: RowCodec::of_rows(&step.output)?,
         has_one_log: settings(step)?.has_one_log,
-        is_keyed_by_table: grouping.key.iter().any(|column| column == TABLE),
+        key_names: grouping.key.clone(),
     };
     operator(step, table, Store::new(step, &[], &[], grouping.retention.max_bytes, context)?, context)
 }
@@ -50,6 +49,10 @@ fn texts(rows: &RecordBatch, column: &str) -> Result<Option<StringViewArray>> {
     rows.column_by_name(column)
         .map(|column| Ok(cast(column, &DataType::Utf8View).map_err(kernel)?.as_string_view().clone()))
         .transpose()
+}
+
+fn text(texts: &StringViewArray, row: usize) -> Option<&str> {
+    texts.is_valid(row).then(|| texts.value(row))
 }
 
 /// Records that a change has this split or table.
@@ -128,7 +131,7 @@ impl Follow for Table {
             .for_each(|of| record(store, SPLIT_HASH, &format!("{}/{}", of.source, of.split)));
         tables
             .iter()
-            .filter(|_| !self.is_keyed_by_table)
+            .filter(|_| !self.key_names.iter().any(|column| column == TABLE))
             .flatten()
             .flatten()
             .for_each(|table| record(store, TABLE_HASH, table));
@@ -137,42 +140,43 @@ impl Follow for Table {
             return Err(unclear("the step gets changes of more than one table", help));
         }
         let rows = self.layout.assemble(batch.rows(), &[])?;
-        let (keys, missing) = (self.key.encode_rows(&rows)?, batch.rows().column_by_name(MISSING));
+        let (keys, missing) = (self.key.encode_rows(&rows)?, texts(batch.rows(), MISSING)?);
         let key = self.key.columns(&rows);
         let (mut changes, mut failed) = (BTreeMap::new(), Failed::default());
         for row in 0..rows.num_rows() {
-            match kinds
-                .as_ref()
-                .map_or("insert", |kinds| if kinds.is_valid(row) { kinds.value(row) } else { "null" })
-            {
-                // The source could not fetch the values, because the row's delete follows.
-                "insert" | "update" if missing.is_some_and(|missing| missing.is_valid(row)) => {}
-                "insert" | "update" | REJECTED
-                    if kinds.is_some() && key.iter().any(|column| column.is_null(row)) =>
+            let kind = kinds.as_ref().map_or(Some("insert"), |kinds| text(kinds, row));
+            let op = Op::of(kind);
+            match Effect::of(op, missing.as_ref().and_then(|missing| text(missing, row)), &self.key_names) {
+                Effect::Skip => {}
+                Effect::WriteExcept(_) => {
+                    failed.add_row(row, || RowError::new(codes::CHANGE_UNCLEAR, LACKS_VALUES))
+                }
+                _ if matches!(op, Op::Insert | Op::Update | Op::Rejected)
+                    && kinds.is_some()
+                    && key.iter().any(|column| column.is_null(row)) =>
                 {
                     let why = "a column of the step's `key` is null or cannot be read, so the change identifies no row";
                     failed.add_row(row, || RowError::new(codes::CHANGE_UNCLEAR, why));
                 }
-                kind @ ("insert" | "update" | "delete") => {
-                    changes.insert(keys.get(row), (row, kind != "delete"));
+                Effect::Write => drop(changes.insert(keys.get(row), (row, true))),
+                _ if matches!(op, Op::Delete | Op::Rejected) => {
+                    drop(changes.insert(keys.get(row), (row, false)))
                 }
-                REJECTED => drop(changes.insert(keys.get(row), (row, false))),
-                "create" => {}
-                "truncate" if !self.has_one_log && store.state.fact(SPLIT_HASH) == Some(SEVERAL) => {
+                Effect::Truncate if !self.has_one_log && store.state.fact(SPLIT_HASH) == Some(SEVERAL) => {
                     let help = "delete rows instead of truncating the table, or send its changes through one partition; then start again with `--reset`";
                     return Err(unclear(
                         "a truncate has no order with the changes of other partitions",
                         help,
                     ));
                 }
-                "truncate" => {
+                Effect::Truncate => {
                     self.write(&rows, &std::mem::take(&mut changes), store)?;
                     Self::emit_all(Sign::Minus, tables.as_ref().map(|tables| tables.value(row)), store)?;
                 }
-                other => failed.add_row(row, || {
+                _ => failed.add_row(row, || {
                     RowError::new(
                         codes::CHANGE_UNCLEAR,
-                        format!("`{other}` is not insert, update, delete or truncate"),
+                        format!("`{}` is not insert, update, delete or truncate", kind.unwrap_or("null")),
                     )
                     .column(CHANGE)
                 }),

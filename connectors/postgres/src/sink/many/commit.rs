@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use arrow::array::{Array, RecordBatch, StringViewArray};
 use arrow::compute::concat_batches;
 use conveyor_connector_sdk::tables::{self, CHANGE, Part, ROW};
+use conveyor_model::changes::Op;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::{Refused, SinkContext, Staging};
@@ -223,7 +224,10 @@ impl<'a> Commit<'a> {
             .iter()
             .zip(&missing)
             .map(|(change, missing)| {
-                (change == Some("truncate"), missing.filter(|_| matches!(change, Some("insert" | "update"))))
+                (
+                    Op::of(change) == Op::Truncate,
+                    missing.filter(|_| matches!(Op::of(change), Op::Insert | Op::Update)),
+                )
             })
             .collect();
         let (mut refused, mut end) = (Refused::new(), 0);
@@ -275,7 +279,7 @@ impl<'a> Commit<'a> {
             let is_inherited = column.not_null && original.definition.columns[*at].not_null;
             let Some(nulls) = rows.column(*at).nulls().filter(|_| is_inherited) else { continue };
             if target.key.contains(&column.name)
-                || nulls.iter().zip(changes).all(|(valid, of)| valid || of == Some("delete"))
+                || nulls.iter().zip(changes).all(|(valid, of)| valid || Op::of(of) == Op::Delete)
             {
                 continue;
             }

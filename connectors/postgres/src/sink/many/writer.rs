@@ -8,6 +8,7 @@ use arrow::compute::filter_record_batch;
 use async_trait::async_trait;
 use conveyor_connector_sdk::staged::Gathered;
 use conveyor_connector_sdk::tables::CHANGE;
+use conveyor_model::changes::Op;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::{Refused, Sink, SinkContext, Staging};
@@ -194,7 +195,7 @@ impl Writer {
         let gets_all_rows = original.starts_snapshot()
             || original.is_rebuilt()
             || original.phase.is_none()
-                && texts(&part.rows, CHANGE)?.iter().next().is_none_or(|first| first == Some("truncate"));
+                && texts(&part.rows, CHANGE)?.iter().next().is_none_or(|first| Op::of(first) == Op::Truncate);
         if !gets_all_rows && !connection.is(&name.exists()).await? && records.read().await?.filled.is_some() {
             let message = format!(
                 "`{name}` was dropped or renamed in the destination, and would lack its earlier rows"

@@ -77,6 +77,14 @@ fn panicked(url: &str, panic: &(dyn Any + Send)) -> Error {
     corrupt(url, "the decoder could not continue").because(text)
 }
 
+/// An error for a file of another format; shared by the columnar readers.
+pub fn not_a(format: &str, url: &str) -> Error {
+    corrupt(
+        url,
+        &format!("the file does not begin and end as {format} does: it is in another format, or truncated"),
+    )
+}
+
 /// The error for bytes that are not valid in the file's format.
 pub fn corrupt(url: &str, message: &str) -> Error {
     Error::bad_input(codes::FILE_CORRUPT, message.to_owned())

@@ -42,6 +42,7 @@ pub mod read;
 pub mod sniff;
 mod text;
 pub mod unplanned;
+pub mod varint;
 
 use arrow::array::RecordBatch;
 use arrow::buffer::ScalarBuffer;

@@ -36,6 +36,8 @@ pub const CSV_TITLE: &str = "csv-title";
 pub const DATA_DIR_LOCKED: &str = "data-dir-locked";
 /// The dead letters lack a required column. In a query, select it too. (input, failed)
 pub const DEAD_LETTER_COLUMN: &str = "dead-letter-column";
+/// The file, or one block of it, expands beyond a limit. (input)
+pub const DECOMPRESSION_LIMIT: &str = "decompression-limit";
 /// The service did not describe itself in time. Check its log. (unavailable)
 pub const DESCRIBE_TIMEOUT: &str = "describe-timeout";
 /// The disk is full. Free some space; nothing committed is lost. (input, exhausted)

@@ -2,6 +2,8 @@
 
 pub(crate) use conveyor_model::codes::*;
 
+/// The Avro file's codec is unsupported. Use null, deflate, snappy or zstandard. (input)
+pub(crate) const AVRO_CODEC: &str = "avro-codec";
 /// Rows cannot be written in the output format. (failed)
 pub(crate) const ENCODE_FAILED: &str = "encode-failed";
 /// Rows cannot be grouped by partition or table. (failed)

@@ -1,5 +1,6 @@
-//! What file and table connectors share: encoders of binary formats, partitioning, spilling, and the pruning and checking of Parquet.
+//! What file and table connectors share: encoders of binary formats, Avro containers, partitioning, spilling, and the pruning and checking of Parquet.
 
+pub mod avro;
 pub mod codes;
 pub mod encode;
 pub mod parquet;

@@ -3,8 +3,6 @@
 pub(crate) use conveyor_data_files::codes::{PARTITION_FAILED, PARTITION_VALUE};
 pub(crate) use conveyor_model::codes::*;
 
-/// The Avro file's codec is unsupported. Use null, deflate, snappy or zstandard. (input)
-pub(crate) const AVRO_CODEC: &str = "avro-codec";
 /// The Avro file has a recursive type, which no column can hold. (input)
 pub(crate) const AVRO_RECURSIVE: &str = "avro-recursive";
 /// The format does not support this compression. Change `compression` or `format`. (input)
@@ -13,8 +11,6 @@ pub(crate) const COMPRESSION_NOT_POSSIBLE: &str = "compression-not-possible";
 pub(crate) const CSV_LONG_RECORD: &str = "csv-long-record";
 /// A decoder did not consume the end of its input. (failed)
 pub(crate) const DECODER_STUCK: &str = "decoder-stuck";
-/// The file, or one block of it, expands beyond a limit. (input)
-pub(crate) const DECOMPRESSION_LIMIT: &str = "decompression-limit";
 /// The file is in a Delta table whose log does not list it as current. (input)
 pub(crate) const DELTA_TABLE: &str = "delta-table";
 /// A file disappeared before it was fully read. Put it back, or reset the pipeline. (input)

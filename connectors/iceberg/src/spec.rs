@@ -1,6 +1,5 @@
 //! The stored forms of Iceberg's specification, versions 1 to 3.
 
-pub(crate) mod avro;
 pub(crate) mod manifest;
 pub(crate) mod manifest_list;
 pub(crate) mod metadata;

@@ -1,10 +1,17 @@
 //! The integers and byte strings that stored values are made of. Readers advance their input.
 
+use conveyor_formats::varint;
 use conveyor_model::Error;
 
 use crate::codes;
 
-/// Writes LEB128.
+/// Splits off the length of a key or value in keyed state.
+#[inline]
+pub(crate) fn length(mut bytes: &[u8]) -> (usize, &[u8]) {
+    varint::unsigned(&mut bytes).map_or((0, &[]), |length| (length as usize, bytes))
+}
+
+/// Writes LEB128. Unlike [`varint`], it takes the 128 bits of a sum of decimals.
 #[inline]
 pub(crate) fn put_unsigned(number: impl Into<u128>, out: &mut Vec<u8>) {
     let mut number: u128 = number.into();

@@ -28,7 +28,6 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod values;
-mod varint;
 
 use std::borrow::Cow;
 use std::collections::HashMap;

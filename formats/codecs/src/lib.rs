@@ -16,7 +16,8 @@ mod protobuf_write;
 pub mod queue;
 mod registered;
 pub mod registry;
-pub mod varint;
+
+pub use conveyor_formats::varint;
 mod write;
 mod writer;
 

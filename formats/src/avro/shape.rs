@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
+use crate::varint;
+
 /// Maximum types in a schema. Each use of a named type counts, because the decoder expands them.
 const MAX_TYPES: u64 = 16_384;
 /// Minimum bytes needed to spell out a type. A long schema may have as many types as its length allows, so
@@ -204,18 +206,7 @@ impl<'a> Bytes<'a> {
     }
 
     fn varint(&mut self) -> Result<u64, WalkError> {
-        let mut value = 0;
-        for (index, &byte) in self.0.iter().enumerate().take(10) {
-            value |= u64::from(byte & 0x7f) << (7 * index);
-            if byte < 0x80 {
-                if index == 9 && byte > 1 {
-                    break;
-                }
-                self.0 = &self.0[index + 1..];
-                return Ok(value);
-            }
-        }
-        Err("a number is too long or runs past the end of its block")
+        varint::unsigned(&mut self.0).ok_or("a number is too long or runs past the end of its block")
     }
 
     fn long(&mut self) -> Result<i64, WalkError> {
@@ -225,7 +216,7 @@ impl<'a> Bytes<'a> {
 
 /// Decodes a zigzag-encoded integer.
 pub fn zigzag(value: u64) -> i64 {
-    (value >> 1) as i64 ^ -((value & 1) as i64)
+    varint::unzigzag(value)
 }
 
 /// The named types defined so far. A self-referencing type is not among them yet and so is rejected: the

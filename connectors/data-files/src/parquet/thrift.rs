@@ -1,5 +1,7 @@
 //! The subset of Thrift's compact protocol that Parquet uses.
 
+use conveyor_formats::varint;
+
 /// Maximum nesting of a skipped value.
 const MAX_DEPTH: u32 = 8;
 
@@ -26,7 +28,7 @@ impl Thrift<'_> {
             4..=6 => self.long().map(drop)?,
             7 => self.take(8)?,
             8 => {
-                let length = self.varint()?;
+                let length = varint::unsigned(&mut self.0)?;
                 self.take(length)?;
             }
             9 | 10 if depth < MAX_DEPTH => {
@@ -55,7 +57,10 @@ impl Thrift<'_> {
     /// The length of a list and the type of its items.
     pub(super) fn list(&mut self) -> Option<(u64, u8)> {
         let head = self.byte()?;
-        Some((if head >> 4 == 15 { self.varint()? } else { u64::from(head >> 4) }, head & 0x0f))
+        Some((
+            if head >> 4 == 15 { varint::unsigned(&mut self.0)? } else { u64::from(head >> 4) },
+            head & 0x0f,
+        ))
     }
 
     fn byte(&mut self) -> Option<u8> {
@@ -69,19 +74,7 @@ impl Thrift<'_> {
         Some(())
     }
 
-    fn varint(&mut self) -> Option<u64> {
-        let mut value = 0;
-        for index in 0..10 {
-            let byte = self.byte()?;
-            value |= u64::from(byte & 0x7f) << (7 * index);
-            if byte < 0x80 {
-                return Some(value);
-            }
-        }
-        None
-    }
-
     pub(super) fn long(&mut self) -> Option<i64> {
-        self.varint().map(|value| (value >> 1) as i64 ^ -((value & 1) as i64))
+        varint::signed(&mut self.0)
     }
 }

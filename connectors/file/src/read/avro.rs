@@ -1,9 +1,7 @@
 //! Reads Avro object container files, from their start to their end. A row's position is its number in the file.
 //!
-//! The decoder only gets validated input: [`container`] checks each block's framing and decompresses it,
+//! The decoder only gets validated input: [`Container`] checks each block's framing and decompresses it,
 //! [`Shape`] walks its records, and only whole records of known number and length are passed on.
-
-mod container;
 
 use std::io::BufReader;
 use std::sync::Arc;
@@ -12,21 +10,20 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::Schema;
 use arrow::error::ArrowError;
 use async_trait::async_trait;
+use conveyor_data_files::avro::container::{Container, MAX_BLOCK};
 use conveyor_formats::avro::shape::{Bytes, Shape};
 use conveyor_formats::avro::{Decoder, names};
 use conveyor_formats::columnar::Columns;
-use conveyor_formats::guard::corrupt;
+use conveyor_formats::guard::{corrupt, not_a};
 use conveyor_formats::read::ReadRequest;
 use conveyor_model::origin::RowIds;
 use conveyor_model::{Error, Result, nested};
 
-use self::container::{Container, MAX_BLOCK};
-use super::parquet::not_a;
 use super::split::Split;
 use super::{Next, SplitReader};
 use crate::base::blocking::{Blocking, ChunkRead, Emitter};
 use crate::base::chunks::Chunks;
-use crate::base::decompress::Limits;
+use crate::base::decompress::{Limits, Total};
 use crate::base::listing::SourceFile;
 use crate::codes;
 
@@ -80,7 +77,7 @@ fn pump(
     part: BlockRange,
     out: &Emitter<Item>,
 ) -> Result<()> {
-    let mut file = Container::open(BufReader::with_capacity(128 << 10, reader), url, size, part.limits)?;
+    let mut file = Container::open(BufReader::with_capacity(128 << 10, reader), url)?;
     let unusable = |why: String| corrupt(url, "the file's schema cannot be used").because(why);
     let shape = Shape::parse(&file.schema);
     let shape = shape.map_err(|why| recursive(url, &file.schema).unwrap_or_else(|| unusable(why)))?;
@@ -91,7 +88,7 @@ fn pump(
         return Ok(());
     }
     let mut rows = Rows { decoder, url, part, out, next: part.from, held: Vec::new(), count: 0, cost: 0 };
-    let mut number = 0;
+    let (mut number, mut total) = (0, Total::new(size));
     loop {
         let block = match file.block() {
             Ok(Some(block)) => block,
@@ -100,9 +97,13 @@ fn pump(
         };
         let (at, records) = (block.at, block.records);
         let behind = records.saturating_add(number);
+        let counted = |bytes: Vec<u8>| match file.is_compressed() {
+            true => total.add(bytes.len() as u64, part.limits, url).map(|()| bytes),
+            false => Ok(bytes),
+        };
         // A block that was read before need not be decompressed again.
         let go_on = behind <= part.from
-            || match file.records(block) {
+            || match file.records(block).and_then(counted) {
                 Ok(bytes) => rows.take(&shape, &bytes, records, number, at)?,
                 Err(e) => return rows.flush().and(Err(e)),
             };

@@ -13,7 +13,7 @@ use arrow_ipc::reader::{FileDecoder, read_footer_length};
 use arrow_ipc::{Block, MetadataVersion, root_as_footer_with_opts};
 use async_trait::async_trait;
 use conveyor_formats::columnar::Columns;
-use conveyor_formats::guard::{corrupt, guarded};
+use conveyor_formats::guard::{corrupt, guarded, not_a};
 use conveyor_formats::ipc::decompressed;
 use conveyor_formats::read::ReadRequest;
 use conveyor_model::nested::MAX_LEVELS;
@@ -21,7 +21,7 @@ use conveyor_model::origin::RowIds;
 use conveyor_model::{Error, Result, credit};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::parquet::{group, not_a};
+use super::parquet::group;
 use super::split::Split;
 use super::{Next, SplitReader, ipc_stream};
 use crate::base::chunks::{get, stopped};

@@ -396,11 +396,3 @@ fn test(wanted: &ReadRequest, predicate: &Predicate) -> Test {
     };
     Box::new(test)
 }
-
-/// An error for a file of another format; shared by the columnar readers.
-pub(crate) fn not_a(format: &str, url: &str) -> Error {
-    corrupt(
-        url,
-        &format!("the file does not begin and end as {format} does: it is in another format, or truncated"),
-    )
-}

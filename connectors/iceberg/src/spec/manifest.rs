@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use conveyor_data_files::avro::by_id::{self, Datum, list, optional, record, required};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use super::avro::{self, Datum, list, optional, record, required};
 use super::manifest_list::{ADDED, DELETED, EXISTING, Manifest};
 use super::metadata::Metadata;
 use super::types::Type;
@@ -158,7 +158,7 @@ pub(crate) fn read(file: &[u8], manifest: &Manifest, table: &Metadata) -> Option
     let types = table.partition_types(manifest.spec).into_iter();
     let partition = Vec::from_iter(types.map(|(field, kind)| (field.field_id, kind.unwrap_or(Type::Binary))));
     let mut next_row_id = manifest.first_row_id;
-    let mut entries = avro::read(file, |record| {
+    let mut entries = by_id::read(file, |record| {
         let status = *[EXISTING, ADDED, DELETED].get(record.get(0).long()? as usize)?;
         let mut file = DataFile::parse(record.get(2), manifest.spec, &partition)?;
         if status != DELETED && file.first_row_id.is_none() {
@@ -212,7 +212,7 @@ pub(crate) fn write(
             (2, entry.file.record(&partition)),
         ])
     });
-    let bytes = avro::write(&schema(table.format_version, fields), &metadata, records)?;
+    let bytes = by_id::write(&schema(table.format_version, fields), &metadata, records)?;
     let with = |status| entries.iter().filter(move |entry| entry.status == status);
     let ranges = partition.iter().enumerate().map(|(at, (_, kind))| range(entries, at, kind));
     let manifest = Manifest {

@@ -1,8 +1,8 @@
 //! A snapshot's list of manifests.
 
+use conveyor_data_files::avro::by_id::{self, Datum, list, optional, record, required};
 use serde_json::Value as Json;
 
-use super::avro::{self, Datum, list, optional, record, required};
 use super::metadata::Snapshot;
 
 /// Indices of [`Manifest::files`] and [`Manifest::rows`].
@@ -69,7 +69,7 @@ impl Manifest {
 }
 
 pub(crate) fn read(file: &[u8]) -> Option<Vec<Manifest>> {
-    avro::read(file, Manifest::parse)
+    by_id::read(file, Manifest::parse)
 }
 
 pub(crate) fn write(version: u8, snapshot: &Snapshot, manifests: &[Manifest]) -> Option<Vec<u8>> {
@@ -80,7 +80,7 @@ pub(crate) fn write(version: u8, snapshot: &Snapshot, manifests: &[Manifest]) ->
         ("sequence-number", snapshot.sequence_number.to_string()),
     ];
     metadata.extend(snapshot.first_row_id.map(|id| ("first-row-id", id.to_string())));
-    avro::write(&schema(version), &metadata, manifests.iter().map(Manifest::record))
+    by_id::write(&schema(version), &metadata, manifests.iter().map(Manifest::record))
 }
 
 fn schema(version: u8) -> Json {

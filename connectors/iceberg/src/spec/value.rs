@@ -9,10 +9,10 @@ use arrow::array::{
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type};
 use arrow::error::ArrowError;
+use conveyor_data_files::avro::by_id::Datum;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use super::avro::Datum;
 use super::types::Type;
 
 /// Values of one type have the order that bounds use. A value stays the same when its type is widened.

@@ -7,9 +7,11 @@ use arrow::array::{Array, ArrayRef, AsArray, DictionaryArray, RecordBatch, Strin
 use arrow::datatypes::{Field, SchemaRef, UInt32Type};
 use arrow_row::{RowConverter, Rows, SortField};
 use bytes::Bytes;
+use conveyor_formats::varint;
 use conveyor_model::{Error, Result, credit};
 
-use super::{packed, varint};
+use super::packed;
+use crate::codec::length;
 use crate::codes;
 use crate::layout::{conform, kernel};
 use crate::partition::KeyEncoder;
@@ -96,7 +98,7 @@ fn is_same(a: &Field, b: &Field) -> bool {
 /// Appends encoded rows to a value, each after its length.
 pub(super) fn write_rows(rows: &Rows, which: std::ops::Range<usize>, value: &mut Vec<u8>) {
     for row in which.map(|row| rows.row(row).data()) {
-        varint::write(row.len(), value);
+        varint::put_unsigned(value, row.len() as u64);
         value.extend_from_slice(row);
     }
 }
@@ -104,7 +106,7 @@ pub(super) fn write_rows(rows: &Rows, which: std::ops::Range<usize>, value: &mut
 /// The encoded rows of a value.
 pub(super) fn split_rows(mut value: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
-        let (len, rest) = (!value.is_empty()).then(|| varint::read(value))?;
+        let (len, rest) = (!value.is_empty()).then(|| length(value))?;
         let (row, rest) = rest.split_at_checked(len)?;
         value = rest;
         Some(row)

@@ -6,9 +6,10 @@
 use std::ops::Deref;
 
 use bytes::Bytes;
+use conveyor_formats::varint;
 use hashbrown::HashTable;
 
-use super::varint;
+use crate::codec::length;
 use crate::partition::hash_key;
 
 /// Bytes of a full chunk of the log.
@@ -35,8 +36,8 @@ impl<'a> Record<'a> {
     /// The record at the start of `bytes`.
     #[inline]
     pub(super) fn read(bytes: &'a [u8]) -> Self {
-        let (key, rest) = varint::read(bytes);
-        let (value, rest) = varint::read(rest);
+        let (key, rest) = length(bytes);
+        let (value, rest) = length(rest);
         let head = bytes.len() - rest.len();
         let (key, rest) = rest.split_at(key);
         let value = value.checked_sub(1).map(|len| &rest[..len]);
@@ -51,8 +52,8 @@ impl<'a> Record<'a> {
 }
 
 pub(super) fn write_record(key: &[u8], value: Option<&[u8]>, log: &mut Vec<u8>) {
-    varint::write(key.len(), log);
-    varint::write(value.map_or(0, |v| v.len() + 1), log);
+    varint::put_unsigned(log, key.len() as u64);
+    varint::put_unsigned(log, value.map_or(0, |v| v.len() + 1) as u64);
     log.extend_from_slice(key);
     log.extend_from_slice(value.unwrap_or_default());
     log.resize(log.len().next_multiple_of(UNIT), 0);
@@ -154,7 +155,7 @@ impl Table {
     }
 
     fn append(&mut self, key: &[u8], value: Option<&[u8]>) -> At {
-        let most = key.len() + value.map_or(0, <[u8]>::len) + 2 * varint::MOST + UNIT;
+        let most = key.len() + value.map_or(0, <[u8]>::len) + 2 * varint::MAX_BYTES + UNIT;
         if self.chunks.last().is_none_or(|last| last.len() + most > CHUNK) {
             if let Some(Chunk::Open(full)) = self.chunks.pop() {
                 self.chunks.push(Chunk::Full(full.into()));

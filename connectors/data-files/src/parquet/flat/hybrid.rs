@@ -1,6 +1,7 @@
 //! Decodes the hybrid of run-length encoding and bit packing, in which levels and dictionary codes are stored.
 
 use bytes::{Buf as _, Bytes};
+use conveyor_formats::varint;
 
 pub(super) struct Hybrid {
     bytes: Bytes,
@@ -23,8 +24,9 @@ impl Hybrid {
     }
 
     fn begin_run(&mut self) -> Option<()> {
-        let length = self.bytes.iter().take(5).position(|byte| *byte < 0x80)? + 1;
-        let header = self.bytes[..length].iter().rfold(0, |all, byte| all << 7 | usize::from(byte & 0x7f));
+        let mut rest = &self.bytes[..];
+        let header = u32::try_from(varint::unsigned(&mut rest)?).ok()? as usize;
+        let length = self.bytes.len() - rest.len();
         self.bytes.advance(length);
         (self.left, self.repeated) = match header & 1 {
             0 => (header / 2, Some(self.bytes.try_get_uint_le(self.bits.div_ceil(8)).ok()? as u32)),

@@ -2,18 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use arrow::array::AsArray as _;
-use arrow_avro::reader::ReaderBuilder;
-use arrow_avro::schema::AvroSchema;
+use conveyor_data_files::avro::by_id;
 use conveyor_model::plan::Mode;
 use conveyor_model::{Error, Result};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Folder, HELP, Reading, Urls};
 use crate::base::chunks;
 use crate::base::listing::SourceFile;
 use crate::base::store::unescape;
 use crate::codes;
+
+/// The field ids that lead to a path, in a manifest list and in a manifest.
+const MANIFEST_PATH: &[i32] = &[500];
+const DATA_FILE_PATH: &[i32] = &[2, 100];
 
 /// The table is above its folder `data`.
 pub(super) fn root(names: &[&str]) -> Option<usize> {
@@ -60,9 +62,7 @@ async fn uncommitted(folder: &Folder, snapshot: Option<&Value>) -> Result<Option
     let Some(snapshot) = snapshot else { return Ok(Some(folder.new.clone())) };
     let all = folder.list("metadata/*.avro").await?;
     let mut names = BTreeSet::from([file_name(snapshot["manifest-list"].as_str().unwrap_or_default())]);
-    for field in
-        [&[("manifest_file", "manifest_path")][..], &[("manifest_entry", "data_file"), ("r2", "file_path")]]
-    {
+    for field in [MANIFEST_PATH, DATA_FILE_PATH] {
         let files = Vec::from_iter(all.iter().filter(|file| names.contains(&file_name(&file.url))));
         if files.len() < std::mem::take(&mut names).len() {
             return Ok(None);
@@ -77,20 +77,11 @@ async fn uncommitted(folder: &Folder, snapshot: Option<&Value>) -> Result<Option
     Ok(Some(folder.new.iter().filter(|url| !names.contains(&file_name(url))).cloned().collect()))
 }
 
-/// The file names in a nested field, given with the name of each record. No other field is decoded: an empty `partition` cannot be.
-fn names_in(avro: &[u8], field: &[(&str, &str)]) -> Option<Vec<String>> {
-    let schema = field.iter().rfold(json!("string"), |inner, (record, name)| {
-        json!({"type": "record", "name": record, "fields": [{"name": name, "type": inner}]})
-    });
-    let mut names = Vec::new();
-    for rows in
-        ReaderBuilder::new().with_reader_schema(AvroSchema::new(schema.to_string())).build(avro).ok()?
-    {
-        let column = rows.ok()?.column(0).clone();
-        let paths = column.as_struct_opt().map_or(&column, |record| record.column(0));
-        names.extend(paths.as_string_opt::<i32>()?.iter().flatten().map(file_name));
-    }
-    Some(names)
+/// The file names in a field of all records.
+fn names_in(avro: &[u8], field: &[i32]) -> Option<Vec<String>> {
+    by_id::read(avro, |record| {
+        Some(file_name(&field.iter().fold(record, |outer, id| outer.get(*id)).text()?))
+    })
 }
 
 fn file_name(url: &str) -> String {

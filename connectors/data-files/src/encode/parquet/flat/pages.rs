@@ -4,6 +4,7 @@ use std::cell::RefCell;
 
 use arrow::buffer::NullBuffer;
 use bytes::Bytes;
+use conveyor_formats::varint;
 use parquet::basic::{BoundaryOrder, Compression, Encoding, PageType, Type};
 use parquet::column::page::{CompressedPage, Page, PageWriter as _};
 use parquet::column::writer::ColumnCloseResult;
@@ -197,12 +198,7 @@ impl Pages {
 
 /// Begins a run that repeats the value which follows.
 fn put_repeats(count: usize, out: &mut Vec<u8>) {
-    let mut header = count << 1;
-    while header > 0x7f {
-        out.push(header as u8 | 0x80);
-        header >>= 7;
-    }
-    out.push(header as u8);
+    varint::put_unsigned(out, (count as u64) << 1);
 }
 
 /// The definition levels of a flat column. Packed, they are Arrow's validity bits.

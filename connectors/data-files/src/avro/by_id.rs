@@ -1,48 +1,59 @@
-//! Avro container files whose record fields are known by their `field-id`, as in manifests.
+//! Avro container files whose record fields are known by their `field-id`, as in the manifests of Iceberg.
 
 use std::collections::HashMap;
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 
+use conveyor_formats::varint::{put_signed, signed};
 use serde_json::{Value as Json, json};
 
-const MAGIC: &[u8] = b"Obj\x01";
+use super::container::{Container, MAGIC};
+
 /// A block ends at this size.
 const BLOCK_BYTES: usize = 1 << 20;
-/// No block is decompressed beyond this.
-const MOST_BYTES: u64 = 1 << 30;
 
+/// A value of any type.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Datum {
+pub enum Datum {
+    /// Null.
     Null,
+    /// A boolean.
     Bool(bool),
+    /// Also an `int` and an enum.
     Long(i64),
+    /// Also a `double`.
     Float(f64),
     /// Also a string and a `fixed`.
     Bytes(Vec<u8>),
+    /// Also a map, as records of key and value.
     Array(Vec<Datum>),
+    /// Fields with their ids.
     Record(Vec<(i32, Datum)>),
 }
 
 impl Datum {
     /// A record's field; null if it has none of this id.
-    pub(crate) fn get(&self, id: i32) -> &Self {
+    pub fn get(&self, id: i32) -> &Self {
         let Self::Record(fields) = self else { return &Self::Null };
         fields.iter().find(|(own, _)| *own == id).map_or(&Self::Null, |(_, value)| value)
     }
 
-    pub(crate) fn long(&self) -> Option<i64> {
+    /// The value of an integer.
+    pub fn long(&self) -> Option<i64> {
         if let Self::Long(number) = self { Some(*number) } else { None }
     }
 
-    pub(crate) fn bytes(&self) -> Option<&[u8]> {
+    /// The value of bytes or a string.
+    pub fn bytes(&self) -> Option<&[u8]> {
         if let Self::Bytes(bytes) = self { Some(bytes) } else { None }
     }
 
-    pub(crate) fn text(&self) -> Option<String> {
+    /// The value of a string.
+    pub fn text(&self) -> Option<String> {
         String::from_utf8(self.bytes()?.to_vec()).ok()
     }
 
-    pub(crate) fn items(&self) -> &[Self] {
+    /// The items of an array; none for other values.
+    pub fn items(&self) -> &[Self] {
         if let Self::Array(items) = self { items } else { &[] }
     }
 }
@@ -66,19 +77,22 @@ impl<T: Into<Datum>> From<Option<T>> for Datum {
 }
 
 /// The schema of a field.
-pub(crate) fn required(id: i32, name: &str, kind: impl Into<Json>) -> Json {
+pub fn required(id: i32, name: &str, kind: impl Into<Json>) -> Json {
     json!({"name": name, "type": kind.into(), "field-id": id})
 }
 
-pub(crate) fn optional(id: i32, name: &str, kind: impl Into<Json>) -> Json {
+/// The schema of a field that may be null.
+pub fn optional(id: i32, name: &str, kind: impl Into<Json>) -> Json {
     json!({"name": name, "type": ["null", kind.into()], "default": null, "field-id": id})
 }
 
-pub(crate) fn record(name: &str, fields: Vec<Json>) -> Json {
+/// The schema of a record.
+pub fn record(name: &str, fields: Vec<Json>) -> Json {
     json!({"type": "record", "name": name, "fields": fields})
 }
 
-pub(crate) fn list(id: i32, items: impl Into<Json>) -> Json {
+/// The schema of an array.
+pub fn list(id: i32, items: impl Into<Json>) -> Json {
     json!({"type": "array", "items": items.into(), "element-id": id})
 }
 
@@ -142,13 +156,13 @@ impl Shape {
         Some(match self {
             Self::Null => Datum::Null,
             Self::Bool => Datum::Bool(*input.split_off_first()? != 0),
-            Self::Long => Datum::Long(long(input)?),
+            Self::Long => Datum::Long(signed(input)?),
             Self::Float => Datum::Float(f32::from_le_bytes(input.split_off(..4)?.try_into().ok()?).into()),
             Self::Double => Datum::Float(f64::from_le_bytes(input.split_off(..8)?.try_into().ok()?)),
             Self::Bytes => Datum::Bytes(bytes(input)?.to_vec()),
             Self::Fixed(size) => Datum::Bytes(input.split_off(..*size)?.to_vec()),
             Self::Array(item) => Datum::Array(item.decode_blocks(input)?),
-            Self::Union(members) => members.get(usize::try_from(long(input)?).ok()?)?.decode(input)?,
+            Self::Union(members) => members.get(usize::try_from(signed(input)?).ok()?)?.decode(input)?,
             Self::Record(fields) => Datum::Record(
                 fields.iter().map(|(id, shape)| Some((*id, shape.decode(input)?))).collect::<Option<_>>()?,
             ),
@@ -158,10 +172,10 @@ impl Shape {
     fn decode_blocks(&self, input: &mut &[u8]) -> Option<Vec<Datum>> {
         let mut items = Vec::new();
         loop {
-            let count = long(input)?;
+            let count = signed(input)?;
             // A negative count is followed by the block's size.
             if count < 0 {
-                long(input)?;
+                signed(input)?;
             }
             if count == 0 || count.unsigned_abs() > input.len() as u64 {
                 return (count == 0).then_some(items);
@@ -175,23 +189,23 @@ impl Shape {
     /// Unions must be of null and one other type, in this order.
     fn encode(&self, value: &Datum, out: &mut Vec<u8>) -> Option<()> {
         match (self, value) {
-            (Self::Union(_), Datum::Null) => put_long(0, out),
+            (Self::Union(_), Datum::Null) => put_signed(out, 0),
             (Self::Union(members), _) => {
-                put_long(1, out);
+                put_signed(out, 1);
                 members.get(1)?.encode(value, out)?;
             }
             (Self::Bool, Datum::Bool(value)) => out.push(u8::from(*value)),
-            (Self::Long, Datum::Long(number)) => put_long(*number, out),
+            (Self::Long, Datum::Long(number)) => put_signed(out, *number),
             (Self::Float, Datum::Float(number)) => out.extend((*number as f32).to_le_bytes()),
             (Self::Double, Datum::Float(number)) => out.extend(number.to_le_bytes()),
             (Self::Bytes, Datum::Bytes(bytes)) => put_bytes(bytes, out),
             (Self::Fixed(size), Datum::Bytes(bytes)) if bytes.len() == *size => out.extend(bytes),
             (Self::Array(item), Datum::Array(items)) => {
                 if !items.is_empty() {
-                    put_long(items.len() as i64, out);
+                    put_signed(out, items.len() as i64);
                     items.iter().try_for_each(|value| item.encode(value, out))?;
                 }
-                put_long(0, out);
+                put_signed(out, 0);
             }
             (Self::Record(fields), Datum::Record(_)) => {
                 fields.iter().try_for_each(|(id, shape)| shape.encode(value.get(*id), out))?;
@@ -202,73 +216,33 @@ impl Shape {
     }
 }
 
-fn long(input: &mut &[u8]) -> Option<i64> {
-    let mut zigzag = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *input.split_off_first()?;
-        zigzag |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64));
-        }
-    }
-    None
-}
-
 fn bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = usize::try_from(long(input)?).ok()?;
+    let length = usize::try_from(signed(input)?).ok()?;
     input.split_off(..length)
 }
 
-fn put_long(number: i64, out: &mut Vec<u8>) {
-    let mut zigzag = ((number << 1) ^ (number >> 63)) as u64;
-    while zigzag >= 0x80 {
-        out.push(zigzag as u8 | 0x80);
-        zigzag >>= 7;
-    }
-    out.push(zigzag as u8);
-}
-
 fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
-    put_long(bytes.len() as i64, out);
+    put_signed(out, bytes.len() as i64);
     out.extend(bytes);
 }
 
-fn decompress(codec: &[u8], block: &[u8]) -> Option<Vec<u8>> {
-    let mut plain = Vec::new();
-    match codec {
-        b"null" => plain.extend(block),
-        b"deflate" => {
-            flate2::read::DeflateDecoder::new(block).take(MOST_BYTES).read_to_end(&mut plain).ok()?;
-        }
-        b"zstandard" => drop(zstd::Decoder::new(block).ok()?.take(MOST_BYTES).read_to_end(&mut plain).ok()?),
-        b"snappy" => {
-            plain = snap::raw::Decoder::new().decompress_vec(block.split_last_chunk::<4>()?.0).ok()?
-        }
-        _ => return None,
-    }
-    Some(plain)
-}
-
 /// What `parse` makes of each record; `None` if the file is malformed.
-pub(crate) fn read<T>(file: &[u8], mut parse: impl FnMut(&Datum) -> Option<T>) -> Option<Vec<T>> {
-    let (input, mut all) = (&mut file.strip_prefix(MAGIC)?, Vec::new());
-    let (header, sync) = (Shape::map(Shape::Bytes).decode(input)?, input.split_off(..16)?);
-    let entry = |key: &str| header.items().iter().find(|pair| *pair.get(0) == key.into())?.get(1).bytes();
-    let shape = Shape::parse(&serde_json::from_slice(entry("avro.schema")?).ok()?, &mut HashMap::new())?;
-    while !input.is_empty() {
-        let (count, block) =
-            (long(input)?, decompress(entry("avro.codec").unwrap_or(b"null"), bytes(input)?)?);
+pub fn read<T>(file: &[u8], mut parse: impl FnMut(&Datum) -> Option<T>) -> Option<Vec<T>> {
+    let (mut file, mut all) = (Container::open(file, &"".into()).ok()?, Vec::new());
+    let shape = Shape::parse(&serde_json::from_slice(&file.schema).ok()?, &mut HashMap::new())?;
+    while let Some(block) = file.block().ok()? {
+        let (count, block) = (block.records, file.records(block).ok()?);
         let records = &mut &block[..];
         for _ in 0..count {
             all.push(parse(&shape.decode(records)?)?);
         }
-        (records.is_empty() && input.split_off(..16)? == sync).then_some(())?;
+        records.is_empty().then_some(())?;
     }
     Some(all)
 }
 
 /// `None` if a record does not have this schema.
-pub(crate) fn write(
+pub fn write(
     schema: &Json,
     metadata: &[(&str, String)],
     records: impl Iterator<Item = Datum>,
@@ -290,7 +264,7 @@ pub(crate) fn write(
         }
         let mut deflated = flate2::write::DeflateEncoder::new(Vec::new(), flate2::Compression::fast());
         deflated.write_all(&block).ok()?;
-        put_long(count, &mut out);
+        put_signed(&mut out, count);
         put_bytes(&deflated.finish().ok()?, &mut out);
         out.extend(sync);
     }

@@ -5,18 +5,17 @@ use std::io::{BufRead, Read};
 use std::sync::Arc;
 
 use conveyor_formats::avro::MARKER;
-use conveyor_formats::avro::shape::zigzag;
-use conveyor_formats::guard::corrupt;
+use conveyor_formats::guard::{corrupt, not_a};
+use conveyor_formats::varint;
 use conveyor_model::{Error, Result};
 
-use crate::base::decompress::{Limits, Total};
 use crate::codes;
-use crate::read::parquet::not_a;
 
+pub(super) const MAGIC: &[u8; 4] = b"Obj\x01";
 /// Maximum size of the header, which contains the schema.
 const MAX_HEADER: u64 = 16 << 20;
 /// Maximum block size, compressed or decompressed. Writers normally use a few kilobytes to megabytes.
-pub(super) const MAX_BLOCK: u64 = 64 << 20;
+pub const MAX_BLOCK: u64 = 64 << 20;
 /// Bytes that are decompressed at a time.
 const PIECE: u64 = 1 << 20;
 /// Maximum zstd window size, as a power of two.
@@ -31,45 +30,41 @@ enum Codec {
 }
 
 /// A file whose header has been read.
-pub(super) struct Container<R> {
+pub struct Container<R> {
     from: R,
     url: Arc<str>,
     /// Bytes read so far.
     at: u64,
     codec: Codec,
     marker: [u8; MARKER],
-    limits: Limits,
-    total: Total,
     /// The schema as JSON.
-    pub(super) schema: Vec<u8>,
+    pub schema: Vec<u8>,
 }
 
 /// A block of records, still compressed.
-pub(super) struct Block {
+pub struct Block {
     /// The declared record count.
-    pub(super) records: u64,
+    pub records: u64,
     /// Offset of the block in the file.
-    pub(super) at: u64,
+    pub at: u64,
     bytes: Vec<u8>,
 }
 
 impl<R: BufRead> Container<R> {
-    /// Reads the header of a file of `size` bytes.
+    /// Reads the header.
     ///
     /// # Errors
     /// `file-corrupt`, or `avro-codec` for an unsupported codec.
-    pub(super) fn open(from: R, url: &Arc<str>, size: u64, limits: Limits) -> Result<Self> {
+    pub fn open(from: R, url: &Arc<str>) -> Result<Self> {
         let mut this = Self {
             from,
             url: url.clone(),
             at: 0,
             codec: Codec::Null,
             marker: [0; MARKER],
-            limits,
-            total: Total::new(size),
             schema: Vec::new(),
         };
-        if this.exact::<4>().map_err(|_| not_a("an Avro file", url))? != *b"Obj\x01" {
+        if this.exact::<4>().map_err(|_| not_a("an Avro file", url))? != *MAGIC {
             return Err(not_a("an Avro file", url));
         }
         let mut codec = None;
@@ -97,6 +92,11 @@ impl<R: BufRead> Container<R> {
         this.schema = schema.ok_or_else(|| this.damaged("the header has no schema"))?;
         this.codec = this.codec_of(codec.as_deref().unwrap_or(b"null"))?;
         Ok(this)
+    }
+
+    /// Whether its blocks are compressed.
+    pub fn is_compressed(&self) -> bool {
+        self.codec != Codec::Null
     }
 
     fn codec_of(&self, name: &[u8]) -> Result<Codec> {
@@ -131,15 +131,15 @@ impl<R: BufRead> Container<R> {
     }
 
     fn long(&mut self) -> Result<i64> {
-        let mut value = 0;
-        for index in 0..10 {
-            let [byte] = self.exact::<1>()?;
-            value |= u64::from(byte & 0x7f) << (7 * index);
-            if byte < 0x80 {
-                return Ok(zigzag(value));
+        let mut bytes = [0; varint::MAX_BYTES];
+        for byte in &mut bytes {
+            [*byte] = self.exact()?;
+            if *byte < 0x80 {
+                break;
             }
         }
-        Err(self.damaged("a number in the framing of the Avro file is too long"))
+        varint::signed(&mut &bytes[..])
+            .ok_or_else(|| self.damaged("a number in the framing of the Avro file is too long"))
     }
 
     /// Reads length-prefixed bytes.
@@ -166,7 +166,7 @@ impl<R: BufRead> Container<R> {
 
     /// The next block; `None` at the end of the file.
     /// Fails with `file-corrupt` if the block is truncated.
-    pub(super) fn block(&mut self) -> Result<Option<Block>> {
+    pub fn block(&mut self) -> Result<Option<Block>> {
         let ended = self.from.fill_buf().map(<[u8]>::is_empty);
         if ended.map_err(|e| self.damaged("the rest of the Avro file cannot be read").because(e))? {
             return Ok(None);
@@ -184,7 +184,7 @@ impl<R: BufRead> Container<R> {
 
     /// The encoded records of a block.
     /// Fails with `file-corrupt` if it cannot be decompressed, `decompression-limit` if it is too large.
-    pub(super) fn records(&mut self, block: Block) -> Result<Vec<u8>> {
+    pub fn records(&self, block: Block) -> Result<Vec<u8>> {
         let broken = |why: String| {
             corrupt(&self.url, "a block of the Avro file cannot be decompressed")
                 .because(why)
@@ -217,7 +217,6 @@ impl<R: BufRead> Container<R> {
                 .at_position(format!("byte {}", block.at))
                 .help("if the file is valid, write it with smaller blocks"));
         };
-        self.total.add(records.len() as u64, self.limits, &self.url)?;
         Ok(records)
     }
 }

@@ -1,0 +1,4 @@
+//! Avro object container files.
+
+pub mod by_id;
+pub mod container;

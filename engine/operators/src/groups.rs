@@ -72,15 +72,24 @@ impl GroupTable {
         Ok(Self { types: types.to_vec(), converter, index: Index::new(), form: Form::cheapest(types) })
     }
 
-    /// Sets `groups` to the group of each row, adding new keys.
-    pub(crate) fn assign(&mut self, keys: &[ArrayRef], rows: usize, groups: &mut Vec<u32>) -> Result<()> {
-        self.look_up(keys, rows, groups, true)
-    }
-
     /// The group of each row, or [`ABSENT`]. There must be a key column.
-    pub(crate) fn find(&mut self, keys: &[ArrayRef]) -> Result<Vec<u32>> {
-        let mut groups = Vec::new();
-        self.look_up(keys, keys[0].len(), &mut groups, false).map(|()| groups)
+    pub(crate) fn find(&self, keys: &[ArrayRef]) -> Result<Vec<u32>> {
+        if let Some(mut distinct) = self.few_distinct(keys, keys[0].len()) {
+            let groups = self.find(&take_arrays(keys, &distinct.firsts, None).map_err(kernel)?)?;
+            distinct.codes.iter_mut().for_each(|code| *code = groups[*code as usize]);
+            return Ok(distinct.codes);
+        }
+        let (keys, mut groups) = (Vec::from_iter(keys.iter().map(canonical)), vec![0; keys[0].len()]);
+        match &self.form {
+            Form::Single(_) => {}
+            Form::Words(words) => words.find(&self.index, &keys, &mut groups),
+            Form::Text(strings) => self.index.find(strings, &texts(&keys[0]), &mut groups),
+            Form::Rows(strings) => {
+                let encoded = self.converter.convert_columns(&keys).map_err(kernel)?;
+                self.index.find(strings, &Vec::from_iter(encoded.iter().map(|row| row.data())), &mut groups);
+            }
+        }
+        Ok(groups)
     }
 
     /// Makes room for so many more groups.
@@ -88,18 +97,19 @@ impl GroupTable {
         self.index.reserve(groups);
     }
 
-    fn look_up(&mut self, keys: &[ArrayRef], rows: usize, groups: &mut Vec<u32>, adds: bool) -> Result<()> {
+    /// The distinct keys of a batch, if it is faster to look up only those.
+    fn few_distinct(&self, keys: &[ArrayRef], rows: usize) -> Option<Distinct> {
         let is_costly = !matches!(&self.form, Form::Words(words) if words.width <= 2);
-        if is_costly
-            && rows >= 4 * FEW
-            && self.len() <= FEW
-            && let Some(mut distinct) = Distinct::of(keys, FEW)
-        {
-            self.look_up(
+        (is_costly && rows >= 4 * FEW && self.len() <= FEW).then(|| Distinct::of(keys, FEW))?
+    }
+
+    /// Sets `groups` to the group of each row, adding new keys.
+    pub(crate) fn assign(&mut self, keys: &[ArrayRef], rows: usize, groups: &mut Vec<u32>) -> Result<()> {
+        if let Some(mut distinct) = self.few_distinct(keys, rows) {
+            self.assign(
                 &take_arrays(keys, &distinct.firsts, None).map_err(kernel)?,
                 distinct.firsts.len(),
                 groups,
-                adds,
             )?;
             distinct.codes.iter_mut().for_each(|code| *code = groups[*code as usize]);
             *groups = distinct.codes;
@@ -107,7 +117,6 @@ impl GroupTable {
         }
         let keys: Vec<_> = keys.iter().map(canonical).collect();
         self.widen(&keys, groups)?;
-        self.index.adds = adds;
         groups.clear();
         groups.resize(rows, 0);
         match &mut self.form {

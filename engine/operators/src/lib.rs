@@ -15,6 +15,7 @@ mod filter;
 mod flatten;
 mod groups;
 mod join;
+mod key_index;
 pub mod labels;
 mod layout;
 mod lookup;

@@ -4,6 +4,10 @@ use std::hint::select_unpredictable;
 
 use conveyor_model::simd::{PREFETCH_DISTANCE, prefetch};
 
+use super::ABSENT;
+
+/// How many keys ahead a slot is prefetched.
+const AHEAD: usize = 2 * PREFETCH_DISTANCE;
 /// Keys that are hashed together.
 const BLOCK: usize = 128;
 /// Up to this many slots, the index and its keys stay in the CPU cache.
@@ -28,13 +32,11 @@ pub(super) trait Keys<K> {
 pub(super) struct Index {
     slots: Vec<u64>,
     len: usize,
-    /// An unknown key becomes a new group.
-    pub(super) adds: bool,
 }
 
 impl Index {
     pub(super) fn new() -> Self {
-        Self { slots: Vec::new(), len: 0, adds: true }
+        Self { slots: Vec::new(), len: 0 }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -63,23 +65,45 @@ impl Index {
         }
     }
 
+    /// Finds the group of each key, or [`ABSENT`].
+    pub(super) fn find<K, S: Keys<K>>(&self, known: &S, keys: &[K], groups: &mut [u32]) {
+        if self.len == 0 {
+            return groups.fill(ABSENT);
+        }
+        let (hashes, mut recent, is_large) =
+            (padded_hashes::<K, S>(keys), [0; 16], self.slots.len() > CACHED_SLOTS);
+        for (row, ((key, group), hashes)) in
+            keys.iter().zip(groups).zip(hashes.windows(AHEAD + 1)).enumerate()
+        {
+            if is_large {
+                self.prefetch_ahead(known, hashes, &mut recent[row % 16]);
+            }
+            *group = self.search(known, key, hashes[0]).unwrap_or(ABSENT);
+        }
+    }
+
     #[inline]
     fn probe<K>(&mut self, known: &mut impl Keys<K>, key: &K, hash: u64) -> u32 {
+        self.search(known, key, hash).unwrap_or_else(|free| {
+            known.append(key);
+            self.len += 1;
+            self.slots[free] = hash | self.len as u64;
+            self.len as u32 - 1
+        })
+    }
+
+    /// The group of a key, or else the slot in which it belongs.
+    #[inline(always)]
+    fn search<K>(&self, known: &impl Keys<K>, key: &K, hash: u64) -> Result<u32, usize> {
         let mut at = self.home(hash);
         loop {
             let slot = self.slots[at];
             if slot == 0 {
-                if !self.adds {
-                    return super::ABSENT;
-                }
-                known.append(key);
-                self.len += 1;
-                self.slots[at] = hash | self.len as u64;
-                return self.len as u32 - 1;
+                return Err(at);
             }
             let group = slot as u32 - 1;
             if slot & HASH == hash && known.equals(group as usize, key) {
-                return group;
+                return Ok(group);
             }
             at = (at + 1) & (self.slots.len() - 1);
         }
@@ -90,25 +114,30 @@ impl Index {
         (((hash >> 32) * self.slots.len() as u64) >> 32) as usize
     }
 
-    /// While one key is probed, the stored key of a later one is prefetched, and the slot of a still later one.
     fn assign_with_prefetch<K, S: Keys<K>>(&mut self, known: &mut S, keys: &[K], groups: &mut [u32]) {
-        self.reserve(if self.adds { keys.len() } else { 0 });
-        let hashes =
-            Vec::from_iter(keys.iter().map(|key| S::hash(key) & HASH).chain([0; 2 * PREFETCH_DISTANCE]));
-        let (mut recent, ahead) = ([0; 16], hashes.windows(2 * PREFETCH_DISTANCE + 1));
-        for (row, ((key, group), hashes)) in keys.iter().zip(groups).zip(ahead).enumerate() {
-            let (soon, later) = (hashes[PREFETCH_DISTANCE], self.home(hashes[2 * PREFETCH_DISTANCE]));
-            prefetch(&self.slots, later);
-            prefetch(&self.slots, later + 2);
-            if let Some(near) = self.slots[self.home(soon)..].first_chunk::<3>() {
-                let found = near
-                    .iter()
-                    .fold(1, |found, slot| select_unpredictable(slot & HASH == soon, *slot as u32, found));
-                let likely = found.saturating_sub(1) as usize;
-                known.prefetch(likely);
-                known.prefetch_rest(std::mem::replace(&mut recent[row % 16], likely));
-            }
+        self.reserve(keys.len());
+        let (hashes, mut recent) = (padded_hashes::<K, S>(keys), [0; 16]);
+        for (row, ((key, group), hashes)) in
+            keys.iter().zip(groups).zip(hashes.windows(AHEAD + 1)).enumerate()
+        {
+            self.prefetch_ahead(known, hashes, &mut recent[row % 16]);
             *group = self.probe(known, key, hashes[0]);
+        }
+    }
+
+    /// While one key is probed, the stored key of a later one is prefetched, and the slot of a still later one.
+    #[inline(always)]
+    fn prefetch_ahead<K>(&self, known: &impl Keys<K>, hashes: &[u64], recent: &mut usize) {
+        let (soon, later) = (hashes[PREFETCH_DISTANCE], self.home(hashes[AHEAD]));
+        prefetch(&self.slots, later);
+        prefetch(&self.slots, later + 2);
+        if let Some(near) = self.slots[self.home(soon)..].first_chunk::<3>() {
+            let found = near
+                .iter()
+                .fold(1, |found, slot| select_unpredictable(slot & HASH == soon, *slot as u32, found));
+            let likely = found.saturating_sub(1) as usize;
+            known.prefetch(likely);
+            known.prefetch_rest(std::mem::replace(recent, likely));
         }
     }
 
@@ -129,4 +158,8 @@ impl Index {
             self.slots[at] = slot;
         }
     }
+}
+
+fn padded_hashes<K, S: Keys<K>>(keys: &[K]) -> Vec<u64> {
+    keys.iter().map(|key| S::hash(key) & HASH).chain([0; AHEAD]).collect()
 }

@@ -68,6 +68,22 @@ impl Words {
         }
     }
 
+    /// The view of a long text equals that of no short one, so such a key is absent, as it should be.
+    pub(super) fn find(&self, index: &Index, columns: &[ArrayRef], groups: &mut [u32]) {
+        let (keys, rows) = (&self.keys, groups.len());
+        match self.width {
+            1 => index.find(keys, &pack::<1>(columns, rows), groups),
+            2 => index.find(keys, &pack::<2>(columns, rows), groups),
+            3 => index.find(keys, &pack::<3>(columns, rows), groups),
+            4 => index.find(keys, &pack::<4>(columns, rows), groups),
+            5 => index.find(keys, &pack::<5>(columns, rows), groups),
+            _ => index.find(keys, &pack::<MAX_WIDTH>(columns, rows), groups),
+        }
+        for nulls in columns.iter().filter_map(|column| column.nulls()).filter(|_| !self.nullable) {
+            (!nulls.inner()).set_indices().for_each(|row| groups[row] = super::ABSENT);
+        }
+    }
+
     /// The key columns of some groups.
     pub(super) fn columns(
         &self,

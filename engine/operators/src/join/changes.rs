@@ -10,12 +10,13 @@ use conveyor_model::relational::{Only, RETRACTION};
 use conveyor_model::step::{Extension, Step};
 use conveyor_model::{Batch, Result, windows};
 
-use super::input::{Input, null_keys};
+use super::input::Input;
 use super::output::{Output, PART_BYTES, PART_ROWS};
 use super::{LEFT, RIGHT};
 use crate::changes::pages::{Bag, Entry, by_owner};
 use crate::changes::store::Store;
 use crate::changes::{Follow, operator};
+use crate::key_index::null_keys;
 use crate::layout::{conform, zeros};
 use crate::operator::{BuildContext, Emitter, Operator};
 use crate::partition::hash_key;

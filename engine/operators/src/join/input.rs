@@ -15,6 +15,7 @@ use super::chunk::{Chunk, Shape};
 use super::side::{Reach, Side};
 use super::{LEFT, Mode, RIGHT};
 use crate::event_time::{has_nanos, nanos};
+use crate::key_index::null_keys;
 use crate::layout::{column_index, conform, kernel, no_such_column};
 use crate::operator::Emitter;
 use crate::partition::KeyEncoder;
@@ -223,12 +224,4 @@ impl Input {
         out.folded(rows.num_rows() as u64);
         Ok(rows)
     }
-}
-
-/// Null for the rows that have a null in their key.
-pub(super) fn null_keys(keys: &[ArrayRef]) -> Option<NullBuffer> {
-    let nulls = keys.iter().fold(None, |nulls: Option<NullBuffer>, key| {
-        NullBuffer::union(nulls.as_ref(), key.logical_nulls().as_ref())
-    });
-    nulls.filter(|nulls| nulls.null_count() > 0)
 }

@@ -3,7 +3,6 @@
 //! Rows are stored as they arrive. At the end, the smaller input becomes a hash table, and the other one is looked up in it.
 //! If it is a few times too large for that, it is taken in parts; if it is larger, both are first divided by their keys.
 
-mod dense;
 mod pass;
 mod rows;
 mod table;
@@ -25,11 +24,12 @@ use self::pass::Pass;
 use self::rows::Rows;
 use self::table::Table;
 use super::chunk::Shape;
-use super::input::{Input, null_keys};
+use super::input::Input;
 use super::later_runs::{Earlier, HAS_EARLIER, may_repeat};
 use super::output::Output;
 use super::{FORM, LEFT, RIGHT};
 use crate::groups::ABSENT;
+use crate::key_index::null_keys;
 use crate::layout::{conform, kernel, zeros};
 use crate::operator::{BuildContext, Emitter, Operator};
 use crate::state::{Changes, ChunkId, HashRange, StateKind, StepState};
@@ -155,7 +155,7 @@ impl WholeJoin {
                 for id in chunks.iter().take(if found.contains(&number) { usize::MAX } else { 0 }) {
                     let rows = self.read(*id, range)?;
                     let (is_replayed, matches) =
-                        (rows.replayed(), table.find(&rows.keys, self.role.grouped[RIGHT])?);
+                        (rows.replayed(), table.index.find(&rows.keys, self.role.grouped[RIGHT])?);
                     let counts = |&(at, row): &(usize, u32)| {
                         row != ABSENT && (self.is_earlier(id.slot) || !is_replayed(at))
                     };

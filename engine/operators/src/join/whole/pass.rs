@@ -66,7 +66,7 @@ impl Matches {
         for mut row in firsts {
             while row != ABSENT && !self.bits.get_bit(bit(row)) {
                 self.bits.set_bit(bit(row), true);
-                row = table.next(row);
+                row = table.index.next(row);
             }
         }
     }
@@ -165,7 +165,7 @@ impl Pass {
             }
             None => {
                 let rows = join.read(*id, self.range)?;
-                Probe { next: table.find(&rows.keys, false)?, rows, row: 0 }
+                Probe { next: table.index.find(&rows.keys, false)?, rows, row: 0 }
             }
         };
         if join.output.needs_only_keys() {
@@ -220,7 +220,11 @@ impl Probe {
     /// Up to `limit` further pairs: the rows of the chunk, and those of the table.
     fn pairs(&mut self, table: &Table, limit: usize) -> (UInt32Array, UInt32Array) {
         // As with a foreign key: each row has one match.
-        if self.row == 0 && self.next.len() <= limit && table.is_unique() && !self.next.contains(&ABSENT) {
+        if self.row == 0
+            && self.next.len() <= limit
+            && table.index.is_unique()
+            && !self.next.contains(&ABSENT)
+        {
             return (Vec::from_iter(0..self.next.len() as u32).into(), std::mem::take(&mut self.next).into());
         }
         let (mut rows, mut found, mut count, mut row) = (vec![0; limit], vec![0; limit], 0, self.row);
@@ -229,7 +233,7 @@ impl Probe {
         {
             (rows[count], found[count]) = (row as u32, *next);
             count += usize::from(*next != ABSENT);
-            match table.next(*next) {
+            match table.index.next(*next) {
                 ABSENT => row += 1,
                 later => *next = later,
             }

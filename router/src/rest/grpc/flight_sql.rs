@@ -1,5 +1,7 @@
 //! Arrow Flight SQL, read-only. It keeps no state: a ticket or a prepared statement is the text of its query, and grants nothing.
 
+mod metadata;
+
 use std::collections::BTreeSet;
 
 use arrow_array::RecordBatch;
@@ -43,16 +45,27 @@ impl Sql {
         Tables::of(caller).await
     }
 
-    async fn describe<T>(&self, sql: Bytes, request: Request<T>) -> Answer<FlightInfo> {
+    async fn describe<T>(
+        &self,
+        sql: Bytes,
+        asked: FlightDescriptor,
+        request: Request<T>,
+    ) -> Answer<FlightInfo> {
         let (schema, _) = self.tables(request).await?.query(&String::from_utf8_lossy(&sql)).await?;
-        info(&TicketStatementQuery { statement_handle: sql }, &schema)
+        info(asked, &TicketStatementQuery { statement_handle: sql }, &schema)
     }
 }
 
-/// One endpoint, on the same connection.
-fn info(ticket: &impl ProstMessageExt, schema: &Schema) -> Answer<FlightInfo> {
+/// One endpoint, on the same connection. JDBC and pyarrow require the descriptor that they have `asked` for.
+fn info(asked: FlightDescriptor, ticket: &impl ProstMessageExt, schema: &Schema) -> Answer<FlightInfo> {
     let endpoint = FlightEndpoint::new().with_ticket(Ticket::new(ticket.as_any().encode_to_vec()));
-    Ok(Response::new(FlightInfo::new().try_with_schema(schema).map_err(internal)?.with_endpoint(endpoint)))
+    Ok(Response::new(
+        FlightInfo::new()
+            .try_with_schema(schema)
+            .map_err(internal)?
+            .with_descriptor(asked)
+            .with_endpoint(endpoint),
+    ))
 }
 
 fn data((schema, rows): Rows) -> Response<BoxStream<'static, Result<FlightData, Status>>> {
@@ -87,7 +100,7 @@ impl FlightSqlService for Sql {
         command: CommandStatementQuery,
         request: Asked,
     ) -> Answer<FlightInfo> {
-        self.describe(command.query.into(), request).await
+        self.describe(command.query.into(), request.get_ref().clone(), request).await
     }
 
     async fn do_get_statement(&self, ticket: TicketStatementQuery, request: Request<Ticket>) -> Data {
@@ -99,7 +112,8 @@ impl FlightSqlService for Sql {
         command: ActionCreatePreparedStatementRequest,
         request: Request<Action>,
     ) -> Result<ActionCreatePreparedStatementResult, Status> {
-        let info = self.describe(command.query.into(), request).await?.into_inner();
+        let info =
+            self.describe(command.query.into(), FlightDescriptor::default(), request).await?.into_inner();
         // The handle has the schema too, since finding that can mean reading all rows.
         let prepared_statement_handle = info.encode_to_vec().into();
         Ok(ActionCreatePreparedStatementResult {
@@ -112,10 +126,10 @@ impl FlightSqlService for Sql {
     async fn get_flight_info_prepared_statement(
         &self,
         command: CommandPreparedStatementQuery,
-        _: Asked,
+        request: Asked,
     ) -> Answer<FlightInfo> {
         FlightInfo::decode(command.prepared_statement_handle)
-            .map(Response::new)
+            .map(|info| Response::new(info.with_descriptor(request.into_inner())))
             .map_err(|_| Status::invalid_argument("there is no such prepared statement"))
     }
 
@@ -127,8 +141,12 @@ impl FlightSqlService for Sql {
         Ok(())
     }
 
-    async fn get_flight_info_catalogs(&self, command: CommandGetCatalogs, _: Asked) -> Answer<FlightInfo> {
-        info(&command, &command.into_builder().schema())
+    async fn get_flight_info_catalogs(
+        &self,
+        command: CommandGetCatalogs,
+        request: Asked,
+    ) -> Answer<FlightInfo> {
+        info(request.into_inner(), &command, &command.into_builder().schema())
     }
 
     async fn do_get_catalogs(&self, command: CommandGetCatalogs, _: Request<Ticket>) -> Data {
@@ -137,8 +155,12 @@ impl FlightSqlService for Sql {
         one(list.build())
     }
 
-    async fn get_flight_info_schemas(&self, command: CommandGetDbSchemas, _: Asked) -> Answer<FlightInfo> {
-        info(&command, &command.clone().into_builder().schema())
+    async fn get_flight_info_schemas(
+        &self,
+        command: CommandGetDbSchemas,
+        request: Asked,
+    ) -> Answer<FlightInfo> {
+        info(request.into_inner(), &command, &command.clone().into_builder().schema())
     }
 
     async fn do_get_schemas(&self, command: CommandGetDbSchemas, request: Request<Ticket>) -> Data {
@@ -149,8 +171,8 @@ impl FlightSqlService for Sql {
         one(list.build())
     }
 
-    async fn get_flight_info_tables(&self, command: CommandGetTables, _: Asked) -> Answer<FlightInfo> {
-        info(&command, &command.clone().into_builder().schema())
+    async fn get_flight_info_tables(&self, command: CommandGetTables, request: Asked) -> Answer<FlightInfo> {
+        info(request.into_inner(), &command, &command.clone().into_builder().schema())
     }
 
     async fn do_get_tables(&self, command: CommandGetTables, request: Request<Ticket>) -> Data {
@@ -177,9 +199,9 @@ impl FlightSqlService for Sql {
     async fn get_flight_info_table_types(
         &self,
         command: CommandGetTableTypes,
-        _: Asked,
+        request: Asked,
     ) -> Answer<FlightInfo> {
-        info(&command, &command.into_builder().schema())
+        info(request.into_inner(), &command, &command.into_builder().schema())
     }
 
     async fn do_get_table_types(&self, command: CommandGetTableTypes, _: Request<Ticket>) -> Data {
@@ -188,19 +210,64 @@ impl FlightSqlService for Sql {
         one(list.build())
     }
 
-    async fn get_flight_info_sql_info(&self, command: CommandGetSqlInfo, _: Asked) -> Answer<FlightInfo> {
-        info(&command, SqlInfoDataBuilder::schema())
+    async fn get_flight_info_sql_info(
+        &self,
+        command: CommandGetSqlInfo,
+        request: Asked,
+    ) -> Answer<FlightInfo> {
+        info(request.into_inner(), &command, SqlInfoDataBuilder::schema())
     }
 
     async fn do_get_sql_info(&self, command: CommandGetSqlInfo, _: Request<Ticket>) -> Data {
-        let mut facts = SqlInfoDataBuilder::new();
-        facts.append(SqlInfo::FlightSqlServerName, "Conveyor");
-        facts.append(SqlInfo::FlightSqlServerVersion, env!("CARGO_PKG_VERSION"));
-        facts.append(SqlInfo::FlightSqlServerReadOnly, true);
-        facts.append(SqlInfo::FlightSqlServerSql, true);
-        facts.append(SqlInfo::FlightSqlServerTransaction, SqlSupportedTransaction::None as i32);
-        facts.append(SqlInfo::SqlIdentifierQuoteChar, "\"");
-        one(command.into_builder(&facts.build()?).build())
+        one(command.into_builder(&metadata::sql_info()?).build())
+    }
+
+    async fn get_flight_info_primary_keys(
+        &self,
+        command: CommandGetPrimaryKeys,
+        request: Asked,
+    ) -> Answer<FlightInfo> {
+        info(request.into_inner(), &command, &metadata::primary_keys())
+    }
+
+    async fn do_get_primary_keys(&self, _: CommandGetPrimaryKeys, _: Request<Ticket>) -> Data {
+        one(Ok(RecordBatch::new_empty(metadata::primary_keys())))
+    }
+
+    async fn get_flight_info_imported_keys(
+        &self,
+        command: CommandGetImportedKeys,
+        request: Asked,
+    ) -> Answer<FlightInfo> {
+        info(request.into_inner(), &command, &metadata::foreign_keys())
+    }
+
+    async fn do_get_imported_keys(&self, _: CommandGetImportedKeys, _: Request<Ticket>) -> Data {
+        one(Ok(RecordBatch::new_empty(metadata::foreign_keys())))
+    }
+
+    async fn get_flight_info_exported_keys(
+        &self,
+        command: CommandGetExportedKeys,
+        request: Asked,
+    ) -> Answer<FlightInfo> {
+        info(request.into_inner(), &command, &metadata::foreign_keys())
+    }
+
+    async fn do_get_exported_keys(&self, _: CommandGetExportedKeys, _: Request<Ticket>) -> Data {
+        one(Ok(RecordBatch::new_empty(metadata::foreign_keys())))
+    }
+
+    async fn get_flight_info_cross_reference(
+        &self,
+        command: CommandGetCrossReference,
+        request: Asked,
+    ) -> Answer<FlightInfo> {
+        info(request.into_inner(), &command, &metadata::foreign_keys())
+    }
+
+    async fn do_get_cross_reference(&self, _: CommandGetCrossReference, _: Request<Ticket>) -> Data {
+        one(Ok(RecordBatch::new_empty(metadata::foreign_keys())))
     }
 
     async fn register_sql_info(&self, _: i32, _: &SqlInfo) {}

@@ -13,9 +13,11 @@ use conveyor_store::dlq::Era;
 use conveyor_store::{DeadLetterReader, Store};
 use parking_lot::Mutex;
 
+#[doc(hidden)]
+pub use conveyor_control::letters::LetterLocation as Place;
 pub use conveyor_control::letters::{
-    ClusterStorage, ClusterStorage as Lies, Condition, Place, Standings, all_eras, filtered, life_name,
-    lines, of_pipeline,
+    ClusterStorage, ClusterStorage as Lies, Condition, LetterLocation, Standings, all_eras, filtered,
+    life_name, lines, of_pipeline,
 };
 
 use crate::args::{ClusterArgs, DataDir, DlqArgs, Lives, NAMESPACE, pipeline_id};
@@ -74,7 +76,7 @@ pub fn cluster_of(cluster: &ClusterArgs, data: &DataDir) -> Result<Option<Target
 ///
 /// # Errors
 /// If the data directory or the pipeline is unknown.
-pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<Place>> {
+pub async fn places(args: &DlqArgs, passed: &PassedOver) -> Result<Vec<LetterLocation>> {
     places_with(args, passed, &conveyor_connectors::registry()).await.map(|(places, _)| places)
 }
 
@@ -83,7 +85,7 @@ pub(crate) async fn places_with(
     args: &DlqArgs,
     passed: &PassedOver,
     registry: &Registry,
-) -> Result<(Vec<Place>, FieldDecoder)> {
+) -> Result<(Vec<LetterLocation>, FieldDecoder)> {
     let (namespace, lives) = (args.namespace.clone(), args.life.clone().unwrap_or(Lives::All));
     let of = namespace.as_deref().unwrap_or(NAMESPACE);
     let wanted = args.pipeline.as_ref().map(|name| pipeline_id(name, of));
@@ -96,7 +98,7 @@ pub(crate) async fn places_with(
         }
         let reader = passed.watch(DeadLetterReader::open_existing(path)?);
         return Ok((
-            vec![Place { pipeline: wanted, namespace, lives, reader, own: None }],
+            vec![LetterLocation { pipeline: wanted, namespace, lives, reader, own: None }],
             FieldDecoder::default(),
         ));
     }
@@ -130,7 +132,7 @@ pub(crate) async fn places_with(
             }
             plans.extend(plan);
             let (namespace, lives, own) = (namespace.clone(), lives.clone(), Some(own));
-            places.push(Place { pipeline: Some(id), namespace, lives, reader, own });
+            places.push(LetterLocation { pipeline: Some(id), namespace, lives, reader, own });
         }
     }
     match wanted {
@@ -149,7 +151,7 @@ async fn of_cluster(
     (args, lives): (&DlqArgs, &Lives),
     passed: &PassedOver,
     registry: &Registry,
-) -> Result<(Vec<Place>, FieldDecoder)> {
+) -> Result<(Vec<LetterLocation>, FieldDecoder)> {
     let only = wanted.is_some();
     let ids = match wanted {
         Some(id) => vec![id],
@@ -175,7 +177,7 @@ async fn of_cluster(
         });
         plans.extend(serde_json::from_value(storage.plan.clone()));
         let (namespace, lives, own) = (args.namespace.clone(), lives.clone(), Some(storage.own()));
-        places.push(Place { pipeline: Some(id), namespace, lives, reader, own });
+        places.push(LetterLocation { pipeline: Some(id), namespace, lives, reader, own });
     }
     Ok((places, FieldDecoder::new(&plans, registry)))
 }

@@ -70,9 +70,12 @@ impl Lives {
     }
 }
 
+#[doc(hidden)]
+pub use self::LetterLocation as Place;
+
 /// One location of dead letters.
 #[derive(Clone)]
-pub struct Place {
+pub struct LetterLocation {
     /// The requested pipeline; `None` means all that are stored there.
     pub pipeline: Option<PipelineId>,
     /// The requested namespace.
@@ -118,7 +121,7 @@ impl Standings {
     }
 }
 
-impl Place {
+impl LetterLocation {
     /// Published files.
     pub async fn files(&self) -> Result<Vec<DeadLetterFile>> {
         let mut files = self.reader.files(None).await?;
@@ -176,7 +179,7 @@ pub async fn all_eras(reader: &DeadLetterReader, pipeline: &PipelineId, own: &[E
 /// # Errors
 /// If a place cannot be read, or `each` fails.
 pub async fn select(
-    places: &[Place],
+    places: &[LetterLocation],
     condition: &Condition,
     all: bool,
     mut limit: usize,
@@ -235,11 +238,11 @@ impl ClusterStorage {
     ///
     /// # Errors
     /// `settings-invalid` for invalid object store settings.
-    pub fn place(&self) -> Result<conveyor_store::Place> {
+    pub fn place(&self) -> Result<conveyor_store::StoreLocation> {
         let said = &self.plan["dlq"]["store"];
         let options =
             if said.is_null() { StoreOptions::default() } else { StoreOptions::of(said)?.without_keys() };
-        Ok(conveyor_store::Place { location: self.dead_letters.clone(), options })
+        Ok(conveyor_store::StoreLocation { location: self.dead_letters.clone(), options })
     }
 
     /// The pipeline's own dead letters. First-release sidecars record no life in theirs.

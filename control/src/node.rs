@@ -16,7 +16,7 @@ use conveyor_model::{Clock as _, Error, Kind, PipelineId, Positions, Result, Row
 use conveyor_objects::EnvSecrets;
 use conveyor_raft::{LogView, SingleVoterLog};
 use conveyor_store::dlq::{LetterId, LetterNumbers};
-use conveyor_store::{DeadLetterStore, Place, Store};
+use conveyor_store::{DeadLetterStore, Store, StoreLocation};
 use tokio_util::sync::CancellationToken;
 
 use crate::codes;
@@ -30,7 +30,7 @@ pub trait DataDirectory: Sync {
     ///
     /// # Errors
     /// If its settings are invalid.
-    fn store_place(&self) -> Result<Place>;
+    fn store_place(&self) -> Result<StoreLocation>;
 
     /// Settings of the log.
     fn log_options(&self) -> conveyor_raft::Options {
@@ -59,7 +59,7 @@ pub struct Node {
     /// Manifests, plans and state.
     pub store: Arc<Store>,
     pub(crate) folder: PathBuf,
-    pub(crate) place: Place,
+    pub(crate) place: StoreLocation,
     pub(crate) served: Option<Served>,
 }
 
@@ -125,18 +125,18 @@ impl Node {
     ///
     /// # Errors
     /// `settings-invalid` for invalid object store settings.
-    pub fn dlq_place(data: &impl DataDirectory, plan: &Plan) -> Result<Place> {
+    pub fn dlq_place(data: &impl DataDirectory, plan: &Plan) -> Result<StoreLocation> {
         conveyor_store::dlq::place(&data.store_place()?, plan)
     }
 
-    pub(crate) fn letters_place(&self, plan: &Plan) -> Result<Place> {
+    pub(crate) fn letters_place(&self, plan: &Plan) -> Result<StoreLocation> {
         conveyor_store::dlq::place(&self.place, plan)
     }
 
     /// The default location of dead letters.
-    pub fn usual_dlq_place(data: &impl DataDirectory) -> Result<Place> {
+    pub fn usual_dlq_place(data: &impl DataDirectory) -> Result<StoreLocation> {
         let store = data.store_place()?;
-        Ok(Place { location: conveyor_store::dlq::usual_location(&store.location), ..store })
+        Ok(StoreLocation { location: conveyor_store::dlq::usual_location(&store.location), ..store })
     }
 
     /// A data directory's pipelines with their states and current plans; `None` if it does not exist. An

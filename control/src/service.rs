@@ -17,7 +17,7 @@ use conveyor_model::connector::Registry;
 use conveyor_model::secret::Secrets;
 use conveyor_model::{Error, PipelineId, Result};
 use conveyor_objects::EnvSecrets;
-use conveyor_store::{Place, Store};
+use conveyor_store::{Store, StoreLocation};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{OnceCell, Semaphore, oneshot};
 use tokio::time::timeout;
@@ -47,7 +47,7 @@ pub struct RowComponents {
     /// Plans, manifests and state.
     pub store: Arc<Store>,
     /// Where that store is.
-    pub place: Place,
+    pub place: StoreLocation,
     /// The connectors of replays.
     pub registry: Registry,
     /// Their secrets.

@@ -52,7 +52,9 @@ pub use error_ratio::COUNTED_EXACTLY;
 pub use failpoints::FAILPOINTS;
 pub use inbox_rows::InboxRows;
 pub use later_runs::has_kept;
-pub use member::{Place, Portion, work};
+#[doc(hidden)]
+pub use member::MemberContext as Place;
+pub use member::{MemberContext, Portion, work};
 pub use metrics::{EdgeSnapshot, Metrics, NodeSnapshot, Snapshot, StageSnapshot};
 pub use run::{run, run_final};
 pub use runtime::{Compute, STACK, shut_down};

@@ -95,7 +95,7 @@ impl Portion {
 }
 
 /// A member's runtime and control channels.
-pub struct Place {
+pub struct MemberContext {
     /// Where data tasks run.
     pub compute: tokio::runtime::Handle,
     /// Updates from the control loop; only the newest value matters.
@@ -115,7 +115,7 @@ pub async fn work(
     components: EngineComponents,
     config: Config,
     metrics: Arc<Metrics>,
-    place: Place,
+    place: MemberContext,
 ) {
     let reports = place.reports.clone();
     let pipeline = part.plan.pipeline.clone();
@@ -132,7 +132,7 @@ struct Member {
     components: EngineComponents,
     config: Config,
     metrics: Arc<Metrics>,
-    place: Place,
+    place: MemberContext,
 }
 
 impl Member {

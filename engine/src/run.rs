@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 use crate::config::{Config, EngineComponents, NodeSummary, Shutdown, Summary};
-use crate::member::{Place, Portion, work};
+use crate::member::{MemberContext, Portion, work};
 use crate::metrics::Metrics;
 use crate::runtime::Compute;
 
@@ -99,7 +99,8 @@ impl Run {
         let compute = Compute::start(self.config.worker_threads)?;
         let stop = CancellationToken::new();
         let Handle { progress, reports } = handle;
-        let place = Place { compute: compute.handle().clone(), progress, reports, stop: stop.clone() };
+        let place =
+            MemberContext { compute: compute.handle().clone(), progress, reports, stop: stop.clone() };
         let components = self.components.clone();
         let member = tokio::spawn(
             work(part, components, self.config.clone(), self.metrics.clone(), place).in_current_span(),

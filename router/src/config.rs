@@ -9,7 +9,7 @@ use conveyor_model::connector::Registry;
 use conveyor_model::{Clock, Result};
 use conveyor_net::{Journal, Tls, TlsSettings};
 use conveyor_raft::NodeAddress;
-use conveyor_store::Place;
+use conveyor_store::StoreLocation;
 
 use crate::rest::PathPrefix;
 
@@ -31,7 +31,7 @@ pub struct Config {
     /// Folder of the log.
     pub data_dir: PathBuf,
     /// Object store of plans, manifests and state: a folder or a URL, the same one for all processes.
-    pub store: Place,
+    pub store: StoreLocation,
     /// Certificates of this process; without them everything is plain, which is allowed on loopback.
     pub tls: Option<TlsSettings>,
     /// The file of tokens for users and tools.

@@ -10,7 +10,7 @@ use conveyor_model::Clock;
 use conveyor_model::connector::Registry;
 use conveyor_model::secret::Secrets;
 use conveyor_net::{Journal, Tls, Tokens};
-use conveyor_store::Place;
+use conveyor_store::StoreLocation;
 
 /// Settings of a sidecar.
 #[derive(Debug, Clone)]
@@ -26,7 +26,7 @@ pub struct Config {
     /// `host:port` of the routers' gRPC services, some or all.
     pub routers: Vec<String>,
     /// Object store of plans, manifests and state: a folder or a URL, the same one for all processes.
-    pub store: Place,
+    pub store: StoreLocation,
     /// Labels used for placement.
     pub labels: BTreeMap<String, String>,
     /// Total memory available to its tasks, in bytes; reported to the routers.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use conveyor_control::RowService;
 use conveyor_engine::state::MemoryBudget;
-use conveyor_engine::{Config as EngineConfig, Metrics, Place, Portion, PreviousPlan};
+use conveyor_engine::{Config as EngineConfig, MemberContext, Metrics, Portion, PreviousPlan};
 use conveyor_flight::FlightExchange;
 use conveyor_model::plan::Plan;
 use conveyor_model::progress::Report;
@@ -38,7 +38,7 @@ impl Host {
     pub(crate) async fn work(
         &self,
         deploy: v1::Deploy,
-        place: Place,
+        place: MemberContext,
         metrics: watch::Sender<Option<Arc<Metrics>>>,
     ) {
         let reports = place.reports.clone();

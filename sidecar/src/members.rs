@@ -100,7 +100,7 @@ impl Members {
         let stop = CancellationToken::new();
         let (reports, reported) = mpsc::unbounded_channel();
         self.tasks.spawn(forward(reported, self.news.clone(), id.clone(), incarnation));
-        let place = conveyor_engine::Place {
+        let place = conveyor_engine::MemberContext {
             compute: self.compute.handle().clone(),
             progress: watched,
             reports,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use conveyor_model::{Error, Kind, Result};
-use conveyor_objects::Place;
+use conveyor_objects::StoreLocation;
 use sha2::{Digest as _, Sha256};
 
 use crate::objects::{self, Objects};
@@ -22,7 +22,7 @@ impl Backups {
     ///
     /// # Errors
     /// `store-url` for an invalid location.
-    pub fn open(place: impl Into<Place>) -> Result<Self> {
+    pub fn open(place: impl Into<StoreLocation>) -> Result<Self> {
         Ok(Self { objects: objects::open_existing(&place.into())? })
     }
 
@@ -30,7 +30,7 @@ impl Backups {
     ///
     /// # Errors
     /// As [`Backups::open`], and if a directory cannot be created.
-    pub fn create(place: impl Into<Place>) -> Result<Self> {
+    pub fn create(place: impl Into<StoreLocation>) -> Result<Self> {
         Ok(Self { objects: objects::open(&place.into())? })
     }
 

@@ -28,7 +28,9 @@ mod tests;
 pub use conveyor_objects::simulation;
 
 pub use backups::Backups;
-pub use conveyor_objects::{EnvSecrets, Place, StoreOptions, set_temporary_folders};
+#[doc(hidden)]
+pub use conveyor_objects::StoreLocation as Place;
+pub use conveyor_objects::{EnvSecrets, StoreLocation, StoreOptions, set_temporary_folders};
 pub use dlq::{DeadLetterReader, DeadLetterStore};
 pub use failures::FailedUnder;
 pub use sites::Site;

@@ -10,7 +10,7 @@ use conveyor_model::manifest::{Manifest, ManifestRef, Manifests};
 use conveyor_model::plan::Plan;
 use conveyor_model::state::{ReplayState, StateRef, StateStore};
 use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result, TaskId, nested};
-use conveyor_objects::Place;
+use conveyor_objects::StoreLocation;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
@@ -36,12 +36,12 @@ impl Store {
     ///
     /// # Errors
     /// `store-url` for an invalid location; a file system error for a directory.
-    pub fn open(place: impl Into<Place>) -> Result<Self> {
+    pub fn open(place: impl Into<StoreLocation>) -> Result<Self> {
         Ok(Self { objects: objects::open_held(&place.into())?, id: Arc::default() })
     }
 
     /// Opens a location to read from: a directory that does not exist has no objects, and is not created.
-    pub fn open_existing(place: impl Into<Place>) -> Result<Self> {
+    pub fn open_existing(place: impl Into<StoreLocation>) -> Result<Self> {
         Ok(Self { objects: objects::open_existing(&place.into())?, id: Arc::default() })
     }
 

@@ -9,9 +9,9 @@ use conveyor_tests::{binary, workspace};
 use tempfile::TempDir;
 
 /// A folder in which commands run, so that all paths are relative to it.
-struct Place(TempDir);
+struct Folder(TempDir);
 
-impl Place {
+impl Folder {
     fn new() -> Self {
         let place = Self(tempfile::tempdir().expect("a temporary folder"));
         fs::create_dir(place.path("in")).expect("an input folder");
@@ -116,7 +116,7 @@ fn copy(from: &Path, to: &Path) {
 
 #[test]
 fn a_second_log_on_one_store_is_refused_and_the_first_goes_on() {
-    let place = Place::new();
+    let place = Folder::new();
     place.input("0", 0..3);
     place.manifest(9, "a");
     place.ok("run -f p.yaml --data-dir da --store s");
@@ -140,7 +140,7 @@ fn a_second_log_on_one_store_is_refused_and_the_first_goes_on() {
 
 #[test]
 fn a_moved_data_directory_goes_on_and_of_two_copies_the_one_that_ran_last() {
-    let place = Place::new();
+    let place = Folder::new();
     place.input("0", 0..2);
     place.manifest(9, "a");
     place.ok("run -f p.yaml --data-dir da --store s");
@@ -157,7 +157,7 @@ fn a_moved_data_directory_goes_on_and_of_two_copies_the_one_that_ran_last() {
 
 #[test]
 fn a_log_from_a_backup_goes_on_from_its_store_with_each_row_once() {
-    let place = Place::new();
+    let place = Folder::new();
     place.input("0", 0..2);
     place.manifest(99, "a");
     place.ok("run -f p.yaml --data-dir d --store s");
@@ -185,7 +185,7 @@ fn a_log_from_a_backup_goes_on_from_its_store_with_each_row_once() {
 
 #[test]
 fn a_second_log_on_one_target_is_refused_before_it_writes() {
-    let place = Place::new();
+    let place = Folder::new();
     place.input("0", 0..2);
     place.manifest(9, "a");
     // It has more starts and as many epochs, so only the life distinguishes it.
@@ -203,7 +203,7 @@ fn a_second_log_on_one_target_is_refused_before_it_writes() {
 #[test]
 fn two_logs_that_begin_at_once_on_one_target_write_all_rows_once() {
     for _ in 0..3 {
-        let place = Place::new();
+        let place = Folder::new();
         place.input("0", 0..2000);
         place.manifest(9999, "a");
         let start =
@@ -217,7 +217,7 @@ fn two_logs_that_begin_at_once_on_one_target_write_all_rows_once() {
 
 #[test]
 fn dead_letters_outlive_their_log_and_stay_apart_from_those_of_the_next() {
-    let place = Place::new();
+    let place = Folder::new();
     place.input("0", 0..4);
     place.manifest(3, "a");
     place.ok("run -f p.yaml --data-dir d");
@@ -247,7 +247,7 @@ fn dead_letters_outlive_their_log_and_stay_apart_from_those_of_the_next() {
 
 #[test]
 fn what_another_log_has_replayed_is_replayed_in_this_one_too() {
-    let place = Place::new();
+    let place = Folder::new();
     place.input("0", 0..4);
     for _ in 0..2 {
         place.manifest(3, "a");
@@ -263,7 +263,7 @@ fn what_another_log_has_replayed_is_replayed_in_this_one_too() {
 
 #[test]
 fn a_finished_job_starts_again_after_its_output_was_moved_away() {
-    let place = Place::new();
+    let place = Folder::new();
     place.input("0", 0..2);
     place.manifest(9, "a");
     place.ok("run -f p.yaml --data-dir d");
@@ -278,7 +278,7 @@ fn a_finished_job_starts_again_after_its_output_was_moved_away() {
 
 #[test]
 fn what_the_first_release_has_stored_goes_on() {
-    let place = Place::released();
+    let place = Folder::released();
     place.ok("run -f pipeline.yaml --data-dir data");
     let good: Vec<u32> = (0..60).filter(|id| id % 10 != 3).collect();
     assert_eq!(place.ids("out"), good);
@@ -294,7 +294,7 @@ fn what_the_first_release_has_stored_goes_on() {
 
 #[test]
 fn a_renamed_pipeline_is_warned_of_and_starting_over_works_as_advised() {
-    let place = Place::new();
+    let place = Folder::new();
     place.input("a.ndjson", 0..3);
     place.manifest(9, "out");
     assert!(!place.ok("run p.yaml").contains("rows-again"));

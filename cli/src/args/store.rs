@@ -5,7 +5,7 @@ use std::path::Path;
 use conveyor_control::node::DataDirectory;
 use conveyor_model::Error;
 use conveyor_model::connector::{FieldKind, STORE_FIELDS};
-use conveyor_store::{Place, StoreOptions};
+use conveyor_store::{StoreLocation, StoreOptions};
 use serde_json::{Map, Value, json};
 
 use super::{DataDir, parse_duration};
@@ -52,7 +52,7 @@ pub(super) fn parse_store_setting(text: &str) -> Result<StoreSetting, String> {
 ///
 /// # Errors
 /// `bad-secret` for a key given as a literal instead of a variable or file name.
-pub fn place(location: String, settings: &[StoreSetting]) -> Result<Place, Error> {
+pub fn place(location: String, settings: &[StoreSetting]) -> Result<StoreLocation, Error> {
     if let Some(secret) = settings.iter().find(|s| s.value.is_null()) {
         let key = secret.key;
         let message = format!("the store setting `{key}` is not a reference to a secret");
@@ -60,7 +60,7 @@ pub fn place(location: String, settings: &[StoreSetting]) -> Result<Place, Error
         return Err(Error::bad_input(codes::BAD_SECRET, message).help(help));
     }
     let said: Map<String, Value> = settings.iter().map(|s| (s.key.to_owned(), s.value.clone())).collect();
-    Ok(Place { location, options: StoreOptions::of(&said.into())? })
+    Ok(StoreLocation { location, options: StoreOptions::of(&said.into())? })
 }
 
 impl DataDirectory for DataDir {
@@ -68,7 +68,7 @@ impl DataDirectory for DataDir {
         &self.data_dir
     }
 
-    fn store_place(&self) -> Result<Place, Error> {
+    fn store_place(&self) -> Result<StoreLocation, Error> {
         let location =
             self.store.clone().unwrap_or_else(|| self.data_dir.join("store").display().to_string());
         place(location, &self.store_settings)
@@ -95,7 +95,7 @@ mod tests {
         let place = place("s3://b".to_owned(), &said).unwrap();
         assert_eq!(
             place,
-            Place { location: "s3://b".to_owned(), options: StoreOptions::of(&expected).unwrap() }
+            StoreLocation { location: "s3://b".to_owned(), options: StoreOptions::of(&expected).unwrap() }
         );
         for (wrong, told) in [
             ("timeout=5m", "retryTimeout"),

@@ -10,7 +10,7 @@ mod lag;
 mod letter;
 mod missing;
 mod partitions;
-mod place;
+mod position;
 mod rows;
 mod subtask;
 mod topics;

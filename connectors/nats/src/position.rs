@@ -11,12 +11,12 @@ use crate::server::{Connection, refused};
 
 /// A message's place. A server that has lost data reuses sequences, but not their times.
 #[derive(Clone, Copy)]
-pub(crate) struct Place {
+pub(crate) struct StreamPosition {
     pub(crate) sequence: u64,
     pub(crate) time_ns: u64,
 }
 
-impl Place {
+impl StreamPosition {
     pub(crate) fn id(self) -> u128 {
         u128::from(self.time_ns) << 64 | u128::from(self.sequence)
     }
@@ -34,7 +34,7 @@ pub(crate) struct Stream {
 
 /// A message with headers at which the client drops its connection.
 pub(crate) struct Unreadable {
-    pub(crate) place: Place,
+    pub(crate) place: StreamPosition,
     pub(crate) subject: String,
     pub(crate) body: bytes::Bytes,
 }
@@ -81,15 +81,15 @@ impl Stream {
         Ok(found.map(|found| time_ns(&found["message"]["time"])))
     }
 
-    pub(crate) async fn place(&self, connection: &Connection, sequence: u64) -> Result<Place> {
-        Ok(Place {
+    pub(crate) async fn place(&self, connection: &Connection, sequence: u64) -> Result<StreamPosition> {
+        Ok(StreamPosition {
             sequence,
             time_ns: self.time_of(connection, sequence).await?.unwrap_or(time_ns(&self.info["created"])),
         })
     }
 
     /// Whether a place belongs to this stream, and not to an earlier one with its name or to messages that it has lost.
-    pub(crate) async fn has(&self, connection: &Connection, place: Place) -> Result<bool> {
+    pub(crate) async fn has(&self, connection: &Connection, place: StreamPosition) -> Result<bool> {
         // A mirror's messages are older than it is.
         let is_new =
             time_ns(&self.info["created"]) > place.time_ns && self.info["config"]["mirror"].is_null();
@@ -125,7 +125,7 @@ impl Stream {
         }) {
             return Ok(None);
         }
-        let place = Place { sequence: number(&found["seq"]), time_ns: time_ns(&found["time"]) };
+        let place = StreamPosition { sequence: number(&found["seq"]), time_ns: time_ns(&found["time"]) };
         Ok(Some(Unreadable {
             place,
             subject: found["subject"].as_str().unwrap_or_default().to_owned(),
@@ -138,12 +138,12 @@ impl Stream {
         &self,
         connection: &Connection,
         consumer: &Value,
-        last: Option<Place>,
+        last: Option<StreamPosition>,
     ) -> Result<()> {
         let after = number(&consumer["ack_floor"]["stream_seq"]).max(last.map_or(0, |place| place.sequence));
         let subjects = Some(filters(&consumer["config"])).filter(|all| !all.is_empty()).unwrap_or(vec![">"]);
         for subject in subjects.into_iter().filter(|_| number(&consumer["num_ack_pending"]) > 0) {
-            if let Some(Unreadable { place: Place { sequence, .. }, .. }) =
+            if let Some(Unreadable { place: StreamPosition { sequence, .. }, .. }) =
                 self.unreadable_after(connection, after, subject).await?
             {
                 return Err(refused(format!("the headers of message {sequence} are not valid")).help(

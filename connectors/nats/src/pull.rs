@@ -8,7 +8,7 @@ use conveyor_model::Result;
 use futures::{FutureExt as _, StreamExt as _};
 use serde_json::{Value, json};
 
-use crate::position::{Place, number};
+use crate::position::{StreamPosition, number};
 use crate::server::{Connection, TIMEOUT, refused, unavailable};
 
 const WAIT: Duration = Duration::from_millis(100);
@@ -80,10 +80,10 @@ impl Pulls {
 }
 
 /// A message's place in the stream and its number among the consumer's deliveries, from the subject of its acknowledgement.
-pub(crate) fn numbers(reply: &str) -> Option<(Place, u64)> {
+pub(crate) fn numbers(reply: &str) -> Option<(StreamPosition, u64)> {
     // The newer form has a domain and an account before the stream's name.
     let skipped = if reply.bytes().filter(|byte| *byte == b'.').count() == 8 { 5 } else { 7 };
     let mut numbers = reply.split('.').skip(skipped).map(|token| token.parse().ok());
     let (sequence, delivery, time_ns) = (numbers.next()??, numbers.next()??, numbers.next()??);
-    Some((Place { sequence, time_ns }, delivery))
+    Some((StreamPosition { sequence, time_ns }, delivery))
 }

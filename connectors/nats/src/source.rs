@@ -17,7 +17,7 @@ use conveyor_model::source::Survival;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
-use crate::position::{Place, Stream, filters, number};
+use crate::position::{Stream, StreamPosition, filters, number};
 use crate::pull::{Pulls, numbers};
 use crate::server::{Connection, Server, is_subject, refused, unavailable};
 
@@ -114,7 +114,12 @@ impl Config {
     }
 
     /// The place after which the stream is read.
-    async fn resume(&self, connection: &Connection, stream: &Stream, after: Option<Place>) -> Result<Place> {
+    async fn resume(
+        &self,
+        connection: &Connection,
+        stream: &Stream,
+        after: Option<StreamPosition>,
+    ) -> Result<StreamPosition> {
         let accepts_loss = self.on_data_loss == OnDataLoss::Continue;
         match after {
             None if self.start == Beginning::Latest => return stream.place(connection, stream.end()).await,
@@ -128,7 +133,12 @@ impl Config {
         stream.place(connection, stream.start()).await
     }
 
-    async fn create(&self, connection: &Connection, after: Option<Place>, has_read: bool) -> Result<Value> {
+    async fn create(
+        &self,
+        connection: &Connection,
+        after: Option<StreamPosition>,
+        has_read: bool,
+    ) -> Result<Value> {
         let mut config = match after {
             // Subjects are filtered here, since only a gap in all sequences shows that messages have expired.
             Some(place) => json!({
@@ -206,10 +216,10 @@ impl Subscription for Config {
         let (stream, existing) = self.inspect(&connection).await?;
         let mut after = match self.consumer {
             Some(_) => None,
-            None => Some(self.resume(&connection, &stream, start.after.map(Place::of_id)).await?),
+            None => Some(self.resume(&connection, &stream, start.after.map(StreamPosition::of_id)).await?),
         };
         let mut first = after
-            .map(Place::id)
+            .map(StreamPosition::id)
             .filter(|id| Some(*id) != start.after)
             .map(|id| Message::new(Some(id), None, Vec::new()));
         if let Some(place) = &mut after
@@ -224,7 +234,7 @@ impl Subscription for Config {
                 Some("the message's headers are not valid");
         }
         if let Some(info) = &existing {
-            stream.check_readable(&connection, info, start.after.map(Place::of_id)).await?;
+            stream.check_readable(&connection, info, start.after.map(StreamPosition::of_id)).await?;
         }
         let is_intact =
             existing.as_ref().is_some_and(|info| number(&info["delivered"]["stream_seq"]) <= stream.end());
@@ -297,7 +307,7 @@ fn matches(pattern: &str, subject: &str) -> bool {
 }
 
 impl Receiver {
-    fn message(&self, from: async_nats::Message, place: Place) -> Message {
+    fn message(&self, from: async_nats::Message, place: StreamPosition) -> Message {
         let header = |name: &str| {
             from.headers
                 .as_ref()?

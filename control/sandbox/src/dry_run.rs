@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use arrow::array::{Array, RecordBatch};
 use arrow::util::display::array_value_to_string;
-use conveyor_engine::{Config, Metrics, Place};
+use conveyor_engine::{Config, MemberContext, Metrics};
 use conveyor_epoch::Handle;
 use conveyor_model::Epoch;
 use conveyor_model::Result;
@@ -84,8 +84,12 @@ impl DryRun {
         let (metrics, stop) = (Arc::new(Metrics::new(&plan)), CancellationToken::new());
         let (mut driver, Handle { progress, reports }, part) = sandbox.start(&Arc::new(plan)).await?;
         let mut watched = progress.clone();
-        let place =
-            Place { compute: tokio::runtime::Handle::current(), progress, reports, stop: stop.clone() };
+        let place = MemberContext {
+            compute: tokio::runtime::Handle::current(),
+            progress,
+            reports,
+            stop: stop.clone(),
+        };
         let driven = async {
             let _stop = stop.drop_guard();
             // Neither is polled again, so they need not be cancel-safe.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use conveyor_engine::{Config, EngineComponents, Metrics, Place, Portion};
+use conveyor_engine::{Config, EngineComponents, MemberContext, Metrics, Portion};
 use conveyor_epoch::{Crew, Driver, EpochComponents, Handle, Settings, Start};
 use conveyor_model::batch::BATCH_ROWS;
 use conveyor_model::connector::Registry;
@@ -105,8 +105,12 @@ impl Sandbox {
             progress: progress.clone(),
         });
         let components = self.components(registry, Arc::new(DummySecrets));
-        let place =
-            Place { compute: tokio::runtime::Handle::current(), progress, reports, stop: stop.clone() };
+        let place = MemberContext {
+            compute: tokio::runtime::Handle::current(),
+            progress,
+            reports,
+            stop: stop.clone(),
+        };
         let mut script = Script { sandbox: self, plan: &plan, feed, handle, epochs: Vec::new() };
         let directed = async {
             let _stop = stop.drop_guard();

@@ -14,7 +14,7 @@ use conveyor_model::{Clock as _, Error, Result};
 use conveyor_store::dlq::schema;
 
 use self::on_fields::OnFields;
-use super::{FieldDecoder, Place, filtered};
+use super::{FieldDecoder, LetterLocation, filtered};
 use crate::codes;
 
 /// Total time for evaluating the condition of a request.
@@ -43,11 +43,20 @@ impl Condition {
     }
 
     /// The same for a condition that may also read the fields of the rows in `places`.
-    pub async fn with_fields(sql: Option<&str>, decoder: &FieldDecoder, places: &[Place]) -> Result<Self> {
+    pub async fn with_fields(
+        sql: Option<&str>,
+        decoder: &FieldDecoder,
+        places: &[LetterLocation],
+    ) -> Result<Self> {
         Self::named("--where", sql, decoder, places).await
     }
 
-    async fn named(name: &str, sql: Option<&str>, decoder: &FieldDecoder, places: &[Place]) -> Result<Self> {
+    async fn named(
+        name: &str,
+        sql: Option<&str>,
+        decoder: &FieldDecoder,
+        places: &[LetterLocation],
+    ) -> Result<Self> {
         match (sql, Self::new(sql)) {
             (Some(sql), Err(_)) => {
                 let on_fields = Some(OnFields::new(name, sql, decoder, places).await?.into());
@@ -61,7 +70,7 @@ impl Condition {
     pub(crate) async fn of_request(
         filter: &DeadLetterFilter,
         decoder: &FieldDecoder,
-        places: &[Place],
+        places: &[LetterLocation],
     ) -> Result<Self> {
         let sql = filter.condition.as_deref();
         sql.map(conveyor_expr::check_restricted)

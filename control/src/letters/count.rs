@@ -3,7 +3,7 @@
 use conveyor_model::Result;
 use conveyor_store::dlq::{Summary, Tally};
 
-use super::{Place, all_eras, life_name};
+use super::{LetterLocation, all_eras, life_name};
 
 /// Dead letters of one pipeline, step, code and life.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub struct Count {
 }
 
 /// Counts the dead letters of all places.
-pub async fn count(places: &[Place]) -> Result<Vec<Count>> {
+pub async fn count(places: &[LetterLocation]) -> Result<Vec<Count>> {
     let mut all = Vec::new();
     for place in places {
         count_place(place, &mut all).await?;
@@ -25,7 +25,7 @@ pub async fn count(places: &[Place]) -> Result<Vec<Count>> {
     Ok(all)
 }
 
-async fn count_place(place: &Place, all: &mut Vec<Count>) -> Result<()> {
+async fn count_place(place: &LetterLocation, all: &mut Vec<Count>) -> Result<()> {
     let files = place.files().await?;
     if files.is_empty() {
         return Ok(());

@@ -6,21 +6,21 @@ use conveyor_model::connector::Registry;
 use conveyor_model::plan::{NodeInput, Plan, SourcePlan};
 use conveyor_model::{Epoch, Error, Kind, Result};
 use conveyor_store::dlq::Era;
-use conveyor_store::{DeadLetterReader, Place, Store};
+use conveyor_store::{DeadLetterReader, Store, StoreLocation};
 
 use super::ClusterStorage;
 
 /// The plans under which a pipeline's rows have failed, as its store has recorded them.
 pub struct History<'a> {
     store: &'a Store,
-    place: &'a Place,
+    place: &'a StoreLocation,
     registry: &'a Registry,
     cluster: Option<&'a ClusterStorage>,
 }
 
 impl<'a> History<'a> {
     /// The history in `store`, which is at `place`.
-    pub fn new(store: &'a Store, place: &'a Place, registry: &'a Registry) -> Self {
+    pub fn new(store: &'a Store, place: &'a StoreLocation, registry: &'a Registry) -> Self {
         Self { store, place, registry, cluster: None }
     }
 
@@ -84,7 +84,7 @@ impl<'a> History<'a> {
         Ok(reader)
     }
 
-    fn locate(&self, plan: &Plan) -> Result<Place> {
+    fn locate(&self, plan: &Plan) -> Result<StoreLocation> {
         let mut place = conveyor_store::dlq::place(self.place, plan)?;
         if let (Some(cluster), Some(path)) = (self.cluster, &plan.dlq.path) {
             place.options = place.options.without_keys();

@@ -4,20 +4,20 @@ use arrow::array::{BooleanArray, RecordBatch};
 use conveyor_model::Result;
 use conveyor_store::dlq::DeadLetterFile;
 
-use super::{Condition, Place, filtered};
+use super::{Condition, LetterLocation, filtered};
 
 /// Dead letters that are selected for deletion.
 pub struct Purge<'a> {
     /// How many.
     pub rows: u64,
     /// The files that hold them.
-    pub files: Vec<(&'a Place, DeadLetterFile)>,
+    pub files: Vec<(&'a LetterLocation, DeadLetterFile)>,
     condition: &'a Condition,
 }
 
 impl<'a> Purge<'a> {
     /// Finds the dead letters that `condition` selects, and changes nothing.
-    pub async fn find(places: &'a [Place], condition: &'a Condition) -> Result<Self> {
+    pub async fn find(places: &'a [LetterLocation], condition: &'a Condition) -> Result<Self> {
         let mut purge = Self { rows: 0, files: Vec::new(), condition };
         for place in places {
             for file in place.files().await? {
@@ -50,7 +50,7 @@ impl<'a> Purge<'a> {
 
 /// The number of a file's rows that match the condition, and the remaining rows.
 async fn partition(
-    place: &Place,
+    place: &LetterLocation,
     file: &DeadLetterFile,
     condition: &Condition,
 ) -> Result<(u64, Vec<RecordBatch>)> {

@@ -8,7 +8,7 @@ use conveyor_model::{Error, Result};
 use conveyor_store::dlq::schema;
 use futures::stream::{BoxStream, StreamExt};
 
-use super::{Condition, FieldDecoder, LetterTable, Place, RowStream};
+use super::{Condition, FieldDecoder, LetterLocation, LetterTable, RowStream};
 use crate::codes;
 
 const TABLE: &str = "dead_letters";
@@ -19,7 +19,7 @@ const TABLE: &str = "dead_letters";
 /// `BadInput` for a query that does not compile or a build without the feature `query`, or if a place cannot
 /// be listed.
 pub async fn query(
-    places: Vec<Place>,
+    places: Vec<LetterLocation>,
     sql: &str,
     memory: usize,
 ) -> Result<(SchemaRef, BoxStream<'static, Result<RecordBatch>>)> {
@@ -28,7 +28,7 @@ pub async fn query(
 
 /// The same, with the fields of records that did not parse.
 pub async fn query_with_fields(
-    places: Vec<Place>,
+    places: Vec<LetterLocation>,
     decoder: FieldDecoder,
     sql: &str,
     memory: usize,
@@ -38,7 +38,7 @@ pub async fn query_with_fields(
 
 /// A query that needs only the stored columns gets only those. With `max_rows`, it is a server's query in restricted SQL.
 pub(crate) async fn run_query(
-    places: Vec<Place>,
+    places: Vec<LetterLocation>,
     decoder: FieldDecoder,
     sql: &str,
     memory: usize,

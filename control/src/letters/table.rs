@@ -10,7 +10,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 
 use super::fields::{ANNOTATIONS, beside_letters, columns, unbuilt, unify};
-use super::{Condition, FieldDecoder, Place, Standings, filtered, owners};
+use super::{Condition, FieldDecoder, LetterLocation, Standings, filtered, owners};
 
 /// Columns, and rows as they are read.
 pub(crate) type RowStream = (SchemaRef, BoxStream<'static, Result<RecordBatch>>);
@@ -20,7 +20,7 @@ pub(crate) type RowStream = (SchemaRef, BoxStream<'static, Result<RecordBatch>>)
 pub(crate) struct Annotations(Corrected);
 
 impl Annotations {
-    pub(crate) async fn add(&mut self, place: &Place, files: &[DeadLetterFile]) -> Result<()> {
+    pub(crate) async fn add(&mut self, place: &LetterLocation, files: &[DeadLetterFile]) -> Result<()> {
         for pipeline in owners(files) {
             place.reader.read_corrections(&pipeline, &mut self.0).await?;
         }
@@ -52,7 +52,7 @@ impl Annotations {
 
 /// The dead letters that were stored when it was opened.
 pub struct LetterTable {
-    places: Vec<(Place, Standings)>,
+    places: Vec<(LetterLocation, Standings)>,
     /// Each with the index of its place.
     files: Vec<(usize, DeadLetterFile)>,
     annotations: Annotations,
@@ -62,7 +62,7 @@ pub struct LetterTable {
 
 impl LetterTable {
     /// Those that `condition` selects: the open ones, or `all`.
-    pub async fn open(places: Vec<Place>, condition: Condition, all: bool) -> Result<Arc<Self>> {
+    pub async fn open(places: Vec<LetterLocation>, condition: Condition, all: bool) -> Result<Arc<Self>> {
         let mut table = Self {
             places: Vec::new(),
             files: Vec::new(),

@@ -31,7 +31,7 @@ use super::into_state::{self, Held};
 use super::plan::{Entry, derive};
 use super::sql_correction::SqlCorrection;
 use crate::codes;
-use crate::letters::{ClusterStorage, Condition, FieldDecoder, History, Lives, Place, all_eras};
+use crate::letters::{ClusterStorage, Condition, FieldDecoder, History, LetterLocation, Lives, all_eras};
 use crate::node::Node;
 
 /// A replay of one pipeline's dead letters: each goes through the failed step again and into the same sinks, at most once.
@@ -149,7 +149,7 @@ impl Replay<'_> {
     /// Compiles a condition that may read the fields of the pipeline's dead letters.
     pub async fn condition(&self, sql: Option<&str>) -> Result<Condition> {
         let (pipeline, reader) = (Some(self.plan.pipeline.clone()), self.reader(self.plan).await?);
-        let place = Place { pipeline, namespace: None, lives: Lives::All, reader, own: None };
+        let place = LetterLocation { pipeline, namespace: None, lives: Lives::All, reader, own: None };
         Condition::with_fields(sql, &FieldDecoder::new([self.plan], self.registry), &[place]).await
     }
 
@@ -403,12 +403,14 @@ mod tests {
     #[test]
     fn operations_are_send() {
         fn is_send(_: impl Send) {}
-        let _ =
-            |replay: Replay<'_>, all: Condition, wanted: LetterChoice<'_>, places: Vec<letters::Place>| {
-                is_send(replay.run(&all, &wanted));
-                is_send(letters::count(&places));
-                is_send(letters::select(&places, &all, false, 1, |_| Ok(())));
-                is_send(async { Purge::find(&places, &all).await?.run().await });
-            };
+        let _ = |replay: Replay<'_>,
+                 all: Condition,
+                 wanted: LetterChoice<'_>,
+                 places: Vec<letters::LetterLocation>| {
+            is_send(replay.run(&all, &wanted));
+            is_send(letters::count(&places));
+            is_send(letters::select(&places, &all, false, 1, |_| Ok(())));
+            is_send(async { Purge::find(&places, &all).await?.run().await });
+        };
     }
 }

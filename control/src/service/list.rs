@@ -15,7 +15,7 @@ use crate::answer::{self as table, MAX_BYTES};
 use crate::letters::fields::{self, Part, unbuilt};
 use crate::letters::lines::Lines;
 use crate::letters::readable::shown;
-use crate::letters::{Annotations, Condition, FieldDecoder, Place, filtered};
+use crate::letters::{Annotations, Condition, FieldDecoder, LetterLocation, filtered};
 
 /// The names and types of the columns after the stored ones.
 const ADDED: [(&str, &str); 4] =
@@ -29,7 +29,7 @@ const SCANNED_BYTES: u64 = 64 << 20;
 
 /// The dead letters that failed last: the open ones, or `all`. With a decoder, their corrections and fields follow.
 pub(super) async fn newest(
-    places: &[Place],
+    places: &[LetterLocation],
     (condition, all): (&Condition, bool),
     limit: usize,
     decoder: Option<&FieldDecoder>,

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::RowComponents;
 use crate::answer::Table;
 use crate::codes;
-use crate::letters::{self, Condition, Count, FieldDecoder, History, LetterTable, Lives, Place};
+use crate::letters::{self, Condition, Count, FieldDecoder, History, LetterLocation, LetterTable, Lives};
 
 /// Memory for the sorts and groups of a query.
 const QUERY_BYTES: usize = 128 << 20;
@@ -36,10 +36,10 @@ pub(super) async fn reader(components: &RowComponents, request: &RowRequest) -> 
 }
 
 /// The pipeline's dead letters, without those of a namesake in another log.
-pub(super) async fn places(components: &RowComponents, request: &RowRequest) -> Result<Vec<Place>> {
+pub(super) async fn places(components: &RowComponents, request: &RowRequest) -> Result<Vec<LetterLocation>> {
     let reader = reader(components, request).await?;
     let own = own_eras(request);
-    let place = |era: &Era| Place {
+    let place = |era: &Era| LetterLocation {
         pipeline: Some(request.pipeline.clone()),
         namespace: None,
         lives: if era.life.is_empty() { Lives::Unnamed } else { Lives::Named(era.life.clone()) },
@@ -49,7 +49,7 @@ pub(super) async fn places(components: &RowComponents, request: &RowRequest) -> 
     Ok(own.iter().map(place).collect())
 }
 
-pub(super) async fn groups(places: &[Place]) -> Result<DeadLetterGroups> {
+pub(super) async fn groups(places: &[LetterLocation]) -> Result<DeadLetterGroups> {
     let group = |Count { summary, progress, .. }| {
         let (open, replayed) = progress.expect("the places have their eras");
         DeadLetterGroup {
@@ -70,7 +70,7 @@ pub(super) async fn selection(
     components: &RowComponents,
     request: &RowRequest,
     filter: &DeadLetterFilter,
-) -> Result<(Vec<Place>, Condition, FieldDecoder)> {
+) -> Result<(Vec<LetterLocation>, Condition, FieldDecoder)> {
     let decoder = FieldDecoder::new([&components.store.get_plan(&request.plan).await?], &components.registry);
     let places = places(components, request).await?;
     let condition = Condition::of_request(filter, &decoder, &places).await?;

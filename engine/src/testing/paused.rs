@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::plans::World;
-use crate::{Metrics, Place, Portion, work};
+use crate::{MemberContext, Metrics, Portion, work};
 
 /// Runs a test in paused time.
 pub(crate) fn paused<T>(test: impl Future<Output = T>) -> T {
@@ -77,8 +77,12 @@ impl World {
         let mouth = Arc::new(mouth);
         let (leader, ear) = self.lead(&plan, start, false, &mouth, &drain);
         let (ear, told) = (Arc::new(Mutex::new(ear)), Arc::<Mutex<Told>>::default());
-        let place =
-            Place { compute: tokio::runtime::Handle::current(), progress, reports, stop: stop.clone() };
+        let place = MemberContext {
+            compute: tokio::runtime::Handle::current(),
+            progress,
+            reports,
+            stop: stop.clone(),
+        };
         let member = tokio::spawn(work(part, self.components(), self.config.clone(), metrics.clone(), place));
         let (to, noted) = (ear.clone(), told.clone());
         tokio::spawn(async move {

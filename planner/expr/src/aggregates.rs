@@ -132,10 +132,16 @@ impl Aggregates {
         self.expressions_of(entry).flat_map(Expr::columns).filter(|name| !is_value(name)).cloned().collect()
     }
 
-    /// The first entry with a lint; see [`Expr::doubt`].
-    pub fn doubt(&self) -> Option<(usize, &ExprError)> {
+    /// The first entry with a lint; see [`Expr::lint`].
+    pub fn lint(&self) -> Option<(usize, &ExprError)> {
         (0..self.results.len())
-            .find_map(|entry| Some((entry, self.expressions_of(entry).find_map(Expr::doubt)?)))
+            .find_map(|entry| Some((entry, self.expressions_of(entry).find_map(Expr::lint)?)))
+    }
+
+    /// The earlier name of [`Self::lint`].
+    #[doc(hidden)]
+    pub fn doubt(&self) -> Option<(usize, &ExprError)> {
+        self.lint()
     }
 
     /// The schema of partially aggregated rows: the key, [`PARTIAL_PANE`], [`PARTIAL_ROWS`], and each call's state.

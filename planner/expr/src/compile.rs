@@ -42,7 +42,7 @@ pub(crate) struct Compiled {
     /// Bytes of the largest constant.
     pub(crate) constant: u64,
     /// A lint for a suspicious comparison.
-    pub(crate) doubt: Option<ExprError>,
+    pub(crate) lint: Option<ExprError>,
 }
 
 /// Types a syntax tree over the columns of `input`.
@@ -78,7 +78,7 @@ pub(crate) fn settled(
         Some(error) => Err(error),
         None => {
             let settled = numbers.settle(planned.clone(), &schema);
-            settled.map_err(|e| lints::doubt(&planned, &schema, sql).unwrap_or_else(|| plan_error(e)))
+            settled.map_err(|e| lints::lint(&planned, &schema, sql).unwrap_or_else(|| plan_error(e)))
         }
     }
 }
@@ -139,9 +139,9 @@ pub(crate) fn finish(
     let context =
         SimplifyContext::builder().with_schema(Arc::clone(&whole)).with_config_options(Arc::clone(&CONFIG));
     let simplifier = ExprSimplifier::new(context.build());
-    let doubt = lints::doubt(&logical, &whole, sql);
+    let lint = lints::lint(&logical, &whole, sql);
     // If planning fails, the lint is the better explanation.
-    let plan_error = |e: DataFusionError| doubt.clone().unwrap_or_else(|| plan_error(e));
+    let plan_error = |e: DataFusionError| lint.clone().unwrap_or_else(|| plan_error(e));
     let logical = workarounds::similar_to(logical).map_err(plan_error)?;
     let logical = simplifier.coerce(logical, &whole).map_err(plan_error)?;
     let logical = workarounds::rewrite(logical, &whole).map_err(plan_error)?;
@@ -181,7 +181,7 @@ pub(crate) fn finish(
     let nullable = physical.nullable(&schema).map_err(plan_error)?;
     let constant = bounded::largest_constant(&physical);
     let fast = fast::with_narrow_decimals(Arc::clone(&physical), &schema).map_err(plan_error)?;
-    Ok(Compiled { logical, physical, fast, schema, indices, columns, data_type, nullable, constant, doubt })
+    Ok(Compiled { logical, physical, fast, schema, indices, columns, data_type, nullable, constant, lint })
 }
 
 /// The names of the columns in an expression.

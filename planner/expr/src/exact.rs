@@ -20,7 +20,7 @@ pub(crate) struct Number {
 
 /// A number's position among the values of a type.
 #[derive(Debug, PartialEq)]
-enum Place {
+enum Position {
     At(ScalarValue),
     /// Between this value and the next.
     Above(ScalarValue),
@@ -116,7 +116,7 @@ impl Number {
     /// The same number as a constant of an exact type, if the type has it.
     pub(crate) fn of(&self, data_type: &DataType) -> Option<Logical> {
         match self.place(data_type)? {
-            Place::At(value) => Some(lit(value)),
+            Position::At(value) => Some(lit(value)),
             _ => None,
         }
     }
@@ -129,24 +129,26 @@ impl Number {
         }
         let than = |op, bound| binary_expr(value.clone(), op, lit(bound));
         Some(match (self.place(data_type)?, op) {
-            (Place::At(exactly), op) => than(op, exactly),
-            (Place::Above(below), Lt | LtEq) => than(LtEq, below),
-            (Place::Above(below), Gt | GtEq) => than(Gt, below),
-            (_, NotEq) | (Place::AboveAll, Lt | LtEq) | (Place::BelowAll, Gt | GtEq) => always(value.clone()),
+            (Position::At(exactly), op) => than(op, exactly),
+            (Position::Above(below), Lt | LtEq) => than(LtEq, below),
+            (Position::Above(below), Gt | GtEq) => than(Gt, below),
+            (_, NotEq) | (Position::AboveAll, Lt | LtEq) | (Position::BelowAll, Gt | GtEq) => {
+                always(value.clone())
+            }
             _ => never(value.clone()),
         })
     }
 
     /// `None` if the type is not exact.
-    fn place(&self, data_type: &DataType) -> Option<Place> {
+    fn place(&self, data_type: &DataType) -> Option<Position> {
         let (least, greatest, scale) = range(data_type)?;
-        let beyond = if self.negative { Place::BelowAll } else { Place::AboveAll };
+        let beyond = if self.negative { Position::BelowAll } else { Position::AboveAll };
         let Some((below, exact)) = self.below(scale) else { return Some(beyond) };
         if below > greatest || below < least {
             return Some(beyond);
         }
         let value = constant(below, data_type)?;
-        Some(if exact { Place::At(value) } else { Place::Above(value) })
+        Some(if exact { Position::At(value) } else { Position::Above(value) })
     }
 
     /// The greatest multiple of `10^-scale` that is not above the number, and whether it is the number; `None` if it has too many

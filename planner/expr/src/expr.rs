@@ -122,8 +122,14 @@ impl Expr {
 
     /// A lint for a comparison that is probably a mistake: text or a time with a number, or anything with
     /// NULL. The expression still runs, but callers should reject it in new user input.
+    pub fn lint(&self) -> Option<&ExprError> {
+        self.inner.compiled.lint.as_ref()
+    }
+
+    /// The earlier name of [`Self::lint`].
+    #[doc(hidden)]
     pub fn doubt(&self) -> Option<&ExprError> {
-        self.inner.compiled.doubt.as_ref()
+        self.lint()
     }
 
     /// The input columns named in the text, even those that do not affect the value. They suffice.

@@ -1,6 +1,6 @@
 //! Lints for suspicious comparisons: `order_date >= 2026-02-01` is a subtraction that gives 2023.
 //!
-//! [`check`] rejects meaningless comparisons. [`doubt`] finds valid but suspicious ones, such as text with a
+//! [`check`] rejects meaningless comparisons. [`lint`] finds valid but suspicious ones, such as text with a
 //! number. These still run, because stored plans contain them, but the planner rejects them in manifests.
 
 use arrow::compute::can_cast_types;
@@ -76,7 +76,7 @@ fn bare_date(expr: &Logical) -> Option<String> {
 
 /// The first comparison of text with a number, a time with a number or a non-time, or anything with null; or
 /// the first cast of a number to a time, or of a union to null.
-pub(crate) fn doubt(logical: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprError> {
+pub(crate) fn lint(logical: &Logical, schema: &DFSchema, sql: &str) -> Option<ExprError> {
     let mut found = None;
     // Nothing in here fails.
     let _ = logical.apply(|node| {
@@ -356,7 +356,7 @@ mod tests {
     use crate::Expr;
 
     #[test]
-    fn a_cast_that_takes_the_null_branch_of_a_union_is_doubted() {
+    fn a_cast_that_takes_the_null_branch_of_a_union_is_linted() {
         let union = |name: &str, kind: DataType| {
             let branches =
                 vec![Field::new("null", DataType::Null, true), Field::new("shop_Placed", kind, true)];
@@ -364,8 +364,7 @@ mod tests {
         };
         let record = DataType::Struct(vec![Field::new("id", DataType::Int64, true)].into());
         let input = Arc::new(Schema::new(vec![union("body", record), union("note", DataType::Utf8View)]));
-        let help =
-            |sql: &str| Expr::compile(sql, &input).unwrap().doubt().and_then(|doubt| doubt.help.clone());
+        let help = |sql: &str| Expr::compile(sql, &input).unwrap().lint().and_then(|lint| lint.help.clone());
         let advice = "union_extract(\"body\", 'shop_Placed')";
         assert!(help("CAST(body AS VARCHAR)").unwrap().contains(advice));
         assert_eq!((help(advice), help("CAST(note AS VARCHAR)")), (None, None));

@@ -21,7 +21,7 @@ use datafusion_expr::utils::{conjunction, disjunction};
 use datafusion_expr::{BinaryExpr, Case, Cast, Expr as Logical, ExprSchemable, Operator, binary_expr};
 use datafusion_optimizer::simplify_expressions::ExprSimplifier;
 use datafusion_sql::planner::PlannerContext;
-use datafusion_sql::sqlparser::ast::{Expr as Tree, Value, VisitorMut};
+use datafusion_sql::sqlparser::ast::{Expr as SqlExpr, Value, VisitorMut};
 
 use crate::error::ExprError;
 use crate::exact::{Number, always, never};
@@ -51,15 +51,15 @@ struct Taking {
 impl VisitorMut for Taking {
     type Break = ExprError;
 
-    fn pre_visit_expr(&mut self, tree: &mut Tree) -> ControlFlow<ExprError> {
-        self.intervals += usize::from(matches!(tree, Tree::Interval(_)));
+    fn pre_visit_expr(&mut self, tree: &mut SqlExpr) -> ControlFlow<ExprError> {
+        self.intervals += usize::from(matches!(tree, SqlExpr::Interval(_)));
         ControlFlow::Continue(())
     }
 
-    fn post_visit_expr(&mut self, tree: &mut Tree) -> ControlFlow<ExprError> {
+    fn post_visit_expr(&mut self, tree: &mut SqlExpr) -> ControlFlow<ExprError> {
         match tree {
-            Tree::Interval(_) => self.intervals -= 1,
-            Tree::Value(value) => match &value.value {
+            SqlExpr::Interval(_) => self.intervals -= 1,
+            SqlExpr::Value(value) => match &value.value {
                 Value::Placeholder(name) => {
                     let message = format!("the placeholder `{name}` has no value here");
                     return ControlFlow::Break(ExprError::new(codes::PLACEHOLDER, message));

@@ -181,9 +181,15 @@ impl Over {
             .collect()
     }
 
-    /// As [`Expr::doubt`], of the first expression that has one.
+    /// As [`Expr::lint`], of the first expression that has one.
+    pub fn lint(&self) -> Option<&ExprError> {
+        self.expressions().find_map(Expr::lint)
+    }
+
+    /// The earlier name of [`Self::lint`].
+    #[doc(hidden)]
     pub fn doubt(&self) -> Option<&ExprError> {
-        self.expressions().find_map(Expr::doubt)
+        self.lint()
     }
 
     /// How many later rows a result depends on, apart from its peers; `None` if it needs the whole partition.

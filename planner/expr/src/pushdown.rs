@@ -11,7 +11,7 @@ use datafusion_physical_expr::expressions::{
     BinaryExpr, Column, InListExpr, IsNotNullExpr, IsNullExpr, LikeExpr, Literal, NotExpr, TryCastExpr,
 };
 use datafusion_physical_expr::{PhysicalExpr, ScalarFunctionExpr};
-use datafusion_sql::sqlparser::ast::{BinaryOperator, Expr as Tree};
+use datafusion_sql::sqlparser::ast::{BinaryOperator, Expr as SqlExpr};
 
 use crate::expr::Expr;
 use crate::order::{is_canonical, is_canonical_function};
@@ -54,13 +54,13 @@ fn split_text(expr: &Expr) -> Option<(Predicate, Option<String>)> {
     Some((Predicate { all }, residual))
 }
 
-fn conjuncts(tree: Tree, parts: &mut Vec<Tree>) {
+fn conjuncts(tree: SqlExpr, parts: &mut Vec<SqlExpr>) {
     match tree {
-        Tree::BinaryOp { left, op: BinaryOperator::And, right } => {
+        SqlExpr::BinaryOp { left, op: BinaryOperator::And, right } => {
             conjuncts(*left, parts);
             conjuncts(*right, parts);
         }
-        Tree::Nested(inner) if matches!(*inner, Tree::BinaryOp { op: BinaryOperator::And, .. }) => {
+        SqlExpr::Nested(inner) if matches!(*inner, SqlExpr::BinaryOp { op: BinaryOperator::And, .. }) => {
             conjuncts(*inner, parts);
         }
         other => parts.push(other),

@@ -14,7 +14,7 @@ use conveyor_model::dead_letter::RowError;
 use conveyor_model::types::type_name;
 use datafusion_expr::{Expr as Logical, LogicalPlan};
 use datafusion_sql::sqlparser::ast::{
-    Expr as Tree, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, Query, SelectItem,
+    Expr as SqlExpr, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, Query, SelectItem,
     SetExpr, TableFactor,
 };
 
@@ -112,9 +112,15 @@ impl Select {
         Arc::clone(&self.schema)
     }
 
-    /// As [`Expr::doubt`], of the first part that has one.
+    /// As [`Expr::lint`], of the first part that has one.
+    pub fn lint(&self) -> Option<&ExprError> {
+        self.condition.iter().chain(&self.outputs).find_map(Expr::lint)
+    }
+
+    /// The earlier name of [`Self::lint`].
+    #[doc(hidden)]
     pub fn doubt(&self) -> Option<&ExprError> {
-        self.condition.iter().chain(&self.outputs).find_map(Expr::doubt)
+        self.lint()
     }
 
     /// The input columns named in the query.
@@ -331,8 +337,8 @@ fn prepare(query: &mut Query, text: &str) -> Result<Option<String>, ExprError> {
 }
 
 /// The argument of `UNNEST(…)`.
-fn unnested(tree: &Tree) -> Option<Tree> {
-    let Tree::Function(call) = tree else { return None };
+fn unnested(tree: &SqlExpr) -> Option<SqlExpr> {
+    let SqlExpr::Function(call) = tree else { return None };
     if !call.name.to_string().eq_ignore_ascii_case("unnest") {
         return None;
     }
@@ -344,10 +350,10 @@ fn unnested(tree: &Tree) -> Option<Tree> {
 }
 
 /// The name of a bare column.
-fn column_of(tree: &Tree) -> Option<String> {
+fn column_of(tree: &SqlExpr) -> Option<String> {
     match tree {
-        Tree::Identifier(name) => Some(name.value.clone()),
-        Tree::CompoundIdentifier(path) => path.last().map(|name| name.value.clone()),
+        SqlExpr::Identifier(name) => Some(name.value.clone()),
+        SqlExpr::CompoundIdentifier(path) => path.last().map(|name| name.value.clone()),
         _ => None,
     }
 }

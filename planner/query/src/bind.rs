@@ -13,7 +13,7 @@ mod synonyms;
 use std::collections::BTreeMap;
 
 use conveyor_expr::ExprError;
-use conveyor_sql::ast::{Expr as Tree, Ident, LimitClause, OrderByExpr, Query, SetExpr};
+use conveyor_sql::ast::{Expr, Ident, LimitClause, OrderByExpr, Query, SetExpr};
 use conveyor_sql::script::{self, Statement};
 use conveyor_sql::tree::{integer, template};
 use conveyor_sql::{codes, walk};
@@ -141,7 +141,7 @@ impl Binder<'_> {
     }
 
     /// New columns for these expressions. A repeated name gets a number.
-    fn project(&mut self, rel: Rel, items: Vec<(String, Tree)>) -> Named {
+    fn project(&mut self, rel: Rel, items: Vec<(String, Expr)>) -> Named {
         let (mut columns, mut values) = (Vec::<(String, Id)>::new(), Vec::new());
         for (name, tree) in items {
             let mut names =
@@ -236,7 +236,7 @@ impl Binder<'_> {
         }
         let limit = limit.or(query.fetch.as_ref().map(|fetch| fetch.quantity.as_ref().unwrap_or(&one)));
         let at = limit.or(offset).and_then(|count| self.text.place(count));
-        let count = |tree: &Tree| {
+        let count = |tree: &Expr| {
             integer(tree)
                 .filter(|count| *count >= 0)
                 .ok_or_else(|| refused(&format!("`{tree}` as a number of rows"), at, "write a whole number"))
@@ -266,7 +266,7 @@ impl Binder<'_> {
     fn keep_first(
         &mut self,
         rel: &mut Rel,
-        (partition, order): (Vec<Tree>, &[OrderByExpr]),
+        (partition, order): (Vec<Expr>, &[OrderByExpr]),
         (after, last): (i64, Option<i64>),
         ties: bool,
     ) -> Result<()> {

@@ -2,6 +2,8 @@
 //!
 //! `bind` resolves names and replaces subqueries with joins, `optimize` moves filters and orders joins, and `lower` adds the steps.
 //! Expressions stay syntax trees throughout, so they keep their places in the text, and the steps type them as any others.
+//!
+//! The comment of each rewrite shows a plan before and after it. `Filter(v > 1, t)` is an operator with its settings, then its inputs.
 
 mod bind;
 mod interval;

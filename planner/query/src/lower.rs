@@ -12,14 +12,14 @@ use arrow::datatypes::SchemaRef;
 use conveyor_expr::ExprError;
 use conveyor_model::advice::identifier;
 use conveyor_model::windows::{WINDOW_END, WINDOW_START};
-use conveyor_sql::ast::{BinaryOperator, Expr as Tree};
+use conveyor_sql::ast::{BinaryOperator, Expr};
 use conveyor_sql::codes;
 use serde_json::{Value, json};
 
 use self::expression::{cast, common_type, unused_name};
 use crate::relation::{Named, Op, Rel, Window};
 use crate::steps::{Dialect, REPORTED, Step, Steps, Table};
-use crate::trees::{Id, Ids, Place, Result, Text, chain, column, ids, refused};
+use crate::trees::{Id, Ids, Offset, Result, Text, chain, column, ids, refused};
 
 /// The output of a step, which may have more columns than the relation.
 #[derive(Clone, Default)]
@@ -73,7 +73,7 @@ fn remove_sorts(rel: &mut Rel, is_result: bool) {
     rel.inputs().into_iter().for_each(|input| remove_sorts(input, keeps_order));
 }
 
-fn ungrouped(at: Place) -> ExprError {
+fn ungrouped(at: Offset) -> ExprError {
     let help = "write window_start or window_end in GROUP BY, or in PARTITION BY of a rank with a limit; test them in HAVING";
     refused("using windows before they are grouped", at, help)
 }
@@ -93,7 +93,7 @@ impl Lowering<'_> {
         self.schema(rows).fields().iter().map(|field| field.name().clone()).collect()
     }
 
-    fn add(&mut self, rows: &mut Rows, keyword: &'static str, settings: Value, at: Place) -> Result<()> {
+    fn add(&mut self, rows: &mut Rows, keyword: &'static str, settings: Value, at: Offset) -> Result<()> {
         self.add_over((vec![rows.step], None), keyword, settings, at).map(|step| rows.step = step)
     }
 
@@ -102,7 +102,7 @@ impl Lowering<'_> {
         (inputs, right): (Vec<usize>, Option<usize>),
         keyword: &'static str,
         settings: Value,
-        offset: Place,
+        offset: Offset,
     ) -> Result<usize> {
         self.steps
             .add(Step { scope: self.scope.clone(), keyword, settings, inputs, right, offset })
@@ -193,7 +193,7 @@ impl Lowering<'_> {
         Ok(rows)
     }
 
-    fn filter(&mut self, rows: &mut Rows, conditions: &[Tree]) -> Result<()> {
+    fn filter(&mut self, rows: &mut Rows, conditions: &[Expr]) -> Result<()> {
         // A step takes a limited number of operators.
         for some in conditions.chunks(16) {
             let all = chain(some, &BinaryOperator::And);
@@ -202,7 +202,7 @@ impl Lowering<'_> {
         Ok(())
     }
 
-    fn union(&mut self, inputs: &[(Rel, Vec<Id>)], columns: &[Id], needed: &Ids, at: Place) -> Result<Rows> {
+    fn union(&mut self, inputs: &[(Rel, Vec<Id>)], columns: &[Id], needed: &Ids, at: Offset) -> Result<Rows> {
         let mut places = Vec::from_iter((0..columns.len()).filter(|at| needed.contains(&columns[*at])));
         // The last column is a constant.
         places.extend(places.is_empty().then_some(columns.len() - 1));

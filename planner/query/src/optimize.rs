@@ -3,7 +3,7 @@
 
 mod joins;
 
-use conveyor_sql::ast::{BinaryOperator as Operator, Expr as Tree};
+use conveyor_sql::ast::{BinaryOperator as Operator, Expr};
 use conveyor_sql::tree::{bare, integer, name_of};
 
 use crate::relation::{Op, Over, Rel, Values};
@@ -36,6 +36,12 @@ fn count_uses(rel: &mut Rel, uses: &mut [usize]) {
     rel.inputs().into_iter().for_each(|input| count_uses(input, uses));
 }
 
+/// Replaces a view or `WITH` query by its definition if it is used once or only renames columns. Conditions can then move into it.
+///
+/// ```text
+/// before: Filter(v > 1, Shared(0)), where 0 is Sort(t)
+/// after:  Filter(v > 1, Sort(t))
+/// ```
 fn inline(rel: &mut Rel, shared: &mut [Rel], uses: &[usize]) {
     match *rel {
         Rel::Shared(at, ..) if only_renames(&shared[at]) => *rel = shared[at].clone(),
@@ -55,7 +61,7 @@ fn only_renames(rel: &Rel) -> bool {
 }
 
 /// `a AND b OR a AND c` as `a` and `b OR c`, so that `a` can be the key of a join.
-fn factored(condition: &Tree) -> Vec<Tree> {
+fn factored(condition: &Expr) -> Vec<Expr> {
     let mut branches =
         Vec::from_iter(split(condition, &Operator::Or).iter().map(|branch| split(branch, &Operator::And)));
     let mut common = branches[0].clone();
@@ -71,7 +77,7 @@ fn factored(condition: &Tree) -> Vec<Tree> {
 }
 
 /// Takes the conditions that have columns, and only these.
-fn take_within(conditions: &mut Vec<Tree>, columns: &Ids) -> Vec<Tree> {
+fn take_within(conditions: &mut Vec<Expr>, columns: &Ids) -> Vec<Expr> {
     conditions
         .extract_if(.., |condition| {
             Some(ids([&*condition])).is_some_and(|used| !used.is_empty() && used.is_subset(columns))
@@ -80,7 +86,12 @@ fn take_within(conditions: &mut Vec<Tree>, columns: &Ids) -> Vec<Tree> {
 }
 
 /// Takes the conditions on these values, as conditions on what they are computed from.
-fn take_through(conditions: &mut Vec<Tree>, values: &Values) -> Vec<Tree> {
+///
+/// ```text
+/// before: Filter(x > 1, Project(x = a + b, t))
+/// after:  Project(x = a + b, Filter(a + b > 1, t))
+/// ```
+fn take_through(conditions: &mut Vec<Expr>, values: &Values) -> Vec<Expr> {
     // A constant is typed by what it is compared with, and its column is not.
     let passed = values.iter().filter(|(_, value)| is_small(value) && !ids([value]).is_empty());
     let mut below = Vec::new();
@@ -99,18 +110,23 @@ fn take_through(conditions: &mut Vec<Tree>, values: &Values) -> Vec<Tree> {
 }
 
 /// The greatest rank that passes the conditions, and whether equal rows share one.
-fn limit(over: &Over, conditions: &[Tree]) -> Option<(u64, bool)> {
-    let [(rank, Tree::Function(call))] = &over.calls[..] else { return None };
+///
+/// ```text
+/// before: Filter(r < 4, Over(r = row_number(), t))
+/// after:  Filter(r < 4, Over(r = row_number(), limit 3, t))
+/// ```
+fn limit(over: &Over, conditions: &[Expr]) -> Option<(u64, bool)> {
+    let [(rank, Expr::Function(call))] = &over.calls[..] else { return None };
     let ties = ["row_number", "rank"].iter().position(|name| *name == name_of(call))? == 1;
     let greatest = conditions.iter().filter_map(|condition| {
         let (column, bound, less) = match bare(condition) {
-            Tree::BinaryOp { left, op: op @ (Operator::Lt | Operator::LtEq | Operator::Eq), right } => {
+            Expr::BinaryOp { left, op: op @ (Operator::Lt | Operator::LtEq | Operator::Eq), right } => {
                 (left, right, *op == Operator::Lt)
             }
-            Tree::BinaryOp { left, op: op @ (Operator::Gt | Operator::GtEq), right } => {
+            Expr::BinaryOp { left, op: op @ (Operator::Gt | Operator::GtEq), right } => {
                 (right, left, *op == Operator::Gt)
             }
-            Tree::Between { expr, negated: false, high, .. } => (expr, high, false),
+            Expr::Between { expr, negated: false, high, .. } => (expr, high, false),
             _ => return None,
         };
         Some(integer(bound).filter(|_| id_of(column) == Some(*rank))? - i64::from(less))
@@ -125,7 +141,12 @@ struct Optimizer {
 
 impl Optimizer {
     /// The relation with these conditions, each as early as it can be.
-    fn push(self, rel: Rel, mut conditions: Vec<Tree>) -> Rel {
+    ///
+    /// ```text
+    /// before: Filter(k = 1 AND n > 5, Aggregate(by k, n = count(*), t))
+    /// after:  Filter(n > 5, Aggregate(by k, n = count(*), Filter(k = 1, t)))
+    /// ```
+    fn push(self, rel: Rel, mut conditions: Vec<Expr>) -> Rel {
         let (input, mut op) = match rel {
             Rel::Unary(input, Op::Filter(own)) => {
                 return self.push(*input, own.iter().flat_map(factored).chain(conditions).collect());

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use conveyor_sql::ast::{Distinct, Expr as Tree, Query, SelectItem, SetExpr, TableFactor, Value};
+use conveyor_sql::ast::{Distinct, Expr, Query, SelectItem, SetExpr, TableFactor, Value};
 use conveyor_sql::script::{self, Statement};
 use conveyor_sql::tree::{any, unnamed};
 use conveyor_sql::{parse, walk};
@@ -94,9 +94,9 @@ fn has_wildcard(body: &SetExpr) -> bool {
     }
 }
 
-fn spans_rows(tree: &Tree) -> bool {
-    matches!(tree, Tree::Subquery(_) | Tree::Exists { .. } | Tree::InSubquery { .. })
-        || matches!(tree, Tree::Function(call) if call.over.is_some())
+fn spans_rows(tree: &Expr) -> bool {
+    matches!(tree, Expr::Subquery(_) | Expr::Exists { .. } | Expr::InSubquery { .. })
+        || matches!(tree, Expr::Function(call) if call.over.is_some())
 }
 
 fn is_simple(query: &Query) -> bool {
@@ -112,12 +112,12 @@ fn is_simple(query: &Query) -> bool {
 }
 
 /// The texts of a literal or of a list of literals.
-fn paths(tree: &Tree) -> Option<Vec<String>> {
+fn paths(tree: &Expr) -> Option<Vec<String>> {
     match tree {
-        Tree::Value(literal) if let Value::SingleQuotedString(path) = &literal.value => {
+        Expr::Value(literal) if let Value::SingleQuotedString(path) = &literal.value => {
             Some(vec![path.clone()])
         }
-        Tree::Array(list) if !list.elem.is_empty() => {
+        Expr::Array(list) if !list.elem.is_empty() => {
             Some(list.elem.iter().map(paths).collect::<Option<Vec<_>>>()?.concat())
         }
         _ => None,
@@ -165,7 +165,7 @@ impl TableName {
         };
         let found =
             match (function.trim_end_matches("_auto"), args.args.get(..1).and_then(unnamed).as_deref()) {
-                (window, Some([Tree::Identifier(table), ..])) if WINDOWS.contains(&window) => {
+                (window, Some([Expr::Identifier(table), ..])) if WINDOWS.contains(&window) => {
                     Some(Self::Name(table.value.clone()))
                 }
                 (window, Some([path, ..])) if WINDOWS.contains(&window) => files(path, None),

@@ -1,28 +1,28 @@
 //! The relational operators between binding and lowering.
 
-use conveyor_sql::ast::{Expr as Tree, OrderByExpr};
+use conveyor_sql::ast::{Expr, OrderByExpr};
 use serde_json::Value;
 
 use crate::steps::Table;
-use crate::trees::{Id, Ids, Place};
+use crate::trees::{Id, Ids, Offset};
 
 /// Columns with their expressions.
-pub(crate) type Values = Vec<(Id, Tree)>;
+pub(crate) type Values = Vec<(Id, Expr)>;
 
 #[derive(Clone)]
 pub(crate) enum Rel {
-    Scan(Table, Vec<(Id, String)>, Place),
+    Scan(Table, Vec<(Id, String)>, Offset),
     /// One of the relations that are used in several places, and whether it has at most one row.
     Shared(usize, Ids, bool),
     Unary(Box<Rel>, Op),
     Join(Box<Join>),
     /// The columns of each input become the last ones, by position.
-    Union(Vec<(Rel, Vec<Id>)>, Vec<Id>, Place),
+    Union(Vec<(Rel, Vec<Id>)>, Vec<Id>, Offset),
 }
 
 #[derive(Clone)]
 pub(crate) enum Op {
-    Filter(Vec<Tree>),
+    Filter(Vec<Expr>),
     /// Replaces all columns.
     Project(Values),
     /// Its input is the view of this name.
@@ -34,15 +34,15 @@ pub(crate) enum Op {
     Over(Over),
     /// With whether LIMIT has used the order.
     Sort(Vec<OrderByExpr>, bool),
-    Unnest(Id, Box<Tree>),
+    Unnest(Id, Box<Expr>),
     Window(Window),
     /// Stops the run if this column, the number of rows of a scalar subquery, is above 1.
-    CheckScalar(Id, Place),
+    CheckScalar(Id, Offset),
 }
 
 #[derive(Clone)]
 pub(crate) struct Over {
-    pub(crate) partition: Vec<Tree>,
+    pub(crate) partition: Vec<Expr>,
     pub(crate) order: Vec<OrderByExpr>,
     /// Their OVER has at most a frame.
     pub(crate) calls: Values,
@@ -56,7 +56,7 @@ pub(crate) struct Window {
     pub(crate) settings: Value,
     pub(crate) time: Option<Id>,
     pub(crate) bounds: [Id; 2],
-    pub(crate) at: Place,
+    pub(crate) at: Offset,
 }
 
 #[derive(Clone)]
@@ -65,8 +65,8 @@ pub(crate) struct Join {
     pub(crate) right: Rel,
     pub(crate) kind: Kind,
     pub(crate) is_as_of: bool,
-    pub(crate) on: Vec<Tree>,
-    pub(crate) at: Place,
+    pub(crate) on: Vec<Expr>,
+    pub(crate) at: Offset,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -101,11 +101,11 @@ impl Rel {
         *self = std::mem::take(self).then(op);
     }
 
-    pub(crate) fn filter(self, conditions: Vec<Tree>) -> Self {
+    pub(crate) fn filter(self, conditions: Vec<Expr>) -> Self {
         if conditions.is_empty() { self } else { self.then(Op::Filter(conditions)) }
     }
 
-    pub(crate) fn join(&mut self, kind: Kind, right: Self, on: Vec<Tree>, at: Place) {
+    pub(crate) fn join(&mut self, kind: Kind, right: Self, on: Vec<Expr>, at: Offset) {
         *self =
             Self::Join(Box::new(Join { left: std::mem::take(self), right, kind, is_as_of: false, on, at }));
     }

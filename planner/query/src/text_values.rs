@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use conveyor_model::relational::TextOf;
 use conveyor_sql::ast::{
-    self, AccessExpr, BinaryOperator, DuplicateTreatment, Expr as Tree, FunctionArg, FunctionArgExpr,
+    self, AccessExpr, BinaryOperator, DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr,
     FunctionArgumentClause, FunctionArguments, SelectItem, SetExpr, Subscript, TrimWhereField, Value,
     WindowType,
 };
@@ -103,7 +103,7 @@ impl TextUses {
                 (_, SelectItem::ExprWithAlias { expr, alias }) => Some((Some(alias.value), self.of(&expr)?)),
                 (SelectItem::UnnamedExpr(written), SelectItem::UnnamedExpr(expr)) => {
                     let name =
-                        if let Tree::Identifier(name) = written { Some(name.value.clone()) } else { None };
+                        if let Expr::Identifier(name) = written { Some(name.value.clone()) } else { None };
                     Some((name, self.of(&expr)?))
                 }
                 _ => None,
@@ -140,18 +140,18 @@ impl TextUses {
         }
     }
 
-    fn of(&self, node: &Tree) -> Option<Text> {
-        let Tree::Value(ast::ValueWithSpan { value: Value::Placeholder(index), .. }) = bare(node) else {
+    fn of(&self, node: &Expr) -> Option<Text> {
+        let Expr::Value(ast::ValueWithSpan { value: Value::Placeholder(index), .. }) = bare(node) else {
             return None;
         };
         self.values.get(index.parse::<usize>().ok()?).cloned()
     }
 
     /// A value that is any of these.
-    fn any_of(&self, all: &[&Tree]) -> Option<Text> {
+    fn any_of(&self, all: &[&Expr]) -> Option<Text> {
         let first = all.iter().find_map(|one| self.of(one))?;
-        let is_alike = |one: &Tree| match bare(one) {
-            Tree::Value(ast::ValueWithSpan { value: Value::Null, .. }) => true,
+        let is_alike = |one: &Expr| match bare(one) {
+            Expr::Value(ast::ValueWithSpan { value: Value::Null, .. }) => true,
             other => literal(other).is_some_and(|literal| first.spells(literal)),
         };
         let others = all.iter().filter(|one| !is_alike(one));
@@ -159,10 +159,10 @@ impl TextUses {
     }
 
     /// The same for the branches of `CASE` or `coalesce`. The database would convert a literal among them to its own spelling.
-    fn chosen(&mut self, all: &[&Tree]) -> Option<Text> {
+    fn chosen(&mut self, all: &[&Expr]) -> Option<Text> {
         let text = self.any_of(all)?;
-        let is_converted = |one: &&Tree| match bare(one) {
-            Tree::Value(ast::ValueWithSpan { value: Value::Number(..), .. }) => true,
+        let is_converted = |one: &&Expr| match bare(one) {
+            Expr::Value(ast::ValueWithSpan { value: Value::Number(..), .. }) => true,
             other => text.of == TextOf::Uuid && literal(other).is_some_and(|literal| !text.spells(literal)),
         };
         if all.iter().any(is_converted) {
@@ -171,7 +171,7 @@ impl TextUses {
         Some(text)
     }
 
-    fn equal(&mut self, all: &[&Tree]) {
+    fn equal(&mut self, all: &[&Expr]) {
         let text = self.any_of(all);
         if let Some(text) = &text
             && all.iter().filter_map(|one| literal(one)).any(|literal| !text.spells(literal))
@@ -181,14 +181,14 @@ impl TextUses {
         self.key(text);
     }
 
-    fn ordered(&mut self, all: &[&Tree]) -> Option<Text> {
+    fn ordered(&mut self, all: &[&Expr]) -> Option<Text> {
         self.order(self.any_of(all));
         self.equal(all);
         self.any_of(all)
     }
 
     /// Inner nodes come first, so the placeholders in a node are its own operands.
-    fn visit(&mut self, node: &mut Tree) {
+    fn visit(&mut self, node: &mut Expr) {
         let mut operands = Vec::new();
         _ = walk::find(node, |inner| {
             operands.extend(self.of(inner));
@@ -201,59 +201,59 @@ impl TextUses {
         };
         let index = value.as_ref().map_or(String::new(), |_| self.values.len().to_string());
         self.values.extend(value);
-        *node = Tree::value(Value::Placeholder(index));
+        *node = Expr::value(Value::Placeholder(index));
     }
 
     /// The column or the member that a node names.
-    fn named(&self, node: &Tree) -> Option<Text> {
+    fn named(&self, node: &Expr) -> Option<Text> {
         match node {
-            Tree::Identifier(name) => self.columns.get(&name.value).cloned(),
-            Tree::CompoundIdentifier(path) => path
+            Expr::Identifier(name) => self.columns.get(&name.value).cloned(),
+            Expr::CompoundIdentifier(path) => path
                 .iter()
                 .find_map(|name| self.members.get(&name.value).or(self.columns.get(&name.value)))
                 .cloned(),
-            Tree::CompoundFieldAccess { access_chain, .. } => {
+            Expr::CompoundFieldAccess { access_chain, .. } => {
                 access_chain.iter().find_map(|access| match access {
-                    AccessExpr::Dot(Tree::Identifier(name)) => self.members.get(&name.value).cloned(),
+                    AccessExpr::Dot(Expr::Identifier(name)) => self.members.get(&name.value).cloned(),
                     AccessExpr::Dot(name) | AccessExpr::Subscript(Subscript::Index { index: name }) => {
                         self.members.get(literal(name)?).cloned()
                     }
                     AccessExpr::Subscript(_) => None,
                 })
             }
-            Tree::Function(call) if name_of(call) == "get_field" => {
+            Expr::Function(call) if name_of(call) == "get_field" => {
                 self.members.get(literal(arguments(call).last()?)?).cloned()
             }
             _ => None,
         }
     }
 
-    fn operation(&mut self, node: &Tree, operands: Vec<Text>) -> Option<Text> {
+    fn operation(&mut self, node: &Expr, operands: Vec<Text>) -> Option<Text> {
         use BinaryOperator::{Arrow, Eq, Gt, GtEq, LongArrow, Lt, LtEq, NotEq};
         match node {
-            Tree::Nested(inner) | Tree::BinaryOp { left: inner, op: Arrow, .. } => return self.of(inner),
-            Tree::IsNull(_) | Tree::IsNotNull(_) | Tree::BinaryOp { op: LongArrow, .. } => {}
-            Tree::Trim { trim_where, trim_what: None, trim_characters: None, .. }
+            Expr::Nested(inner) | Expr::BinaryOp { left: inner, op: Arrow, .. } => return self.of(inner),
+            Expr::IsNull(_) | Expr::IsNotNull(_) | Expr::BinaryOp { op: LongArrow, .. } => {}
+            Expr::Trim { trim_where, trim_what: None, trim_characters: None, .. }
                 if *trim_where != Some(TrimWhereField::Leading) => {}
-            Tree::Cast { expr, .. } => self.cast(self.of(expr)),
-            Tree::BinaryOp { left, op: Eq | NotEq, right }
-            | Tree::IsDistinctFrom(left, right)
-            | Tree::IsNotDistinctFrom(left, right) => self.equal(&[left, right]),
-            Tree::InList { expr, list, .. } => self.equal(&Vec::from_iter(list.iter().chain([&**expr]))),
-            Tree::BinaryOp { left, op: Lt | LtEq | Gt | GtEq, right } => drop(self.ordered(&[left, right])),
-            Tree::Between { expr, low, high, .. } => drop(self.ordered(&[expr, low, high])),
-            Tree::Case { operand, conditions, else_result, .. } => {
+            Expr::Cast { expr, .. } => self.cast(self.of(expr)),
+            Expr::BinaryOp { left, op: Eq | NotEq, right }
+            | Expr::IsDistinctFrom(left, right)
+            | Expr::IsNotDistinctFrom(left, right) => self.equal(&[left, right]),
+            Expr::InList { expr, list, .. } => self.equal(&Vec::from_iter(list.iter().chain([&**expr]))),
+            Expr::BinaryOp { left, op: Lt | LtEq | Gt | GtEq, right } => drop(self.ordered(&[left, right])),
+            Expr::Between { expr, low, high, .. } => drop(self.ordered(&[expr, low, high])),
+            Expr::Case { operand, conditions, else_result, .. } => {
                 let tested = conditions.iter().map(|when| &when.condition);
                 self.equal(&Vec::from_iter(tested.chain(operand.as_deref())));
                 let results = conditions.iter().map(|when| &when.result);
                 return self.chosen(&Vec::from_iter(results.chain(else_result.as_deref())));
             }
-            Tree::Function(call) => return self.call(call),
-            Tree::Array(_)
-            | Tree::Tuple(_)
-            | Tree::Struct { .. }
-            | Tree::Dictionary(_)
-            | Tree::CompoundFieldAccess { .. } => return enclosed(operands),
+            Expr::Function(call) => return self.call(call),
+            Expr::Array(_)
+            | Expr::Tuple(_)
+            | Expr::Struct { .. }
+            | Expr::Dictionary(_)
+            | Expr::CompoundFieldAccess { .. } => return enclosed(operands),
             _ => self.arguments(operands),
         }
         None
@@ -330,7 +330,7 @@ fn enclosed(all: Vec<Text>) -> Option<Text> {
 }
 
 /// The arguments that are expressions, with or without a name.
-fn arguments(call: &ast::Function) -> Vec<&Tree> {
+fn arguments(call: &ast::Function) -> Vec<&Expr> {
     let FunctionArguments::List(list) = &call.args else { return Vec::new() };
     let all = list.args.iter().map(|argument| match argument {
         FunctionArg::Named { arg, .. } | FunctionArg::ExprNamed { arg, .. } | FunctionArg::Unnamed(arg) => {
@@ -340,9 +340,9 @@ fn arguments(call: &ast::Function) -> Vec<&Tree> {
     all.filter_map(|one| if let FunctionArgExpr::Expr(tree) = one { Some(tree) } else { None }).collect()
 }
 
-fn literal(node: &Tree) -> Option<&str> {
+fn literal(node: &Expr) -> Option<&str> {
     match bare(node) {
-        Tree::Value(ast::ValueWithSpan { value: Value::SingleQuotedString(text), .. }) => Some(text),
+        Expr::Value(ast::ValueWithSpan { value: Value::SingleQuotedString(text), .. }) => Some(text),
         _ => None,
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use conveyor_expr::ExprError;
-use conveyor_sql::ast::{BinaryOperator, Expr as Tree, Ident, Value};
+use conveyor_sql::ast::{BinaryOperator, Expr, Ident, Value};
 use conveyor_sql::tree::{bare, enclosed};
 use conveyor_sql::walk::{change_each, find};
 use conveyor_sql::{codes, parse};
@@ -13,7 +13,7 @@ pub(crate) type Result<T> = std::result::Result<T, ExprError>;
 pub(crate) type Id = usize;
 pub(crate) type Ids = BTreeSet<Id>;
 /// An offset in the text.
-pub(crate) type Place = Option<usize>;
+pub(crate) type Offset = Option<usize>;
 
 /// The dialect has no names in brackets, so these cannot come from the text.
 const BOUND: char = '[';
@@ -23,17 +23,17 @@ const BOUND: char = '[';
 pub(crate) struct Text<'a>(pub(crate) &'a str);
 
 impl Text<'_> {
-    pub(crate) fn of(self, name: &Ident) -> Place {
+    pub(crate) fn of(self, name: &Ident) -> Offset {
         parse::offset_of(self.0, name.span.start.line, name.span.start.column)
     }
 
     /// Of its first name or literal.
-    pub(crate) fn place(self, tree: &Tree) -> Place {
-        let own = |node: &Tree| match node {
-            Tree::Identifier(name) => self.of(name),
-            Tree::CompoundIdentifier(path) => self.of(&path[0]),
-            Tree::Function(call) => self.of(call.name.0[0].as_ident()?),
-            Tree::Value(literal) => {
+    pub(crate) fn place(self, tree: &Expr) -> Offset {
+        let own = |node: &Expr| match node {
+            Expr::Identifier(name) => self.of(name),
+            Expr::CompoundIdentifier(path) => self.of(&path[0]),
+            Expr::Function(call) => self.of(call.name.0[0].as_ident()?),
+            Expr::Value(literal) => {
                 parse::offset_of(self.0, literal.span.start.line, literal.span.start.column)
             }
             _ => None,
@@ -47,29 +47,29 @@ impl Text<'_> {
     }
 }
 
-pub(crate) fn refused(what: &str, at: Place, help: &str) -> ExprError {
+pub(crate) fn refused(what: &str, at: Offset, help: &str) -> ExprError {
     ExprError::new(codes::UNSUPPORTED, format!("{what} is not supported")).at(at).help(help)
 }
 
-pub(crate) fn column(id: Id) -> Tree {
-    Tree::Identifier(Ident::with_quote(BOUND, id.to_string()))
+pub(crate) fn column(id: Id) -> Expr {
+    Expr::Identifier(Ident::with_quote(BOUND, id.to_string()))
 }
 
 /// The column that a node is.
-pub(crate) fn id_of(tree: &Tree) -> Option<Id> {
-    let Tree::Identifier(Ident { value, quote_style: Some(BOUND), .. }) = bare(tree) else { return None };
+pub(crate) fn id_of(tree: &Expr) -> Option<Id> {
+    let Expr::Identifier(Ident { value, quote_style: Some(BOUND), .. }) = bare(tree) else { return None };
     value.parse().ok()
 }
 
 /// The columns in these trees.
-pub(crate) fn ids<'t>(trees: impl IntoIterator<Item = &'t Tree>) -> Ids {
+pub(crate) fn ids<'t>(trees: impl IntoIterator<Item = &'t Expr>) -> Ids {
     let mut all = Ids::new();
     trees.into_iter().for_each(|tree| each(tree, |node| all.extend(id_of(node))));
     all
 }
 
 /// Visits each node, the outer ones first.
-pub(crate) fn each(tree: &Tree, mut visit: impl FnMut(&Tree)) {
+pub(crate) fn each(tree: &Expr, mut visit: impl FnMut(&Expr)) {
     _ = find::<()>(tree, |node| {
         visit(node);
         ControlFlow::Continue(())
@@ -77,36 +77,36 @@ pub(crate) fn each(tree: &Tree, mut visit: impl FnMut(&Tree)) {
 }
 
 /// Whether a tree is small enough to be copied into others. Copies of copies would grow exponentially.
-pub(crate) fn is_small(tree: &Tree) -> bool {
+pub(crate) fn is_small(tree: &Expr) -> bool {
     let mut nodes = 0;
     each(tree, |_| nodes += 1);
     nodes <= 300
 }
 
 /// Puts a tree in place of a node. A column gets the node's place in the text.
-pub(crate) fn replace(node: &mut Tree, with: &Tree) {
+pub(crate) fn replace(node: &mut Expr, with: &Expr) {
     let mut new = enclosed(with);
-    if let (Tree::Identifier(new), Tree::Identifier(old)) = (&mut new, &*node) {
+    if let (Expr::Identifier(new), Expr::Identifier(old)) = (&mut new, &*node) {
         new.span = old.span;
     }
     *node = new;
 }
 
-pub(crate) fn substituted(tree: &Tree, values: &[(Id, Tree)]) -> Tree {
+pub(crate) fn substituted(tree: &Expr, values: &[(Id, Expr)]) -> Expr {
     let mut tree = tree.clone();
     change_each(&mut tree, |node| {
-        let id = id_of(node).filter(|_| matches!(node, Tree::Identifier(_)));
+        let id = id_of(node).filter(|_| matches!(node, Expr::Identifier(_)));
         values.iter().find(|(of, _)| Some(*of) == id).into_iter().for_each(|(_, value)| replace(node, value));
     });
     tree
 }
 
-pub(crate) fn truth(value: bool) -> Tree {
-    Tree::value(Value::Boolean(value))
+pub(crate) fn truth(value: bool) -> Expr {
+    Expr::value(Value::Boolean(value))
 }
 
-pub(crate) fn equal(left: &Tree, right: &Tree) -> Tree {
-    Tree::BinaryOp {
+pub(crate) fn equal(left: &Expr, right: &Expr) -> Expr {
+    Expr::BinaryOp {
         left: Box::new(enclosed(left)),
         op: BinaryOperator::Eq,
         right: Box::new(enclosed(right)),
@@ -114,11 +114,11 @@ pub(crate) fn equal(left: &Tree, right: &Tree) -> Tree {
 }
 
 /// The operands of a chain of AND or of OR.
-pub(crate) fn split(tree: &Tree, by: &BinaryOperator) -> Vec<Tree> {
+pub(crate) fn split(tree: &Expr, by: &BinaryOperator) -> Vec<Expr> {
     let (mut all, mut rest) = (Vec::new(), vec![tree]);
     while let Some(next) = rest.pop() {
         match bare(next) {
-            Tree::BinaryOp { left, op, right } if op == by => rest.extend([&**right, left]),
+            Expr::BinaryOp { left, op, right } if op == by => rest.extend([&**right, left]),
             operand => all.push(operand.clone()),
         }
     }
@@ -126,14 +126,14 @@ pub(crate) fn split(tree: &Tree, by: &BinaryOperator) -> Vec<Tree> {
 }
 
 /// The inverse of [`split`].
-pub(crate) fn chain(operands: &[Tree], by: &BinaryOperator) -> Tree {
-    let operand = |tree: &Tree| match tree {
-        Tree::BinaryOp { op: BinaryOperator::Or | BinaryOperator::Xor, .. } if operands.len() > 1 => {
+pub(crate) fn chain(operands: &[Expr], by: &BinaryOperator) -> Expr {
+    let operand = |tree: &Expr| match tree {
+        Expr::BinaryOp { op: BinaryOperator::Or | BinaryOperator::Xor, .. } if operands.len() > 1 => {
             enclosed(tree)
         }
         _ => tree.clone(),
     };
-    let all = operands.iter().map(operand).reduce(|left, right| Tree::BinaryOp {
+    let all = operands.iter().map(operand).reduce(|left, right| Expr::BinaryOp {
         left: Box::new(left),
         op: by.clone(),
         right: Box::new(right),
@@ -142,8 +142,8 @@ pub(crate) fn chain(operands: &[Tree], by: &BinaryOperator) -> Tree {
 }
 
 /// The sides of an equality, if one has only `own` columns and the other none of them. That of `own` is first.
-pub(crate) fn sides<'t>(condition: &'t Tree, own: &Ids) -> Option<[&'t Tree; 2]> {
-    let (Tree::BinaryOp { left, op: BinaryOperator::Eq, right } | Tree::IsNotDistinctFrom(left, right)) =
+pub(crate) fn sides<'t>(condition: &'t Expr, own: &Ids) -> Option<[&'t Expr; 2]> {
+    let (Expr::BinaryOp { left, op: BinaryOperator::Eq, right } | Expr::IsNotDistinctFrom(left, right)) =
         bare(condition)
     else {
         return None;
@@ -154,7 +154,7 @@ pub(crate) fn sides<'t>(condition: &'t Tree, own: &Ids) -> Option<[&'t Tree; 2]>
     })
 }
 
-pub(crate) fn correlated(at: Place) -> ExprError {
+pub(crate) fn correlated(at: Offset) -> ExprError {
     let help = "compare it with `=` in the WHERE of the subquery directly inside it; or write a join, or a window function";
     refused("this use of an outer query's column in a subquery", at, help)
 }

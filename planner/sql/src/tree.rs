@@ -4,26 +4,26 @@ use std::fmt::Display;
 use std::ops::ControlFlow;
 
 use crate::ast::{
-    self, BinaryOperator, Expr as Tree, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName,
+    self, BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName,
     UnaryOperator, Value,
 };
 use crate::error::ExprError;
 use crate::walk::{self, Walk, change_each};
 
 /// Whether any expression in the tree passes the test.
-pub fn any(tree: &impl Walk, test: impl Fn(&Tree) -> bool) -> bool {
+pub fn any(tree: &impl Walk, test: impl Fn(&Expr) -> bool) -> bool {
     walk::find(tree, |node| if test(node) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         .is_break()
 }
 
 /// A form for comparison: without parentheses, quotes around names, and capitals in the names of functions.
-pub fn normalized(tree: &Tree) -> Tree {
+pub fn normalized(tree: &Expr) -> Expr {
     let mut tree = tree.clone();
     change_each(&mut tree, |node| match node {
-        Tree::Nested(inner) => *node = inner.as_ref().clone(),
-        Tree::Identifier(name) => name.quote_style = None,
-        Tree::CompoundIdentifier(path) => path.iter_mut().for_each(|name| name.quote_style = None),
-        Tree::Function(call) => {
+        Expr::Nested(inner) => *node = inner.as_ref().clone(),
+        Expr::Identifier(name) => name.quote_style = None,
+        Expr::CompoundIdentifier(path) => path.iter_mut().for_each(|name| name.quote_style = None),
+        Expr::Function(call) => {
             call.name = ObjectName::from(vec![Ident::new(call.name.to_string().to_lowercase())])
         }
         _ => {}
@@ -35,14 +35,14 @@ pub fn normalized(tree: &Tree) -> Tree {
 pub fn text<T: Walk + Clone + Display>(tree: &T) -> String {
     let mut tree = tree.clone();
     change_each(&mut tree, |node| match node {
-        Tree::Value(ast::ValueWithSpan { value: Value::SingleQuotedString(value), .. }) => {
+        Expr::Value(ast::ValueWithSpan { value: Value::SingleQuotedString(value), .. }) => {
             *value = value.replace('\'', "''")
         }
-        Tree::Identifier(name) if name.quote_style == Some('"') => {
+        Expr::Identifier(name) if name.quote_style == Some('"') => {
             name.value = name.value.replace('"', "\"\"")
         }
-        Tree::UnaryOp { expr, .. } if matches!(**expr, Tree::UnaryOp { .. }) => {
-            **expr = Tree::Nested(expr.clone())
+        Expr::UnaryOp { expr, .. } if matches!(**expr, Expr::UnaryOp { .. }) => {
+            **expr = Expr::Nested(expr.clone())
         }
         _ => {}
     });
@@ -60,13 +60,13 @@ pub fn name_of(call: &ast::Function) -> String {
 }
 
 /// The arguments of a call, if all are expressions without a name.
-pub fn arguments(call: &ast::Function) -> Option<Vec<&Tree>> {
+pub fn arguments(call: &ast::Function) -> Option<Vec<&Expr>> {
     let FunctionArguments::List(list) = &call.args else { return None };
     unnamed(&list.args)
 }
 
 /// As [`arguments`].
-pub fn unnamed(arguments: &[FunctionArg]) -> Option<Vec<&Tree>> {
+pub fn unnamed(arguments: &[FunctionArg]) -> Option<Vec<&Expr>> {
     arguments
         .iter()
         .map(
@@ -82,36 +82,36 @@ pub fn unnamed(arguments: &[FunctionArg]) -> Option<Vec<&Tree>> {
 }
 
 /// The expression inside any parentheses.
-pub fn bare(tree: &Tree) -> &Tree {
-    if let Tree::Nested(inner) = tree { bare(inner) } else { tree }
+pub fn bare(tree: &Expr) -> &Expr {
+    if let Expr::Nested(inner) = tree { bare(inner) } else { tree }
 }
 
 /// The expression with parentheses, if an operator beside it could split it.
-pub fn enclosed(tree: &Tree) -> Tree {
+pub fn enclosed(tree: &Expr) -> Expr {
     match bare(tree) {
-        atom @ (Tree::Identifier(_)
-        | Tree::Value(_)
-        | Tree::Function(_)
-        | Tree::Case { .. }
-        | Tree::Cast { .. }) => atom.clone(),
-        other => Tree::Nested(Box::new(other.clone())),
+        atom @ (Expr::Identifier(_)
+        | Expr::Value(_)
+        | Expr::Function(_)
+        | Expr::Case { .. }
+        | Expr::Cast { .. }) => atom.clone(),
+        other => Expr::Nested(Box::new(other.clone())),
     }
 }
 
 /// The value of an integer literal.
-pub fn integer(tree: &Tree) -> Option<i64> {
+pub fn integer(tree: &Expr) -> Option<i64> {
     match bare(tree) {
-        Tree::Value(ast::ValueWithSpan { value: Value::Number(digits, _), .. }) => digits.parse().ok(),
-        Tree::UnaryOp { op: UnaryOperator::Minus, expr } => integer(expr)?.checked_neg(),
+        Expr::Value(ast::ValueWithSpan { value: Value::Number(digits, _), .. }) => digits.parse().ok(),
+        Expr::UnaryOp { op: UnaryOperator::Minus, expr } => integer(expr)?.checked_neg(),
         _ => None,
     }
 }
 
 /// Parses `form`, and puts the parts in place of `$1`, `$2` and so on.
-pub fn template(form: &str, parts: &[&Tree]) -> Result<Tree, ExprError> {
+pub fn template(form: &str, parts: &[&Expr]) -> Result<Expr, ExprError> {
     let mut tree = crate::parse::generated(form)?;
     change_each(&mut tree, |node| {
-        if let Tree::Value(ast::ValueWithSpan { value: Value::Placeholder(name), .. }) = node
+        if let Expr::Value(ast::ValueWithSpan { value: Value::Placeholder(name), .. }) = node
             && let Some(part) = name[1..].parse().ok().and_then(|number: usize| parts.get(number - 1))
         {
             *node = enclosed(part);
@@ -121,20 +121,20 @@ pub fn template(form: &str, parts: &[&Tree]) -> Result<Tree, ExprError> {
 }
 
 /// Corrects the parser, which reads `a IS DISTINCT FROM b AND c` as `a IS DISTINCT FROM (b AND c)`. Inner nodes come first.
-pub(crate) fn correct_precedence(node: &mut Tree) {
+pub(crate) fn correct_precedence(node: &mut Expr) {
     let (last, is_conjunction) = match node {
-        Tree::IsDistinctFrom(_, last)
-        | Tree::IsNotDistinctFrom(_, last)
-        | Tree::UnaryOp { op: UnaryOperator::Not, expr: last } => (last, false),
-        Tree::BinaryOp { op: BinaryOperator::And, right, .. } => (right, true),
+        Expr::IsDistinctFrom(_, last)
+        | Expr::IsNotDistinctFrom(_, last)
+        | Expr::UnaryOp { op: UnaryOperator::Not, expr: last } => (last, false),
+        Expr::BinaryOp { op: BinaryOperator::And, right, .. } => (right, true),
         _ => return,
     };
-    if let Tree::BinaryOp { left, op, right } = &**last
+    if let Expr::BinaryOp { left, op, right } = &**last
         && (*op == BinaryOperator::Or || (*op == BinaryOperator::And && !is_conjunction))
     {
         let (op, right) = (op.clone(), right.clone());
         *last = left.clone();
         correct_precedence(node);
-        *node = Tree::BinaryOp { left: Box::new(node.clone()), op, right };
+        *node = Expr::BinaryOp { left: Box::new(node.clone()), op, right };
     }
 }

@@ -99,7 +99,7 @@ impl Definition for Written {
             let entry = [NamedExpr { name: name.value.clone(), expr: sql.value.clone() }];
             let typed = Aggregates::compile(&entry, &cx.rows.schema, &group)
                 .map_err(|(_, error)| self.explain_reuse(&name.value, error));
-            cx.rows.report_lints(typed, |typed| Some(typed.doubt()?.1), sql, cx.diags);
+            cx.rows.report_lints(typed, |typed| Some(typed.lint()?.1), sql, cx.diags);
             compute.extend(entry);
         }
         cx.after.known = cx.diags.errors() == before;

@@ -55,7 +55,7 @@ impl Definition for Written {
         let mut good = Vec::new();
         for (name, sql) in &self.0 {
             let expr = Expr::compile(&sql.value, &cx.rows.schema).map_err(|e| self.explained(&name.value, e));
-            match cx.rows.report_lints(expr, Expr::doubt, sql, cx.diags) {
+            match cx.rows.report_lints(expr, Expr::lint, sql, cx.diags) {
                 Some(_) => {
                     cx.after.untyped.remove(&name.value);
                     good.push(NamedExpr { name: name.value.clone(), expr: sql.value.clone() });

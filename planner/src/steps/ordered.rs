@@ -79,7 +79,7 @@ impl Definition for Written {
         for term in &self.order_by {
             cx.rows.report_lints(
                 Over::compile(std::slice::from_ref(&term.value), &[], input),
-                Over::doubt,
+                Over::lint,
                 term,
                 cx.diags,
             )?;
@@ -90,7 +90,7 @@ impl Definition for Written {
         for (name, sql) in &self.compute {
             let entry = [NamedExpr { name: name.value.clone(), expr: sql.value.clone() }];
             let typed =
-                cx.rows.report_lints(Over::compile(&order_by, &entry, input), Over::doubt, sql, cx.diags);
+                cx.rows.report_lints(Over::compile(&order_by, &entry, input), Over::lint, sql, cx.diags);
             if is_stream && typed.is_some_and(|typed| typed.lookahead() != Some(0)) {
                 let message = format!("`{}` needs later rows, and a stream does not end", short(&sql.value));
                 let help = "order by the event time, and use `lag` or a frame that ends at the current row; or set `mode: job`";

@@ -109,7 +109,7 @@ impl Definition for Written {
             }
             other => other.and_then(|_| Select::compile(&self.0.value, &cx.rows.schema)),
         };
-        if cx.rows.report_lints(select, Select::doubt, &self.0, cx.diags).is_none() {
+        if cx.rows.report_lints(select, Select::lint, &self.0, cx.diags).is_none() {
             cx.after = Rows::unknown();
             return None;
         }

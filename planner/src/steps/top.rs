@@ -144,7 +144,7 @@ fn sort_key(term: &Located<String>, cx: &mut Context<'_>) -> SortKey {
         }
         error
     });
-    let problem = match cx.rows.report_lints(typed, Expr::doubt, term, cx.diags) {
+    let problem = match cx.rows.report_lints(typed, Expr::lint, term, cx.diags) {
         Some(typed) if typed.columns().is_empty() => Some("the same for all rows".to_owned()),
         Some(typed) if !is_comparable(typed.data_type()) => Some(type_name(typed.data_type())),
         _ => None,

@@ -38,14 +38,14 @@ pub(super) struct Operation {
 struct Parameter {
     /// Its name in REST.
     name: String,
-    place: Place,
+    place: ParameterLocation,
     of: TypeRef,
     default: Option<&'static str>,
     description: String,
 }
 
 #[derive(PartialEq, Eq)]
-enum Place {
+enum ParameterLocation {
     Path,
     Query,
     Header,
@@ -144,9 +144,9 @@ impl Operation {
                 continue;
             };
             match place {
-                Place::Path => path = path.replace(&format!("{{{name}}}"), &encode(&value)),
-                Place::Query => query.push(format!("{name}={}", encode(&value))),
-                Place::Header => request = request.header(name, text(&value)),
+                ParameterLocation::Path => path = path.replace(&format!("{{{name}}}"), &encode(&value)),
+                ParameterLocation::Query => query.push(format!("{name}={}", encode(&value))),
+                ParameterLocation::Header => request = request.header(name, text(&value)),
             }
         }
         request.uri(format!("{path}?{}", query.join("&")))
@@ -157,16 +157,16 @@ impl Parameter {
     fn new(described: &Value, operation: &str, types: &mut Types<'_>) -> Self {
         let name = text(&described["name"]);
         let place = match described["in"].as_str() {
-            Some("path") => Place::Path,
-            Some("header") => Place::Header,
-            _ => Place::Query,
+            Some("path") => ParameterLocation::Path,
+            Some("header") => ParameterLocation::Header,
+            _ => ParameterLocation::Query,
         };
         let of = match place {
             // A version or `*`: `ID` accepts both numbers and strings.
-            Place::Header => TypeRef::named(TypeRef::ID),
+            ParameterLocation::Header => TypeRef::named(TypeRef::ID),
             _ => types.of(&described["schema"], &camel(&format!("{operation}_{name}")), Side::Input).0,
         };
-        let default = (place == Place::Path && name == "namespace").then_some(DEFAULT_NAMESPACE);
+        let default = (place == ParameterLocation::Path && name == "namespace").then_some(DEFAULT_NAMESPACE);
         let of = non_null_if(described["required"] == true && default.is_none(), of);
         Self { name, place, of, default, description: description(described) }
     }

@@ -12,39 +12,39 @@ use crate::codes;
 
 /// A storage location with its connection settings.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Place {
+pub struct StoreLocation {
     /// A directory or a URL.
     pub location: String,
     /// Ignored for a directory.
     pub options: StoreOptions,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for StoreLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.location)
     }
 }
 
-impl From<&str> for Place {
+impl From<&str> for StoreLocation {
     fn from(location: &str) -> Self {
         Self { location: location.to_owned(), options: StoreOptions::default() }
     }
 }
 
-impl From<&String> for Place {
+impl From<&String> for StoreLocation {
     fn from(location: &String) -> Self {
         Self::from(location.as_str())
     }
 }
 
-impl From<String> for Place {
+impl From<String> for StoreLocation {
     fn from(location: String) -> Self {
         Self { location, options: StoreOptions::default() }
     }
 }
 
-impl From<&Place> for Place {
-    fn from(place: &Place) -> Self {
+impl From<&StoreLocation> for StoreLocation {
+    fn from(place: &StoreLocation) -> Self {
         place.clone()
     }
 }

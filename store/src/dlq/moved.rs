@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use conveyor_model::{PipelineId, Result};
-use conveyor_objects::Place;
+use conveyor_objects::StoreLocation;
 
 use super::reader::{DeadLetterFile, DeadLetterReader};
 use crate::objects::{self, Created, Objects};
@@ -14,7 +14,7 @@ use crate::paths;
 
 impl DeadLetterReader {
     /// Also reads an earlier location, if it still has dead letters of `writer`. Returns whether it has.
-    pub async fn add_location(&mut self, place: &Place, writer: &PipelineId) -> Result<bool> {
+    pub async fn add_location(&mut self, place: &StoreLocation, writer: &PipelineId) -> Result<bool> {
         let earlier = objects::open_existing(place)?;
         if earlier.list(&paths::dlq_pipeline(writer)).await?.is_empty() {
             return Ok(false);

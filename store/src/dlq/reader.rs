@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::TimestampMicrosecondType;
 use conveyor_model::{Epoch, Error, Incarnation, Kind, PipelineId, Result};
-use conveyor_objects::Place;
+use conveyor_objects::StoreLocation;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 
@@ -106,12 +106,12 @@ pub struct DeadLetterReader {
 
 impl DeadLetterReader {
     /// Opens a directory or an object-store URL.
-    pub fn open(place: impl Into<Place>) -> Result<Self> {
+    pub fn open(place: impl Into<StoreLocation>) -> Result<Self> {
         Ok(Self::with_objects(objects::open(&place.into())?))
     }
 
     /// Opens a location to read from: a directory that does not exist has no dead letters, and is not created.
-    pub fn open_existing(place: impl Into<Place>) -> Result<Self> {
+    pub fn open_existing(place: impl Into<StoreLocation>) -> Result<Self> {
         Ok(Self::with_objects(objects::open_existing(&place.into())?))
     }
 

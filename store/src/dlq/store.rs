@@ -7,7 +7,7 @@ use conveyor_model::dead_letter::{DeadLetterContext, DeadLetterQueue, DeadLetter
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Plan;
 use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, PipelineId, Result, RowRef};
-use conveyor_objects::{Place, StoreOptions};
+use conveyor_objects::{StoreLocation, StoreOptions};
 use futures::{StreamExt, TryStreamExt};
 
 use super::compact::{self, Published};
@@ -33,13 +33,13 @@ pub fn usual_location(store: &str) -> String {
 ///
 /// # Errors
 /// `settings-invalid` if the plan's are invalid.
-pub fn place(store: &Place, plan: &Plan) -> Result<Place> {
+pub fn place(store: &StoreLocation, plan: &Plan) -> Result<StoreLocation> {
     let options = match (&plan.dlq.path, &plan.dlq.store) {
         (None, _) => store.options.clone(),
         (Some(_), None) => StoreOptions::default(),
         (Some(_), Some(said)) => StoreOptions::of(said).map_err(|e| e.in_pipeline(&plan.pipeline))?,
     };
-    Ok(Place { location: location(&store.location, plan), options })
+    Ok(StoreLocation { location: location(&store.location, plan), options })
 }
 
 /// Dead letters in a directory or an object store. Cheap to clone.
@@ -55,7 +55,7 @@ pub struct DeadLetterStore {
 
 impl DeadLetterStore {
     /// Opens a directory (created if it does not exist) or an object-store URL.
-    pub fn new(place: impl Into<Place>, clock: Arc<dyn Clock>) -> Result<Self> {
+    pub fn new(place: impl Into<StoreLocation>, clock: Arc<dyn Clock>) -> Result<Self> {
         Ok(Self {
             objects: objects::open(&place.into())?,
             clock,

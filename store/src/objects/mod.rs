@@ -9,7 +9,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use conveyor_model::{Error, Result};
-use conveyor_objects::Place;
+use conveyor_objects::StoreLocation;
 
 use crate::codes;
 
@@ -37,7 +37,7 @@ pub(crate) trait Objects: Send + Sync {
 }
 
 /// Opens a directory (created if it does not exist) or an object-store URL.
-pub(crate) fn open(place: &Place) -> Result<Arc<dyn Objects>> {
+pub(crate) fn open(place: &StoreLocation) -> Result<Arc<dyn Objects>> {
     match local_path(&place.location) {
         Some(path) => Ok(Arc::new(Local::open(path, &place.location)?)),
         None => Ok(Arc::new(Remote::open(place)?)),
@@ -45,7 +45,7 @@ pub(crate) fn open(place: &Place) -> Result<Arc<dyn Objects>> {
 }
 
 /// Like `open`, but pins a directory: if it is moved or its disk is unmounted, it is not recreated.
-pub(crate) fn open_held(place: &Place) -> Result<Arc<dyn Objects>> {
+pub(crate) fn open_held(place: &StoreLocation) -> Result<Arc<dyn Objects>> {
     match local_path(&place.location) {
         Some(path) => Ok(Arc::new(Local::open(path, &place.location)?.held()?)),
         None => open(place),
@@ -53,7 +53,7 @@ pub(crate) fn open_held(place: &Place) -> Result<Arc<dyn Objects>> {
 }
 
 /// Opens a directory or an object-store URL. A directory that does not exist is not created, and has no objects.
-pub(crate) fn open_existing(place: &Place) -> Result<Arc<dyn Objects>> {
+pub(crate) fn open_existing(place: &StoreLocation) -> Result<Arc<dyn Objects>> {
     match local_path(&place.location) {
         Some(path) => Ok(Arc::new(Local::existing(path, &place.location))),
         None => open(place),

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use conveyor_model::Result;
-use conveyor_objects::{EnvSecrets, Place, Store, locate_store, not_found};
+use conveyor_objects::{EnvSecrets, Store, StoreLocation, locate_store, not_found};
 use object_store::path::Path;
 
 use super::{Created, Objects};
@@ -17,7 +17,7 @@ pub(crate) struct Remote {
 
 impl Remote {
     /// Opens a URL. Unset settings come from each cloud's standard environment variables.
-    pub(crate) fn open(place: &Place) -> Result<Self> {
+    pub(crate) fn open(place: &StoreLocation) -> Result<Self> {
         let (store, prefix) = locate_store(&place.location, &place.options, &EnvSecrets)?;
         Ok(Self { store, prefix, location: place.location.trim_end_matches('/').to_owned() })
     }

@@ -25,7 +25,7 @@ const REST: u64 = 10;
 static EMPTY: LazyLock<Arc<str>> = LazyLock::new(|| "".into());
 
 /// A path or URL that is listed.
-struct Place {
+struct ListedPath {
     location: Location,
     store: Arc<Store>,
     shape: Matcher,
@@ -35,7 +35,7 @@ struct Place {
 
 /// All of them.
 pub(super) struct Remote {
-    places: Vec<Place>,
+    places: Vec<ListedPath>,
     /// Versions of announced objects, by URL hash.
     told: HashMap<u64, u64>,
     /// When the next full listing is due, in monotonic microseconds.
@@ -57,7 +57,7 @@ impl Remote {
         let places = locations.into_iter().map(|location| {
             let shape = Matcher::new(&location.path)?;
             let store = Arc::new(location.store.clone());
-            Ok(Place { location, store, shape, last: None })
+            Ok(ListedPath { location, store, shape, last: None })
         });
         Ok(Self { places: places.collect::<Result<_>>()?, told: HashMap::new(), next_us: 0, events })
     }

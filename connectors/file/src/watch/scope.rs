@@ -13,7 +13,7 @@ use crate::base::matcher::Matcher;
 use crate::base::store::{Location, unescape};
 
 /// One path.
-struct Place {
+struct PathPattern {
     /// The common prefix of its URLs.
     base: Arc<str>,
     shape: Matcher,
@@ -24,7 +24,7 @@ struct Place {
 }
 
 /// The files that a source's paths match, whether they exist or not.
-pub(crate) struct Scope(Vec<Place>);
+pub(crate) struct Scope(Vec<PathPattern>);
 
 /// Relocated folders: pairs of current and previous URL prefixes.
 pub(crate) type Homes = Vec<(Arc<str>, Arc<str>)>;
@@ -74,12 +74,17 @@ impl Scope {
                 let home = url_of(&at, above(&at.path, &tail)?)?;
                 Some((tail, home))
             });
-            Ok(Place { base: at.store.base.clone(), shape: Matcher::new(&at.path)?, whole: whole(&at), tail })
+            Ok(PathPattern {
+                base: at.store.base.clone(),
+                shape: Matcher::new(&at.path)?,
+                whole: whole(&at),
+                tail,
+            })
         });
         places.collect::<Result<_>>().map(Self)
     }
 
-    fn place(&self, url: &str) -> Option<&Place> {
+    fn place(&self, url: &str) -> Option<&PathPattern> {
         self.0.iter().find(|place| {
             let below = url.strip_prefix(&*place.base).and_then(|rest| rest.strip_prefix('/')).map(unescape);
             below.is_some_and(|path| place.shape.names_path(&path))

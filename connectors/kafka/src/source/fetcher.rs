@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::partitions::Partitions;
-use super::place::Place;
+use super::position::PartitionOffset;
 use crate::retry::Retry;
 use crate::wire::batch::RawBatch;
 use crate::wire::fetch::{FetchPosition, Fetched, Limits};
@@ -25,7 +25,7 @@ pub(super) struct Chunk {
     pub(super) split: Arc<str>,
     pub(super) batches: std::vec::IntoIter<RawBatch>,
     /// The split's position after these records.
-    pub(super) then: Place,
+    pub(super) then: PartitionOffset,
 }
 
 /// The end offsets of the splits whose last fetch has succeeded.

@@ -9,11 +9,11 @@ use conveyor_model::source::{Backlog, SourceContext};
 use parking_lot::Mutex;
 
 use super::config::SourceConfig;
-use super::place::{Place, reader};
+use super::position::{PartitionOffset, reader};
 use crate::wire::{Client, OffsetSpec};
 
 /// The position after the delivered rows, by split.
-pub(super) type Places = Arc<Mutex<BTreeMap<Arc<str>, Place>>>;
+pub(super) type Places = Arc<Mutex<BTreeMap<Arc<str>, PartitionOffset>>>;
 
 #[derive(Clone)]
 pub(super) struct Lag {
@@ -52,7 +52,7 @@ impl Lag {
     async fn measure(&self, job: bool) -> Result<u64> {
         // A job knows its ends, and two requests for each of many topics would cost more than reading them.
         if job && !self.config.patterns.is_empty() {
-            let unread = |place: &Place| u64::try_from(place.end? - place.offset).ok();
+            let unread = |place: &PartitionOffset| u64::try_from(place.end? - place.offset).ok();
             return Ok(self.places.lock().values().filter_map(unread).sum());
         }
         // A broker that has lost the controller keeps answering from old metadata.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use conveyor_model::{Positions, Result};
 
 use super::config::SourceConfig;
-use super::place::{self, Place};
+use super::position::{self, PartitionOffset};
 use crate::wire::Client;
 
 /// Describes the first partition with such records. `rows` is the number of records that were read.
@@ -15,9 +15,9 @@ pub(super) async fn find(
     saved: &Positions,
     rows: u64,
 ) -> Result<Option<String>> {
-    let mut topics = BTreeMap::<&str, BTreeMap<i32, Place>>::new();
+    let mut topics = BTreeMap::<&str, BTreeMap<i32, PartitionOffset>>::new();
     for (split, state) in saved {
-        let ((topic, partition), at) = (place::parts(split), Place::of(split, state)?);
+        let ((topic, partition), at) = (position::parts(split), PartitionOffset::of(split, state)?);
         if at.offset > 0 || at.generation.is_some() {
             topics.entry(topic).or_default().insert(partition, at);
         }

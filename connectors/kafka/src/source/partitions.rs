@@ -9,7 +9,7 @@ use conveyor_model::{Error, Kind, Result};
 
 use super::config::SourceConfig;
 use super::group::start_offsets;
-use super::place::{Place, parts, reader};
+use super::position::{PartitionOffset, parts, reader};
 use crate::codes;
 use crate::config::invalid;
 use crate::wire::{Client, OffsetSpec, Topic, TopicId};
@@ -20,7 +20,7 @@ pub(super) struct Partition {
     pub(super) topic: Arc<str>,
     pub(super) id: TopicId,
     pub(super) number: i32,
-    pub(super) place: Place,
+    pub(super) place: PartitionOffset,
     /// `None` while it cannot be fetched.
     pub(super) leader: Option<i32>,
     /// The current leader's epoch; -1 if the brokers report none.
@@ -46,7 +46,7 @@ impl Partition {
 
     /// Where to continue in the leader's log, and what was lost, if anything.
     fn compare(&self, split: &str, log: &LeaderLog) -> (i64, Option<String>) {
-        let Place { offset, end: job_end, leader_epoch: saved, .. } = self.place;
+        let PartitionOffset { offset, end: job_end, leader_epoch: saved, .. } = self.place;
         let (now, kept) = (self.leader_epoch, log.epoch_end.unwrap_or(log.end).min(log.end));
         let loss = if offset > kept {
             Some(format!(
@@ -108,7 +108,7 @@ impl Partitions {
         {
             let (topic, number) = parts(split);
             if config.reads(topic) {
-                let mut place = Place::of(split, state)?;
+                let mut place = PartitionOffset::of(split, state)?;
                 place.end = place.end.filter(|_| unfinished);
                 // A job does not fetch a partition that ends before its offset, so no fetch would show the loss.
                 let unverified = job && !place.is_done();
@@ -156,7 +156,7 @@ impl Partitions {
         for number in 0..topic.partitions() {
             let split: Arc<str> = format!("{}/{number}", topic.name).into();
             if reader(&split, self.parallelism) == self.subtask && !self.all.contains_key(&split) {
-                let place = Place { topic_id: topic.id_text(), ..Place::default() };
+                let place = PartitionOffset { topic_id: topic.id_text(), ..PartitionOffset::default() };
                 let new = Partition {
                     topic: topic.name.clone(),
                     number,
@@ -339,7 +339,7 @@ mod tests {
 
     /// Compares offset 20, read under leader epoch 3.
     fn compare(leader_epoch: i32, first: i64, end: i64, epoch_end: Option<i64>) -> (i64, String) {
-        let place = Place { offset: 20, leader_epoch: Some(3), ..Place::default() };
+        let place = PartitionOffset { offset: 20, leader_epoch: Some(3), ..PartitionOffset::default() };
         let one = Partition { place, leader_epoch, ..Partition::default() };
         let (offset, loss) = one.compare("t/0", &LeaderLog { first, end, epoch_end });
         (offset, loss.unwrap_or_default())

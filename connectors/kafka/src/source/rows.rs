@@ -17,7 +17,7 @@ use super::config::{OnIncompleteInsert, SourceConfig};
 use super::extras::Extra;
 use super::keys::{self, Keys};
 use super::letter;
-use super::place::parts;
+use super::position::parts;
 use crate::columns::VALUE;
 use crate::config::Format;
 use crate::wire::batch::Record;

@@ -18,7 +18,7 @@ use super::fetcher::{Chunk, Ends, Fetcher};
 use super::group::{Group, Offsets, warn_of_takeover};
 use super::lag::{Lag, Places};
 use super::partitions::Partitions;
-use super::place::{Place, parts, reader};
+use super::position::{PartitionOffset, parts, reader};
 use super::rows::Rows;
 use crate::codes;
 use crate::retry::{Retry, retry_over_failover};
@@ -65,7 +65,7 @@ impl Subtask {
         let (rows, client) = (Rows::new(config, context)?, Client::new(&config.connection));
         let partitions = retry_over_failover(&client, || Partitions::open(&client, config, context)).await?;
         warn_of_takeover(&client, config, context).await;
-        let unread = Place::default().state(level::FIRST);
+        let unread = PartitionOffset::default().state(level::FIRST);
         let patterns = config.patterns.iter().map(|pattern| (pattern, &unread));
         let others = context.restore.iter().chain(patterns).filter(|(split, _)| {
             reader(split, context.parallelism) == context.subtask
@@ -109,7 +109,8 @@ impl Subtask {
     }
 
     async fn next(&mut self) -> Result<Read> {
-        self.ended |= self.job && self.chunks.is_empty() && self.places.lock().values().all(Place::is_done);
+        self.ended |=
+            self.job && self.chunks.is_empty() && self.places.lock().values().all(PartitionOffset::is_done);
         if self.ended {
             self.fetched.close();
             return Ok(Read::End);
@@ -226,7 +227,10 @@ impl Source for Subtask {
         let mut offsets = Offsets::new();
         for (split, state) in positions.iter().filter(|(split, _)| !self.others.contains_key(*split)) {
             let (topic, partition) = parts(split);
-            offsets.entry(topic.to_owned()).or_default().push((partition, Place::of(split, state)?.offset));
+            offsets
+                .entry(topic.to_owned())
+                .or_default()
+                .push((partition, PartitionOffset::of(split, state)?.offset));
         }
         group.show(offsets, self.ended).await;
         Ok(())

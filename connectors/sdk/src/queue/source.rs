@@ -35,14 +35,14 @@ const LAST_ACKNOWLEDGEMENTS: Duration = Duration::from_secs(20);
 /// The stored position.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Place {
+struct QueuePosition {
     /// Number of deliveries that were read, including repeated ones.
     read: u64,
     /// The id of the last, as its high and low half.
     last: Option<(u64, u64)>,
 }
 
-impl Place {
+impl QueuePosition {
     fn of(positions: &Positions) -> Result<Self> {
         positions
             .get(SPLIT)
@@ -60,7 +60,7 @@ struct Reader {
     mode: Mode,
     flow: Flow,
     decoder: Box<dyn Decoder>,
-    place: Place,
+    place: QueuePosition,
     /// Taken from the inbox, and not yet delivered.
     taken: Vec<Message>,
     /// `None` for a log.
@@ -85,7 +85,7 @@ pub(super) async fn open<S: Subscription>(
         return Ok(Box::new(NoSplits::new(decoder.schema(), context.mode)));
     }
     let SourceContext { name, mode, clock, restore, batch_rows, ordered, .. } = context;
-    let place = Place::of(&restore)?;
+    let place = QueuePosition::of(&restore)?;
     let is_log = settings.guarantee() == Guarantee::Position;
     let seen = if is_log { None } else { Some(Seen::restore(saved).ok_or_else(unreadable)?) };
     let last_id = place.last.map(|(high, low)| u128::from(high) << 64 | u128::from(low));
@@ -207,7 +207,7 @@ impl Source for Reader {
     }
 
     async fn committed(&mut self, _: Epoch, positions: &Positions) -> Result<()> {
-        let read = Place::of(positions)?.read;
+        let read = QueuePosition::of(positions)?.read;
         self.uncommitted_since = (self.place.read > read).then(Instant::now);
         let is_last = self.shared.update(|inbox| {
             inbox.committed = inbox.committed.max(read);

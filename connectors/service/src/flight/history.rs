@@ -11,7 +11,7 @@ use crate::codes;
 
 /// The stored position of a split. The counts give each row its identity.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Place {
+pub(super) struct SplitPosition {
     /// The service's own position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) at: Option<Value>,
@@ -30,7 +30,7 @@ pub(super) struct Place {
     pub(super) done: bool,
 }
 
-impl Place {
+impl SplitPosition {
     pub(super) fn advance(&mut self, chunk: &Chunk) {
         if self.is_at_start() && !chunk.is_empty() {
             (self.first, self.checksum) = (chunk.position.clone(), Some(0));
@@ -59,14 +59,14 @@ pub(super) enum Resumption {
     /// It has sent no records yet. It was asked to continue from this position.
     Unknown(Option<Value>),
     /// It has started over, and has come this far.
-    Repeating(Box<Place>),
+    Repeating(Box<SplitPosition>),
     Resumed,
 }
 
 impl Resumption {
     /// The part of a chunk that follows `place`; `None` while the call only repeats.
     /// Fails if it has started over with other rows, so that the new ones cannot be told from the old.
-    pub(super) fn new_part(&mut self, place: &Place, mut chunk: Chunk) -> Result<Option<Chunk>> {
+    pub(super) fn new_part(&mut self, place: &SplitPosition, mut chunk: Chunk) -> Result<Option<Chunk>> {
         if let Self::Unknown(asked) = self
             && !chunk.is_empty()
         {

@@ -22,7 +22,7 @@ use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::client::{Client, Role, action_of, run_action};
-use super::history::Place;
+use super::history::SplitPosition;
 use super::split::{Chunk, Split};
 use crate::codes;
 use crate::contract::{Ack, DEFAULT_SPLIT, action};
@@ -36,7 +36,7 @@ const OPEN_SPLITS: usize = 4;
 /// [`RowRef::position`] of a split's first rejected record. No row has it, and JSON tools keep all its digits.
 const FIRST_REJECTED: u64 = 1_000_000_000_000_000;
 
-impl Place {
+impl SplitPosition {
     fn of(split: &str, state: &SplitState) -> Result<Self> {
         let mut place = Self::deserialize(&state.position.0).map_err(|e| {
             Error::corrupt(codes::POSITION_UNREADABLE, "the saved position is not that of a Flight service")
@@ -62,7 +62,7 @@ pub(super) struct Reader {
     context: SourceContext,
     schema: SchemaRef,
     listing: Listing,
-    places: BTreeMap<String, Place>,
+    places: BTreeMap<String, SplitPosition>,
     unopened: VecDeque<String>,
     open: SelectAll<BoxStream<'static, Result<Chunk>>>,
     acknowledged: BTreeMap<String, Value>,
@@ -79,8 +79,9 @@ impl Reader {
                 .because(e)
         })?;
         let own = context.restore.iter().filter(|(split, _)| context.takes(split));
-        let places =
-            own.map(|(split, state)| Ok((split.clone(), Place::of(split, state)?))).collect::<Result<_>>()?;
+        let places = own
+            .map(|(split, state)| Ok((split.clone(), SplitPosition::of(split, state)?)))
+            .collect::<Result<_>>()?;
         Ok(Self {
             client: Arc::new(client),
             context,
@@ -199,7 +200,7 @@ impl Source for Reader {
     }
 
     fn positions(&self) -> Positions {
-        let state = |place: &Place| SplitState {
+        let state = |place: &SplitPosition| SplitState {
             position: Position(serde_json::json!(place)),
             done: place.done,
             event_time_max_us: None,
@@ -213,7 +214,7 @@ impl Source for Reader {
 
     async fn committed(&mut self, _epoch: Epoch, positions: &Positions) -> Result<()> {
         for (split, state) in positions {
-            let Some(position) = Place::of(split, state)?.at else { continue };
+            let Some(position) = SplitPosition::of(split, state)?.at else { continue };
             if !self.context.takes(split) || self.acknowledged.get(split) == Some(&position) {
                 continue;
             }

@@ -16,7 +16,7 @@ use tonic::Streaming;
 
 use super::client::{Client, Role, action_of, run_action, stub};
 use super::decode::Decoder;
-use super::history::{Place, Resumption};
+use super::history::{Resumption, SplitPosition};
 use crate::contract::{Extended, Progress, ReadRequest, RejectedRecord, action, to_json};
 use crate::failure::{Failure, Retries, unavailable};
 use crate::pool::Lease;
@@ -36,7 +36,7 @@ pub(super) struct Chunk {
     /// The service says that it has not used the position that it was asked to continue from.
     pub(super) ignores_position: bool,
     /// The split's place after this chunk.
-    pub(super) after: Place,
+    pub(super) after: SplitPosition,
 }
 
 impl Chunk {
@@ -64,7 +64,7 @@ pub(super) struct Split {
     pub(super) schema: SchemaRef,
     pub(super) name: String,
     /// After the last chunk.
-    pub(super) place: Place,
+    pub(super) place: SplitPosition,
     pub(super) retries: Retries,
     pub(super) mode: Mode,
     pub(super) rows: usize,

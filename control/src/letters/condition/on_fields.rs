@@ -13,7 +13,7 @@ use conveyor_store::dlq::schema;
 use parking_lot::Mutex;
 
 use super::invalid;
-use crate::letters::Place;
+use crate::letters::LetterLocation;
 use crate::letters::fields::{FieldDecoder, Part, beside_letters, column, overlay, text_field, unbuilt};
 
 pub(super) struct OnFields {
@@ -34,7 +34,12 @@ fn schema_with(fields: &[FieldRef]) -> SchemaRef {
 
 impl OnFields {
     /// Tries the columns of the plans, then those of the stored rows, and then all as text.
-    pub(super) async fn new(name: &str, sql: &str, decoder: &FieldDecoder, places: &[Place]) -> Result<Self> {
+    pub(super) async fn new(
+        name: &str,
+        sql: &str,
+        decoder: &FieldDecoder,
+        places: &[LetterLocation],
+    ) -> Result<Self> {
         let with = |fields: &[FieldRef]| -> Result<Self, ExprError> {
             let expr = Expr::compile_boolean(sql, &schema_with(fields))?;
             let fields = fields

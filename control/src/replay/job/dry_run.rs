@@ -12,7 +12,7 @@ use conveyor_engine::{Metrics, Shutdown};
 use conveyor_model::plan::Plan;
 use conveyor_model::state::{ReplayState, StateRef, StateStore};
 use conveyor_model::{Error, Incarnation, PipelineId, Result, TaskId};
-use conveyor_store::Place;
+use conveyor_store::StoreLocation;
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -52,8 +52,11 @@ impl DataDirectory for Scratch {
         self.0.path()
     }
 
-    fn store_place(&self) -> Result<Place> {
-        Ok(Place { location: self.folder().join("store").display().to_string(), options: Default::default() })
+    fn store_place(&self) -> Result<StoreLocation> {
+        Ok(StoreLocation {
+            location: self.folder().join("store").display().to_string(),
+            options: Default::default(),
+        })
     }
 }
 

@@ -42,7 +42,7 @@ const MOST_TABLES: usize = 3;
 const SMALL_BYTES: u64 = 16 << 10;
 const GATHERED: usize = 64;
 
-struct WholeJoin {
+struct HashJoin {
     inputs: [Input; 2],
     /// The key, the hash of the identity if an earlier release stored the row, the values, and otherwise the identity.
     schemas: [SchemaRef; 2],
@@ -78,7 +78,7 @@ pub(super) fn build(
     let schemas = kinds.each_ref().map(|kind| kind.schema.clone());
     let state = StepState::new(FORM, kinds.into(), max_bytes, context)?;
     let (small, role, setting, ranges, pass, is_done) = Default::default();
-    Ok(Box::new(WholeJoin { inputs, schemas, output, state, small, role, setting, ranges, pass, is_done }))
+    Ok(Box::new(HashJoin { inputs, schemas, output, state, small, role, setting, ranges, pass, is_done }))
 }
 
 /// The most bytes of rows in a hash table.
@@ -86,7 +86,7 @@ fn table_bytes(state: &StepState) -> usize {
     (state.share() / 4).clamp(state.work_bytes(), 1 << 30)
 }
 
-impl WholeJoin {
+impl HashJoin {
     fn earlier_runs(&self) -> i64 {
         self.state.fact(HAS_EARLIER).unwrap_or(0)
     }
@@ -185,7 +185,7 @@ impl WholeJoin {
     }
 }
 
-impl Operator for WholeJoin {
+impl Operator for HashJoin {
     fn on_batch(&mut self, batch: Batch, out: &mut Emitter) -> Result<()> {
         self.on_input(Port::Main, batch, out)
     }

@@ -9,7 +9,7 @@ use conveyor_model::step::NamedExpr;
 use conveyor_sql::tree::{any, normalized, text};
 use conveyor_sql::walk::{Walk, change_each};
 use datafusion_sql::sqlparser::ast::{
-    self, Distinct, Expr as Tree, GroupByExpr, Ident, SelectItem, SetExpr, TableFactor, Value, VisitorMut,
+    self, Distinct, Expr as SqlExpr, GroupByExpr, Ident, SelectItem, SetExpr, TableFactor, Value, VisitorMut,
 };
 
 use super::{Select, column_of, prepare, refused};
@@ -86,7 +86,7 @@ impl GroupedSelect {
 }
 
 /// The name and expression of an output column.
-type Item = (String, Tree);
+type Item = (String, SqlExpr);
 
 /// As a visitor, it rewrites an expression over the input into one over the groups.
 struct Splitter<'a> {
@@ -116,7 +116,7 @@ impl Splitter<'_> {
                 return Err(several_groupings());
             }
             GroupByExpr::All(_) => {
-                let varies = |tree: &Tree| any(tree, |node| self.input_column(node).is_some());
+                let varies = |tree: &SqlExpr| any(tree, |node| self.input_column(node).is_some());
                 let terms: Vec<_> =
                     items.iter().filter(|(_, tree)| !has_call(tree) && varies(tree)).collect();
                 terms.into_iter().try_for_each(|(_, tree)| self.add_key(tree))?;
@@ -132,7 +132,7 @@ impl Splitter<'_> {
         let having = select.having.map(|having| self.rewritten(having)).transpose()?;
         let having = having.map(|having| format!(" WHERE {}", text(&having))).unwrap_or_default();
         let item = |(name, tree): &Item| match tree {
-            Tree::Identifier(column) if column.value == *name => identifier(name),
+            SqlExpr::Identifier(column) if column.value == *name => identifier(name),
             _ => format!("{} AS {}", text(tree), identifier(name)),
         };
         Ok(format!(
@@ -165,11 +165,13 @@ impl Splitter<'_> {
     }
 
     /// Adds a term of GROUP BY. A column of the input takes precedence over an alias.
-    fn term(&mut self, term: &Tree, items: &[Item]) -> Result<(), ExprError> {
+    fn term(&mut self, term: &SqlExpr, items: &[Item]) -> Result<(), ExprError> {
         let item = match term {
-            Tree::Rollup(_) | Tree::Cube(_) | Tree::GroupingSets(_) => return Err(several_groupings()),
-            Tree::Tuple(terms) => return terms.iter().try_for_each(|term| self.term(term, items)),
-            Tree::Value(ast::ValueWithSpan { value: Value::Number(digits, _), span }) => {
+            SqlExpr::Rollup(_) | SqlExpr::Cube(_) | SqlExpr::GroupingSets(_) => {
+                return Err(several_groupings());
+            }
+            SqlExpr::Tuple(terms) => return terms.iter().try_for_each(|term| self.term(term, items)),
+            SqlExpr::Value(ast::ValueWithSpan { value: Value::Number(digits, _), span }) => {
                 let item = digits.parse::<usize>().ok().and_then(|place| items.get(place.checked_sub(1)?));
                 Some(item.ok_or_else(|| {
                     ExprError::new(codes::UNKNOWN_COLUMN, format!("the query has no column number {digits}"))
@@ -177,7 +179,7 @@ impl Splitter<'_> {
                         .help(format!("write a number from 1 to {}, or a name", items.len()))
                 })?)
             }
-            Tree::Identifier(name) if self.input_column(term).is_none() => {
+            SqlExpr::Identifier(name) if self.input_column(term).is_none() => {
                 items.iter().find(|item| item.0 == name.value)
             }
             _ => None,
@@ -185,14 +187,14 @@ impl Splitter<'_> {
         self.add_key(item.map_or(term, |(_, tree)| tree))
     }
 
-    fn add_key(&mut self, tree: &Tree) -> Result<(), ExprError> {
+    fn add_key(&mut self, tree: &SqlExpr) -> Result<(), ExprError> {
         let (expr, normal) = (text(tree), normalized(tree));
         if self.known.iter().any(|(_, known)| *known == normal) {
             return Ok(());
         }
         self.located(&expr, Expr::plan(&expr, self.input, false))?;
         let name = match &normal {
-            Tree::Identifier(name) => name.value.clone(),
+            SqlExpr::Identifier(name) => name.value.clone(),
             _ => {
                 let name = self.new_name(&expr);
                 self.groups.computed.push(NamedExpr { name: name.clone(), expr });
@@ -205,7 +207,7 @@ impl Splitter<'_> {
     }
 
     /// The column of the groups that has the value of `tree`. One is added for a new aggregate call.
-    fn group_column(&mut self, tree: &Tree) -> Result<Option<String>, ExprError> {
+    fn group_column(&mut self, tree: &SqlExpr) -> Result<Option<String>, ExprError> {
         let normal = normalized(tree);
         if let Some((name, _)) = self.known.iter().find(|(_, known)| *known == normal) {
             return Ok(Some(name.clone()));
@@ -231,12 +233,12 @@ impl Splitter<'_> {
         name
     }
 
-    fn rewritten(&mut self, mut tree: Tree) -> Result<Tree, ExprError> {
+    fn rewritten(&mut self, mut tree: SqlExpr) -> Result<SqlExpr, ExprError> {
         tree.rewrite(self).break_value().map_or(Ok(tree), Err)
     }
 
     /// The input column that a node is, or is a field of.
-    fn input_column<'t>(&self, node: &'t Tree) -> Option<&'t Ident> {
+    fn input_column<'t>(&self, node: &'t SqlExpr) -> Option<&'t Ident> {
         first_name(node).filter(|name| self.input.fields().find(&name.value).is_some())
     }
 
@@ -258,9 +260,9 @@ impl Splitter<'_> {
 impl VisitorMut for Splitter<'_> {
     type Break = ExprError;
 
-    fn pre_visit_expr(&mut self, node: &mut Tree) -> ControlFlow<ExprError> {
+    fn pre_visit_expr(&mut self, node: &mut SqlExpr) -> ControlFlow<ExprError> {
         // A function may need a constant as such, even if it is also a key.
-        if !matches!(node, Tree::Value(_))
+        if !matches!(node, SqlExpr::Value(_))
             && let Some(name) =
                 self.group_column(node).map_or_else(ControlFlow::Break, ControlFlow::Continue)?
         {
@@ -269,15 +271,15 @@ impl VisitorMut for Splitter<'_> {
         ControlFlow::Continue(())
     }
 
-    fn post_visit_expr(&mut self, node: &mut Tree) -> ControlFlow<ExprError> {
+    fn post_visit_expr(&mut self, node: &mut SqlExpr) -> ControlFlow<ExprError> {
         let is_other = |name: &&Ident| self.known.iter().all(|(known, _)| *known != name.value);
         let Some(Ident { value: name, span, .. }) = first_name(node).filter(is_other) else {
             return ControlFlow::Continue(());
         };
-        if let (Tree::Identifier(_), Some((_, tree))) =
+        if let (SqlExpr::Identifier(_), Some((_, tree))) =
             (&*node, self.aliases.iter().find(|(alias, _)| alias == name))
         {
-            *node = Tree::Nested(Box::new(tree.clone()));
+            *node = SqlExpr::Nested(Box::new(tree.clone()));
         } else if self.input_column(node).is_some() {
             let why = format!(
                 "`{name}` is neither in GROUP BY nor inside an aggregate, so a group has many values of it"
@@ -295,20 +297,20 @@ fn several_groupings() -> ExprError {
     refused("ROLLUP, CUBE or GROUPING SETS").help("write a step for each grouping, all with the same `from`")
 }
 
-fn column(name: &str) -> Tree {
-    Tree::Identifier(Ident::with_quote('"', name))
+fn column(name: &str) -> SqlExpr {
+    SqlExpr::Identifier(Ident::with_quote('"', name))
 }
 
-fn first_name(node: &Tree) -> Option<&Ident> {
+fn first_name(node: &SqlExpr) -> Option<&Ident> {
     match node {
-        Tree::Identifier(name) => Some(name),
-        Tree::CompoundIdentifier(path) => path.first(),
+        SqlExpr::Identifier(name) => Some(name),
+        SqlExpr::CompoundIdentifier(path) => path.first(),
         _ => None,
     }
 }
 
-fn is_call(node: &Tree) -> bool {
-    matches!(node, Tree::Function(call) if call.over.is_none() && is_aggregate(call))
+fn is_call(node: &SqlExpr) -> bool {
+    matches!(node, SqlExpr::Function(call) if call.over.is_none() && is_aggregate(call))
 }
 
 fn has_call(tree: &impl Walk) -> bool {
@@ -322,10 +324,10 @@ fn unqualify(select: &mut ast::Select) {
         _ => "input".to_owned(),
     };
     change_each(select, |node| {
-        let Tree::CompoundIdentifier(path) = node else { return };
+        let SqlExpr::CompoundIdentifier(path) = node else { return };
         *node = match path.as_slice() {
-            [first, name] if first.value == table => Tree::Identifier(name.clone()),
-            [first, rest @ ..] if first.value == table => Tree::CompoundIdentifier(rest.to_vec()),
+            [first, name] if first.value == table => SqlExpr::Identifier(name.clone()),
+            [first, rest @ ..] if first.value == table => SqlExpr::CompoundIdentifier(rest.to_vec()),
             _ => return,
         };
     });

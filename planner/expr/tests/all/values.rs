@@ -452,19 +452,18 @@ fn a_map_gives_the_value_of_a_key() {
 }
 
 #[test]
-fn what_would_quietly_mean_something_else_is_doubted() {
-    let doubted =
-        |sql: &str| Expr::compile(sql, &rows().schema()).expect("it has a meaning").doubt().is_some();
+fn what_would_quietly_mean_something_else_is_linted() {
+    let linted = |sql: &str| Expr::compile(sql, &rows().schema()).expect("it has a meaning").lint().is_some();
     for sql in [
         "day + INTERVAL '36 hours'",
         "day - INTERVAL '1 second'",
         "CASE s WHEN 1 THEN 1 END",
         "to_char(ts, 'YYYY-MM')",
     ] {
-        assert!(doubted(sql), "{sql}");
+        assert!(linted(sql), "{sql}");
     }
     for sql in ["day + INTERVAL '48 hours'", "day - INTERVAL '1 month'", "ts + INTERVAL '1 second'"] {
-        assert!(!doubted(sql), "{sql}");
+        assert!(!linted(sql), "{sql}");
     }
     check(&[("day - CAST(k * 12 || ' hours' AS INTERVAL)", "! 1500-06-15 2024-10-26 null")]);
 }

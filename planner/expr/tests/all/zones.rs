@@ -30,7 +30,7 @@ fn row() -> RecordBatch {
 
 fn value(sql: &str) -> String {
     let expr = Expr::compile(sql, &row().schema()).unwrap_or_else(|error| panic!("{sql}: {error:?}"));
-    assert!(expr.doubt().is_none(), "{sql}: {:?}", expr.doubt());
+    assert!(expr.lint().is_none(), "{sql}: {:?}", expr.lint());
     outcomes(&expr.evaluate(&row())).remove(0).map_or_else(|_| "!".to_owned(), Option::unwrap_or_default)
 }
 
@@ -74,7 +74,7 @@ fn a_number_is_no_time_and_the_advice_converts_it() {
         ("CAST(hm AS TIME)", "08:15:00"),
     ] {
         let help = match Expr::compile(sql, &row().schema()) {
-            Ok(expr) => expr.doubt().and_then(|doubt| doubt.help.clone()),
+            Ok(expr) => expr.lint().and_then(|lint| lint.help.clone()),
             Err(error) => error.help,
         };
         let advice = help.as_deref().and_then(|help| help.strip_prefix("write ")?.split(" for ").next());

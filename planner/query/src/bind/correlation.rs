@@ -1,7 +1,7 @@
 //! Moves a subquery's conditions on the outer query up, until they can be those of a join. A column of the outer query that is left
 //! inside is refused when it is lowered.
 
-use conveyor_sql::ast::Expr as Tree;
+use conveyor_sql::ast::Expr;
 use conveyor_sql::tree::{bare, template};
 
 use super::Binder;
@@ -11,8 +11,13 @@ use crate::trees::{Id, Ids, Result, column, correlated, ids, sides, substituted}
 impl Binder<'_> {
     /// Takes out the conditions on columns before `first`, which belong to outer queries. With `is_one_group`, the relation is an
     /// aggregate whose row the caller makes up if no group matches.
-    pub(super) fn decorrelate(&mut self, rel: &mut Rel, first: Id, is_one_group: bool) -> Result<Vec<Tree>> {
-        let take_outer = |from: &mut Vec<Tree>| {
+    ///
+    /// ```text
+    /// before: Aggregate(avg(v), Filter(t.k = outer.k, t))
+    /// after:  Aggregate(by k, avg(v), t), and it returns k = outer.k
+    /// ```
+    pub(super) fn decorrelate(&mut self, rel: &mut Rel, first: Id, is_one_group: bool) -> Result<Vec<Expr>> {
+        let take_outer = |from: &mut Vec<Expr>| {
             Vec::from_iter(from.extract_if(.., |tree| ids([&*tree]).first().is_some_and(|id| *id < first)))
         };
         let (input, op) = match rel {
@@ -46,14 +51,14 @@ impl Binder<'_> {
     }
 
     /// Replaces the `inner` side of each equality with a new column, and returns those.
-    pub(super) fn keys_of(&mut self, on: &mut [Tree], inner: &Ids) -> Result<Values> {
+    pub(super) fn keys_of(&mut self, on: &mut [Expr], inner: &Ids) -> Result<Values> {
         let mut keys = Values::new();
         for condition in on.iter_mut().filter(|condition| !ids([&**condition]).is_disjoint(inner)) {
             let ([ours, theirs], id) = (
                 sides(condition, inner).ok_or_else(|| correlated(self.text.place(condition)))?,
                 self.fresh(""),
             );
-            let form = if matches!(bare(condition), Tree::IsNotDistinctFrom(..)) {
+            let form = if matches!(bare(condition), Expr::IsNotDistinctFrom(..)) {
                 "$1 IS NOT DISTINCT FROM $2"
             } else {
                 "$1 = $2"

@@ -1,8 +1,6 @@
 //! Binds one expression: names become columns, and subqueries are set aside until their input is known.
 
-use conveyor_sql::ast::{
-    AccessExpr, BinaryOperator, Expr as Tree, FunctionArguments, Ident, Subscript, Value,
-};
+use conveyor_sql::ast::{AccessExpr, BinaryOperator, Expr, FunctionArguments, Ident, Subscript, Value};
 use conveyor_sql::tree::{bare, enclosed, name_of};
 use conveyor_sql::walk::try_change;
 
@@ -13,52 +11,52 @@ use crate::trees::{Result, id_of, refused, replace};
 
 fn member(name: &Ident) -> AccessExpr {
     AccessExpr::Subscript(Subscript::Index {
-        index: Tree::value(Value::SingleQuotedString(name.value.clone())),
+        index: Expr::value(Value::SingleQuotedString(name.value.clone())),
     })
 }
 
 impl Binder<'_> {
-    pub(super) fn expression(&mut self, tree: &Tree, scope: &Scope<'_>) -> Result<Tree> {
+    pub(super) fn expression(&mut self, tree: &Expr, scope: &Scope<'_>) -> Result<Expr> {
         let mut tree = tree.clone();
         try_change(&mut tree, |node| {
             *node = match &mut *node {
                 bound if id_of(bound).is_some() => return Ok(()),
-                Tree::Identifier(name) => self.path(std::slice::from_ref(name), Vec::new(), scope)?,
-                Tree::CompoundIdentifier(path) => self.path(path, Vec::new(), scope)?,
-                Tree::CompoundFieldAccess { root, access_chain } => self.access(root, access_chain, scope)?,
-                Tree::Subquery(query) => self.set_aside(query, Use::Scalar, scope)?,
-                Tree::Exists { subquery, negated } => {
+                Expr::Identifier(name) => self.path(std::slice::from_ref(name), Vec::new(), scope)?,
+                Expr::CompoundIdentifier(path) => self.path(path, Vec::new(), scope)?,
+                Expr::CompoundFieldAccess { root, access_chain } => self.access(root, access_chain, scope)?,
+                Expr::Subquery(query) => self.set_aside(query, Use::Scalar, scope)?,
+                Expr::Exists { subquery, negated } => {
                     self.set_aside(subquery, Use::Exists(!*negated), scope)?
                 }
-                Tree::InSubquery { expr, subquery, negated } => {
+                Expr::InSubquery { expr, subquery, negated } => {
                     membership(expr, self.set_aside(subquery, Use::In(!*negated), scope)?)
                 }
-                Tree::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. }
-                    if let Tree::Subquery(query) = bare(right) =>
+                Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. }
+                    if let Expr::Subquery(query) = bare(right) =>
                 {
                     membership(left, self.set_aside(query, Use::In(true), scope)?)
                 }
-                Tree::AllOp { left, compare_op: BinaryOperator::NotEq, right }
-                    if let Tree::Subquery(query) = bare(right) =>
+                Expr::AllOp { left, compare_op: BinaryOperator::NotEq, right }
+                    if let Expr::Subquery(query) = bare(right) =>
                 {
                     membership(left, self.set_aside(query, Use::In(false), scope)?)
                 }
                 other if let Some(error) = self.unsupported(other) => return Err(error),
                 interval if let Some(same) = synonyms::computed_interval(interval)? => same,
                 // Keywords such as `user` are parsed as calls.
-                Tree::Function(call) if call.args == FunctionArguments::None => {
+                Expr::Function(call) if call.args == FunctionArguments::None => {
                     match self.path(&[Ident::new(name_of(call))], Vec::new(), scope) {
                         Ok(column) => column,
                         Err(_) => return Ok(()),
                     }
                 }
-                Tree::Function(call)
+                Expr::Function(call)
                     if let Some(same) = synonyms::of(
                         call,
                         call.name.0[0].as_ident().and_then(|name| self.text.of(name)),
                     )? =>
                 {
-                    Tree::Nested(Box::new(same))
+                    Expr::Nested(Box::new(same))
                 }
                 _ => return Ok(()),
             };
@@ -67,27 +65,27 @@ impl Binder<'_> {
         Ok(tree)
     }
 
-    fn unsupported(&self, node: &Tree) -> Option<conveyor_expr::ExprError> {
+    fn unsupported(&self, node: &Expr) -> Option<conveyor_expr::ExprError> {
         let (what, help) = match node {
-            Tree::AnyOp { right, .. } | Tree::AllOp { right, .. }
-                if matches!(bare(right), Tree::Subquery(_)) =>
+            Expr::AnyOp { right, .. } | Expr::AllOp { right, .. }
+                if matches!(bare(right), Expr::Subquery(_)) =>
             {
                 ("this comparison with ANY or ALL", "compare with the subquery's min() or max()")
             }
-            Tree::AnyOp { .. } | Tree::AllOp { .. } => {
+            Expr::AnyOp { .. } | Expr::AllOp { .. } => {
                 ("ANY or ALL of a list", "write list_contains(list, x), or IN (…)")
             }
             // The parser gives it the low precedence of an exclusive or.
-            Tree::BinaryOp { op: BinaryOperator::BitwiseXor, .. } => ("`^`", "write power(x, y)"),
-            Tree::Extract { field, .. }
+            Expr::BinaryOp { op: BinaryOperator::BitwiseXor, .. } => ("`^`", "write power(x, y)"),
+            Expr::Extract { field, .. }
                 if ["DECADE", "CENTURY", "MILLENNIUM"].contains(&field.to_string().as_str()) =>
             {
                 ("this part of a date", "compute it from the year")
             }
-            Tree::Rollup(_) | Tree::Cube(_) | Tree::GroupingSets(_) => {
+            Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_) => {
                 return Some(several_groupings(self.text.place(node)));
             }
-            Tree::Function(call) if matches!(call.args, FunctionArguments::Subquery(_)) => {
+            Expr::Function(call) if matches!(call.args, FunctionArguments::Subquery(_)) => {
                 ("a subquery as a list", "write (SELECT array_agg(x ORDER BY y) FROM …)")
             }
             _ => return None,
@@ -96,44 +94,44 @@ impl Binder<'_> {
     }
 
     /// A column, and then members of it.
-    fn path(&self, path: &[Ident], more: Vec<AccessExpr>, scope: &Scope<'_>) -> Result<Tree> {
+    fn path(&self, path: &[Ident], more: Vec<AccessExpr>, scope: &Scope<'_>) -> Result<Expr> {
         let ((value, length), mut root) =
-            (scope.resolve(path, self.text)?, Tree::Identifier(path[0].clone()));
+            (scope.resolve(path, self.text)?, Expr::Identifier(path[0].clone()));
         replace(&mut root, value);
         let access_chain = Vec::from_iter(path[length..].iter().map(member).chain(more));
         Ok(if access_chain.is_empty() {
             root
         } else {
-            Tree::CompoundFieldAccess { root: Box::new(root), access_chain }
+            Expr::CompoundFieldAccess { root: Box::new(root), access_chain }
         })
     }
 
     /// Members become subscripts, so that every name that is left in a tree is a column.
-    fn access(&self, root: &Tree, chain: &[AccessExpr], scope: &Scope<'_>) -> Result<Tree> {
+    fn access(&self, root: &Expr, chain: &[AccessExpr], scope: &Scope<'_>) -> Result<Expr> {
         let mut access_chain = Vec::new();
         let mut path = match root {
-            Tree::Identifier(name) if id_of(root).is_none() => vec![name.clone()],
-            Tree::CompoundIdentifier(path) => path.clone(),
+            Expr::Identifier(name) if id_of(root).is_none() => vec![name.clone()],
+            Expr::CompoundIdentifier(path) => path.clone(),
             _ => Vec::new(),
         };
         for access in chain {
             match access {
-                AccessExpr::Dot(Tree::Identifier(name)) if access_chain.is_empty() && !path.is_empty() => {
+                AccessExpr::Dot(Expr::Identifier(name)) if access_chain.is_empty() && !path.is_empty() => {
                     path.push(name.clone())
                 }
-                AccessExpr::Dot(Tree::Identifier(name)) => access_chain.push(member(name)),
+                AccessExpr::Dot(Expr::Identifier(name)) => access_chain.push(member(name)),
                 other => access_chain.push(other.clone()),
             }
         }
         if path.is_empty() {
-            Ok(Tree::CompoundFieldAccess { root: Box::new(enclosed(root)), access_chain })
+            Ok(Expr::CompoundFieldAccess { root: Box::new(enclosed(root)), access_chain })
         } else {
             self.path(&path, access_chain, scope)
         }
     }
 }
 
-pub(super) fn several_groupings(at: crate::trees::Place) -> conveyor_expr::ExprError {
+pub(super) fn several_groupings(at: crate::trees::Offset) -> conveyor_expr::ExprError {
     refused(
         "ROLLUP, CUBE or GROUPING SETS",
         at,

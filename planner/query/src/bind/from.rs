@@ -3,8 +3,8 @@
 use conveyor_expr::{ExprError, nearest};
 use conveyor_model::windows::{WINDOW_END, WINDOW_START};
 use conveyor_sql::ast::{
-    self, BinaryOperator, Expr as Tree, Ident, JoinConstraint, JoinOperator as Operator, TableAlias,
-    TableFactor, TableWithJoins,
+    self, BinaryOperator, Expr, Ident, JoinConstraint, JoinOperator as Operator, TableAlias, TableFactor,
+    TableWithJoins,
 };
 use conveyor_sql::codes;
 use conveyor_sql::tree::{template, unnamed};
@@ -16,7 +16,7 @@ use crate::interval::{length, period};
 use crate::outline::{SERIES, TableName, WINDOWS};
 use crate::relation::{Join, Kind, Named, Op, Rel, Window};
 use crate::steps::Table;
-use crate::trees::{Place, Result, column, equal, id_of, refused, split, truth};
+use crate::trees::{Offset, Result, column, equal, id_of, refused, split, truth};
 
 /// A relation, and the names of its columns.
 type Tables = (Rel, Vec<Column>);
@@ -45,7 +45,7 @@ impl Binder<'_> {
         all.map_or_else(|| Ok((self.one_row()?, Vec::new())), Ok)
     }
 
-    fn place(&self, table: &TableFactor) -> Place {
+    fn place(&self, table: &TableFactor) -> Offset {
         match table {
             TableFactor::Table { name, .. } => self.text.of(name.0[0].as_ident()?),
             TableFactor::Derived { alias, subquery, .. } => alias
@@ -124,7 +124,7 @@ impl Binder<'_> {
     fn series(
         &mut self,
         name: &str,
-        bounds: &[&Tree],
+        bounds: &[&Expr],
         alias: Option<&TableAlias>,
         outer: &Scope<'_>,
     ) -> Result<Tables> {
@@ -150,7 +150,7 @@ impl Binder<'_> {
         Ok((table.rel, columns))
     }
 
-    fn table(&mut self, name: &TableName, at: Place) -> Result<Named> {
+    fn table(&mut self, name: &TableName, at: Offset) -> Result<Named> {
         if let TableName::Name(name) = name
             && let Some((_, view)) =
                 self.views.iter().rfind(|(view, _)| view.eq_ignore_ascii_case(name)).cloned()
@@ -193,11 +193,11 @@ impl Binder<'_> {
         &mut self,
         table: &mut Named,
         function: &str,
-        mut arguments: &[&Tree],
-        at: Place,
+        mut arguments: &[&Expr],
+        at: Offset,
     ) -> Result<()> {
         let mut time = None;
-        if let [name @ Tree::Identifier(_), rest @ ..] = arguments {
+        if let [name @ Expr::Identifier(_), rest @ ..] = arguments {
             (time, arguments) = (
                 id_of(&self.expression(name, &Scope::new(Column::all(table, None), &Scope::default()))?),
                 rest,
@@ -330,7 +330,7 @@ fn merged_names(constraint: &JoinConstraint, left: &[Column], right: &[Column]) 
     }
 }
 
-fn kind_of(join: &ast::Join, at: Place) -> Result<(Kind, &JoinConstraint)> {
+fn kind_of(join: &ast::Join, at: Offset) -> Result<(Kind, &JoinConstraint)> {
     Ok(match &join.join_operator {
         Operator::Join(on) | Operator::Inner(on) | Operator::CrossJoin(on) => (Kind::Inner, on),
         Operator::Left(on) | Operator::LeftOuter(on) => (Kind::Left, on),

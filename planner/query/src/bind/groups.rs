@@ -1,7 +1,7 @@
 //! Moves aggregates and window functions out of expressions, into the operators that compute them.
 
 use conveyor_expr::ExprError;
-use conveyor_sql::ast::{Expr as Tree, WindowType};
+use conveyor_sql::ast::{Expr, WindowType};
 use conveyor_sql::codes;
 use conveyor_sql::functions::OVER_ROWS;
 use conveyor_sql::tree::{any, name_of, normalized};
@@ -11,12 +11,12 @@ use super::Binder;
 use crate::relation::{Op, Over, Rel, Values};
 use crate::trees::{Id, Result, column, id_of, ids, refused, replace};
 
-pub(super) fn is_aggregate(node: &Tree) -> bool {
-    matches!(node, Tree::Function(call) if call.over.is_none() && OVER_ROWS.contains(&name_of(call)))
+pub(super) fn is_aggregate(node: &Expr) -> bool {
+    matches!(node, Expr::Function(call) if call.over.is_none() && OVER_ROWS.contains(&name_of(call)))
 }
 
-pub(super) fn is_over(node: &Tree) -> bool {
-    matches!(node, Tree::Function(call) if call.over.is_some())
+pub(super) fn is_over(node: &Expr) -> bool {
+    matches!(node, Expr::Function(call) if call.over.is_some())
 }
 
 /// The bounds of the windows in a FROM.
@@ -31,7 +31,7 @@ fn window_bounds(rel: &Rel) -> Option<[Id; 2]> {
 
 impl Binder<'_> {
     /// The column of this expression among `values`, to which it is added if it is new. A column keeps its number.
-    pub(super) fn column_among(&mut self, values: &mut Values, tree: &Tree) -> Tree {
+    pub(super) fn column_among(&mut self, values: &mut Values, tree: &Expr) -> Expr {
         let normal = normalized(tree);
         column(
             values.iter().find(|(_, known)| normalized(known) == normal).map(|(id, _)| *id).unwrap_or_else(
@@ -47,8 +47,8 @@ impl Binder<'_> {
     }
 
     /// Refuses a call that relies on the order of a subquery, which DuckDB and PostgreSQL keep in practice.
-    fn check_order(&self, rel: &Rel, node: &Tree) -> Result<()> {
-        let Tree::Function(call) = node else { return Ok(()) };
+    fn check_order(&self, rel: &Rel, node: &Expr) -> Result<()> {
+        let Expr::Function(call) = node else { return Ok(()) };
         let (name, text) = (name_of(call), node.to_string());
         let by_order = ["row_number", "ntile", "lag", "lead", "list", "group_concat"]
             .contains(&name.as_str())
@@ -74,9 +74,9 @@ impl Binder<'_> {
     pub(super) fn group(
         &mut self,
         rel: &mut Rel,
-        mut terms: Vec<Tree>,
-        trees: Vec<&mut Tree>,
-        items: &[(String, Tree)],
+        mut terms: Vec<Expr>,
+        trees: Vec<&mut Expr>,
+        items: &[(String, Expr)],
     ) -> Result<()> {
         // One bound of a window determines the other.
         let bounds = window_bounds(rel).map(|bounds| bounds.map(column));
@@ -134,7 +134,7 @@ impl Binder<'_> {
     }
 
     /// Adds an operator for each different partition and order of the window functions in these trees.
-    pub(super) fn windows(&mut self, rel: &mut Rel, trees: Vec<&mut Tree>) -> Result<()> {
+    pub(super) fn windows(&mut self, rel: &mut Rel, trees: Vec<&mut Expr>) -> Result<()> {
         let mut all = Vec::<Over>::new();
         for tree in trees {
             try_change(tree, |node| {
@@ -151,7 +151,7 @@ impl Binder<'_> {
                 }
                 self.check_order(rel, node)?;
                 self.attach(rel, node)?;
-                let Tree::Function(call) = node else { return Ok(()) };
+                let Expr::Function(call) = node else { return Ok(()) };
                 let (partition, order) = match &mut call.over {
                     Some(WindowType::WindowSpec(of)) if of.window_name.is_none() => {
                         (std::mem::take(&mut of.partition_by), std::mem::take(&mut of.order_by))

@@ -1,7 +1,7 @@
 //! The columns that an expression can name.
 
 use conveyor_expr::{ExprError, nearest};
-use conveyor_sql::ast::{Expr as Tree, Ident};
+use conveyor_sql::ast::{Expr, Ident};
 use conveyor_sql::codes;
 
 use crate::relation::Named;
@@ -11,7 +11,7 @@ use crate::trees::{Result, Text, column, is_small, refused};
 pub(super) struct Column {
     pub(super) table: Option<String>,
     pub(super) name: String,
-    pub(super) value: Tree,
+    pub(super) value: Expr,
     /// USING has merged it with another, so it needs its table's name.
     pub(super) is_hidden: bool,
 }
@@ -39,7 +39,7 @@ impl Column {
 pub(super) struct Scope<'a> {
     pub(super) columns: Vec<Column>,
     /// The items of the SELECT so far.
-    pub(super) aliases: Vec<(String, Tree)>,
+    pub(super) aliases: Vec<(String, Expr)>,
     pub(super) outer: Option<&'a Scope<'a>>,
 }
 
@@ -96,7 +96,7 @@ impl<'a> Scope<'a> {
         Self { columns, aliases: Vec::new(), outer: Some(outer) }
     }
 
-    pub(super) fn alias(&self, name: &str) -> Option<&Tree> {
+    pub(super) fn alias(&self, name: &str) -> Option<&Expr> {
         let exact = self.aliases.iter().find(|(alias, _)| alias == name);
         exact
             .or_else(|| self.aliases.iter().find(|(alias, _)| alias.eq_ignore_ascii_case(name)))
@@ -104,7 +104,7 @@ impl<'a> Scope<'a> {
     }
 
     /// What the start of a path names, and how many of its parts that takes.
-    pub(super) fn resolve(&self, path: &[Ident], text: Text<'_>) -> Result<(&Tree, usize)> {
+    pub(super) fn resolve(&self, path: &[Ident], text: Text<'_>) -> Result<(&Expr, usize)> {
         for scope in std::iter::successors(Some(self), |scope| scope.outer) {
             for length in (1..=path.len().min(2)).rev() {
                 if let Some(at) = find(&scope.columns, path[..length - 1].first(), &path[length - 1], text)? {

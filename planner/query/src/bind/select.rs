@@ -2,7 +2,7 @@
 
 use conveyor_expr::ExprError;
 use conveyor_sql::ast::{
-    BinaryOperator, Distinct, ExcludeSelectItem, Expr as Tree, GroupByExpr, Ident, NamedWindowExpr, OrderBy,
+    BinaryOperator, Distinct, ExcludeSelectItem, Expr, GroupByExpr, Ident, NamedWindowExpr, OrderBy,
     OrderByExpr, OrderByKind, Select, SelectItem, SelectItemQualifiedWildcardKind, WildcardAdditionalOptions,
     WindowSpec, WindowType,
 };
@@ -20,14 +20,14 @@ use crate::trees::{Result, column, id_of, ids, refused, split};
 /// A query before its ORDER BY, LIMIT and projection apply.
 pub(super) struct Selected {
     pub(super) rel: Rel,
-    pub(super) items: Vec<(String, Tree)>,
+    pub(super) items: Vec<(String, Expr)>,
     pub(super) order: Vec<OrderByExpr>,
 }
 
 fn trees<'t>(
-    items: &'t mut [(String, Tree)],
+    items: &'t mut [(String, Expr)],
     order: &'t mut [OrderByExpr],
-) -> impl Iterator<Item = &'t mut Tree> {
+) -> impl Iterator<Item = &'t mut Expr> {
     items.iter_mut().map(|(_, tree)| tree).chain(order.iter_mut().map(|term| &mut term.expr))
 }
 
@@ -133,13 +133,13 @@ impl Binder<'_> {
             .map_or(Ok(()), |(_, clause, help)| Err(self.text.refuse(clause, help)))
     }
 
-    fn item(&mut self, item: &SelectItem, select: &Select, scope: &Scope<'_>) -> Result<Vec<(String, Tree)>> {
+    fn item(&mut self, item: &SelectItem, select: &Select, scope: &Scope<'_>) -> Result<Vec<(String, Expr)>> {
         let (name, tree) = match item {
             SelectItem::ExprWithAlias { expr, alias } => (alias.value.clone(), expr),
             SelectItem::UnnamedExpr(tree) => {
                 let written = match bare(tree) {
-                    Tree::Identifier(name) => name.value.clone(),
-                    Tree::CompoundIdentifier(path) => path[path.len() - 1].value.clone(),
+                    Expr::Identifier(name) => name.value.clone(),
+                    Expr::CompoundIdentifier(path) => path[path.len() - 1].value.clone(),
                     other => other.to_string(),
                 };
                 let bound = self.with_windows(tree, Some(select), scope)?;
@@ -165,7 +165,7 @@ impl Binder<'_> {
         table: Option<&Ident>,
         options: &WildcardAdditionalOptions,
         scope: &Scope<'_>,
-    ) -> Result<Vec<(String, Tree)>> {
+    ) -> Result<Vec<(String, Expr)>> {
         let mut columns = Vec::from_iter(scope.columns.iter().filter(|column| column.is_in(table)).cloned());
         if let Some(table) = table.filter(|_| columns.is_empty()) {
             return Err(unknown(&scope.columns, &[table.clone(), table.clone()], self.text));
@@ -207,7 +207,7 @@ impl Binder<'_> {
     }
 
     /// Binds an expression, with the definitions of the windows that it names.
-    fn with_windows(&mut self, tree: &Tree, select: Option<&Select>, scope: &Scope<'_>) -> Result<Tree> {
+    fn with_windows(&mut self, tree: &Expr, select: Option<&Select>, scope: &Scope<'_>) -> Result<Expr> {
         let mut tree = self.expression(tree, scope)?;
         let Some(select) = select.filter(|select| !select.named_window.is_empty()) else { return Ok(tree) };
         let only = |name: &Ident| WindowSpec {
@@ -217,7 +217,7 @@ impl Binder<'_> {
             window_frame: None,
         };
         try_change(&mut tree, |node| {
-            let Tree::Function(call) = node else { return Ok(()) };
+            let Expr::Function(call) = node else { return Ok(()) };
             let mut own = match call.over.take() {
                 Some(WindowType::NamedWindow(name)) => only(&name),
                 Some(WindowType::WindowSpec(own)) => own,
@@ -247,7 +247,7 @@ impl Binder<'_> {
     }
 
     /// The item that a number in GROUP BY or ORDER BY names.
-    fn numbered(&self, term: &Tree, scope: &Scope<'_>) -> Option<Result<Tree>> {
+    fn numbered(&self, term: &Expr, scope: &Scope<'_>) -> Option<Result<Expr>> {
         let (number, count) = (integer(term)?, scope.aliases.len());
         let item = usize::try_from(number - 1)
             .ok()
@@ -259,20 +259,20 @@ impl Binder<'_> {
         Some(item.ok_or_else(|| unknown.help(format!("write a number from 1 to {count}, or a name"))))
     }
 
-    fn keys(&mut self, clause: &GroupByExpr, scope: &Scope<'_>) -> Result<Vec<Tree>> {
+    fn keys(&mut self, clause: &GroupByExpr, scope: &Scope<'_>) -> Result<Vec<Expr>> {
         match clause {
             GroupByExpr::All(modifiers) | GroupByExpr::Expressions(_, modifiers) if !modifiers.is_empty() => {
                 Err(several_groupings(None))
             }
             GroupByExpr::All(_) => {
-                let is_key = |tree: &&Tree| {
+                let is_key = |tree: &&Expr| {
                     !any(*tree, |node| is_aggregate(node) || is_over(node)) && !ids([*tree]).is_empty()
                 };
                 Ok(scope.aliases.iter().map(|(_, tree)| tree).filter(is_key).cloned().collect())
             }
             GroupByExpr::Expressions(terms, _) => {
                 let terms = terms.iter().flat_map(|term| {
-                    if let Tree::Tuple(terms) = term { terms } else { std::slice::from_ref(term) }
+                    if let Expr::Tuple(terms) = term { terms } else { std::slice::from_ref(term) }
                 });
                 terms
                     .map(|term| self.numbered(term, scope).unwrap_or_else(|| self.expression(term, scope)))
@@ -282,9 +282,9 @@ impl Binder<'_> {
     }
 
     /// A term of ORDER BY or DISTINCT ON, where a name alone prefers an item to a column.
-    fn term(&mut self, term: &Tree, select: Option<&Select>, scope: &Scope<'_>) -> Result<Tree> {
+    fn term(&mut self, term: &Expr, select: Option<&Select>, scope: &Scope<'_>) -> Result<Expr> {
         match bare(term) {
-            Tree::Identifier(name) if let Some(item) = scope.alias(&name.value) => Ok(item.clone()),
+            Expr::Identifier(name) if let Some(item) = scope.alias(&name.value) => Ok(item.clone()),
             _ => self.numbered(term, scope).unwrap_or_else(|| self.with_windows(term, select, scope)),
         }
     }
@@ -321,8 +321,8 @@ impl Binder<'_> {
     }
 
     /// Replaces a call of UNNEST with the column of its elements. `done` has an earlier call and its column.
-    fn unnest_item(&mut self, node: &mut Tree, rel: &mut Rel, done: &mut Option<(Tree, Tree)>) -> Result<()> {
-        let Tree::Function(call) = &*node else { return Ok(()) };
+    fn unnest_item(&mut self, node: &mut Expr, rel: &mut Rel, done: &mut Option<(Expr, Expr)>) -> Result<()> {
+        let Expr::Function(call) = &*node else { return Ok(()) };
         let Some(&[list]) = arguments(call).filter(|_| name_of(call) == "unnest").as_deref() else {
             return Ok(());
         };

@@ -1,16 +1,16 @@
 //! Binds UNION, INTERSECT, EXCEPT and VALUES.
 
 use conveyor_expr::ExprError;
-use conveyor_sql::ast::{self, Expr as Tree, SetExpr, SetOperator, SetQuantifier as Quantifier, Value};
+use conveyor_sql::ast::{self, Expr, SetExpr, SetOperator, SetQuantifier as Quantifier, Value};
 use conveyor_sql::tree::template;
 use conveyor_sql::{codes, parse};
 
 use super::Binder;
 use super::scope::Scope;
 use crate::relation::{Named, Op, Rel};
-use crate::trees::{Place, Result, column, refused, truth};
+use crate::trees::{Offset, Result, column, refused, truth};
 
-fn uneven(counts: [usize; 2], at: Place) -> ExprError {
+fn uneven(counts: [usize; 2], at: Offset) -> ExprError {
     let why = format!("this has {} columns, and the rows before it have {}", counts[1], counts[0]);
     ExprError::new(codes::TYPE_MISMATCH, why).at(at).help("add NULL for the missing ones")
 }
@@ -33,7 +33,7 @@ impl Binder<'_> {
     }
 
     /// The place of its first SELECT.
-    pub(super) fn start_of(&self, body: &SetExpr) -> Place {
+    pub(super) fn start_of(&self, body: &SetExpr) -> Offset {
         match body {
             SetExpr::Select(select) => parse::offset(self.text.0, &select.select_token.0),
             SetExpr::Query(query) => self.start_of(&query.body),
@@ -43,11 +43,16 @@ impl Binder<'_> {
     }
 
     /// All but UNION ALL group the rows of both inputs, so that nulls are equal, and count those of each.
+    ///
+    /// ```text
+    /// before: SELECT k FROM a EXCEPT ALL SELECT k FROM b
+    /// after:  Unnest(range(n), Filter(n > 0, Aggregate(by k, n = rows of a - rows of b, Union(a, b))))
+    /// ```
     fn combine(
         &mut self,
         both: [Named; 2],
         (op, quantifier): (SetOperator, Quantifier),
-        at: Place,
+        at: Offset,
     ) -> Result<Named> {
         let by_name =
             matches!(quantifier, Quantifier::ByName | Quantifier::AllByName | Quantifier::DistinctByName);
@@ -67,7 +72,7 @@ impl Binder<'_> {
                 .enumerate()
                 .map(|(at, (name, _))| if by_name { find(&side, name) } else { Some(at) });
             let values =
-                places.map(|at| at.map_or(Tree::value(Value::Null), |at| column(side.columns[at].1)));
+                places.map(|at| at.map_or(Expr::value(Value::Null), |at| column(side.columns[at].1)));
             let values = Vec::from_iter(values.chain([truth(is_left)]).map(|value| (self.fresh(""), value)));
             let ids = values.iter().map(|(id, _)| *id).collect();
             (side.rel.then(Op::Project(values)), ids)
@@ -102,7 +107,7 @@ impl Binder<'_> {
             return Err(uneven([width, other.len()], other.first().and_then(|first| self.text.place(first))));
         }
         for at in 0..width {
-            let list = Tree::Array(ast::Array {
+            let list = Expr::Array(ast::Array {
                 elem: values.rows.iter().map(|row| row[at].clone()).collect(),
                 named: false,
             });

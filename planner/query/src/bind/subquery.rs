@@ -1,6 +1,6 @@
 //! Turns the subqueries of expressions into joins. Until then, a column stands for each.
 
-use conveyor_sql::ast::{BinaryOperator, Expr as Tree, LimitClause, Query, UnaryOperator};
+use conveyor_sql::ast::{BinaryOperator, Expr, LimitClause, Query, UnaryOperator};
 use conveyor_sql::tree::{any, bare, enclosed, integer, name_of, template};
 use conveyor_sql::walk::try_change;
 
@@ -8,7 +8,7 @@ use super::Binder;
 use super::scope::Scope;
 use crate::relation::{Kind, Op, Rel};
 use crate::trees::{
-    Id, Ids, Place, Result, chain, column, equal, id_of, ids, refused, sides, substituted, truth,
+    Id, Ids, Offset, Result, chain, column, equal, id_of, ids, refused, sides, substituted, truth,
 };
 
 /// With whether it is not negated.
@@ -24,19 +24,19 @@ pub(super) struct Subquery {
     usage: Use,
     /// Without the conditions on columns of the outer query, which are in `on`.
     rel: Rel,
-    on: Vec<Tree>,
+    on: Vec<Expr>,
     /// Its items, over the result of the join.
-    values: Vec<Tree>,
+    values: Vec<Expr>,
     /// The column that counts the rows of a scalar subquery that may have several.
     rows: Option<Id>,
-    at: Place,
+    at: Offset,
     /// Its value, once it is joined.
-    joined: Option<Tree>,
+    joined: Option<Expr>,
 }
 
 /// Stands for `value IN (subquery)`, so that `value` is bound and grouped like any other operand.
-pub(super) fn membership(value: &Tree, subquery: Tree) -> Tree {
-    Tree::BinaryOp {
+pub(super) fn membership(value: &Expr, subquery: Expr) -> Expr {
+    Expr::BinaryOp {
         left: Box::new(value.clone()),
         op: BinaryOperator::Custom("IN".to_owned()),
         right: Box::new(subquery),
@@ -44,7 +44,7 @@ pub(super) fn membership(value: &Tree, subquery: Tree) -> Tree {
 }
 
 /// The aggregate without a key that a scalar subquery ends with, and its value over that, also where no group matches.
-fn over_one_group(rel: &Rel, value: &Tree) -> Result<Option<(Rel, Tree)>> {
+fn over_one_group(rel: &Rel, value: &Expr) -> Result<Option<(Rel, Expr)>> {
     let Rel::Unary(input, op) = rel else { return Ok(None) };
     match op {
         Op::Project(values) => over_one_group(input, &substituted(value, values)),
@@ -53,7 +53,7 @@ fn over_one_group(rel: &Rel, value: &Tree) -> Result<Option<(Rel, Tree)>> {
             &template("CASE WHEN $1 THEN $2 END", &[&chain(having, &BinaryOperator::And), value])?,
         ),
         Op::Aggregate { keys, calls } if keys.is_empty() => {
-            let is_count = |call: &Tree| matches!(call, Tree::Function(call) if name_of(call).contains("count") || name_of(call) == "approx_distinct");
+            let is_count = |call: &Expr| matches!(call, Expr::Function(call) if name_of(call).contains("count") || name_of(call) == "approx_distinct");
             let zeros = calls
                 .iter()
                 .filter(|(_, call)| is_count(call))
@@ -66,7 +66,7 @@ fn over_one_group(rel: &Rel, value: &Tree) -> Result<Option<(Rel, Tree)>> {
 
 impl Binder<'_> {
     /// Binds a subquery, and returns the column that stands for it.
-    pub(super) fn set_aside(&mut self, query: &Query, usage: Use, scope: &Scope<'_>) -> Result<Tree> {
+    pub(super) fn set_aside(&mut self, query: &Query, usage: Use, scope: &Scope<'_>) -> Result<Expr> {
         let (mut query, first, mut rows) = (query.clone(), self.names.len(), None);
         if let (Use::Exists(_), Some(LimitClause::LimitOffset { limit, offset: None, .. })) =
             (usage, &mut query.limit_clause)
@@ -99,7 +99,7 @@ impl Binder<'_> {
     }
 
     /// The columns of a tree, with those of its subqueries' conditions.
-    pub(super) fn reads(&self, tree: &Tree) -> Ids {
+    pub(super) fn reads(&self, tree: &Expr) -> Ids {
         ids([tree])
             .into_iter()
             .flat_map(|id| self.subqueries.get(&id).map_or([id].into(), |subquery| ids(&subquery.on)))
@@ -107,11 +107,11 @@ impl Binder<'_> {
     }
 
     /// The subquery that a node stands for, and the operands of IN.
-    fn subquery_of(&self, node: &Tree) -> Option<(Id, Vec<Tree>)> {
+    fn subquery_of(&self, node: &Expr) -> Option<(Id, Vec<Expr>)> {
         let (id, operands) = match bare(node) {
-            Tree::BinaryOp { left, op: BinaryOperator::Custom(_), right } => (
+            Expr::BinaryOp { left, op: BinaryOperator::Custom(_), right } => (
                 id_of(right)?,
-                if let Tree::Tuple(all) = bare(left) { all.clone() } else { vec![(**left).clone()] },
+                if let Expr::Tuple(all) = bare(left) { all.clone() } else { vec![(**left).clone()] },
             ),
             other => (id_of(other)?, Vec::new()),
         };
@@ -119,13 +119,18 @@ impl Binder<'_> {
     }
 
     /// Keeps the rows that pass all conditions. IN and EXISTS at their top become semi and anti joins.
-    pub(super) fn filter(&mut self, rel: &mut Rel, conditions: Vec<Tree>) -> Result<()> {
+    ///
+    /// ```text
+    /// before: Filter(k IN (SELECT k FROM b) AND NOT EXISTS (FROM c WHERE c.k = a.k), a)
+    /// after:  AntiJoin(a.k = c.k, SemiJoin(a.k = b.k, a, b), c)
+    /// ```
+    pub(super) fn filter(&mut self, rel: &mut Rel, conditions: Vec<Expr>) -> Result<()> {
         let (later, plain): (Vec<_>, _) =
             conditions.into_iter().partition(|tree| any(tree, |node| self.subquery_of(node).is_some()));
         *rel = std::mem::take(rel).filter(plain);
         for mut condition in later {
             let (test, wanted) = match bare(&condition) {
-                Tree::UnaryOp { op: UnaryOperator::Not, expr } => (&**expr, false),
+                Expr::UnaryOp { op: UnaryOperator::Not, expr } => (&**expr, false),
                 test => (test, true),
             };
             let found = self.subquery_of(test).map(|(id, operands)| (self.subqueries[&id].clone(), operands));
@@ -152,7 +157,12 @@ impl Binder<'_> {
     }
 
     /// Joins the subqueries of a tree to the relation that the tree is evaluated on.
-    pub(super) fn attach(&mut self, rel: &mut Rel, tree: &mut Tree) -> Result<()> {
+    ///
+    /// ```text
+    /// before: (SELECT count(*) FROM b WHERE b.k = a.k) over a
+    /// after:  coalesce(n, 0) over LeftJoin(a.k = b.k, a, Aggregate(by k, n = count(*), b))
+    /// ```
+    pub(super) fn attach(&mut self, rel: &mut Rel, tree: &mut Expr) -> Result<()> {
         try_change(tree, |node| {
             let Some((id, mut operands)) = self.subquery_of(node) else { return Ok(()) };
             let subquery = self.subqueries[&id].clone();
@@ -186,7 +196,7 @@ impl Binder<'_> {
     }
 
     /// The conditions under which a row of the subquery makes IN or EXISTS true.
-    fn matching(&mut self, rel: &mut Rel, subquery: &Subquery, operands: &mut [Tree]) -> Result<Vec<Tree>> {
+    fn matching(&mut self, rel: &mut Rel, subquery: &Subquery, operands: &mut [Expr]) -> Result<Vec<Expr>> {
         if !operands.is_empty() && operands.len() != subquery.values.len() {
             return Err(refused(
                 &format!("comparing {} value(s) with {} columns", operands.len(), subquery.values.len()),
@@ -204,7 +214,13 @@ impl Binder<'_> {
     }
 
     /// Whether an IN without a match is null: the subquery has a row, and either side is null.
-    fn is_unknown(&mut self, rel: &mut Rel, subquery: &Subquery, operands: &[Tree]) -> Result<Tree> {
+    ///
+    /// ```text
+    /// before: Filter(k NOT IN (SELECT k FROM b), a)
+    /// after:  Filter(NOT (has_nulls OR has_rows AND k IS NULL),
+    ///                LeftJoin(AntiJoin(a.k = b.k, a, b), Aggregate(has_rows, has_nulls, b)))
+    /// ```
+    fn is_unknown(&mut self, rel: &mut Rel, subquery: &Subquery, operands: &[Expr]) -> Result<Expr> {
         let ([operand], [value]) = (operands, &subquery.values[..]) else {
             return Err(refused(
                 "NOT IN with several columns, or such an IN outside of WHERE … AND,",
@@ -235,7 +251,13 @@ impl Binder<'_> {
     }
 
     /// Whether some row of the subquery passes these conditions.
-    fn has_match(&mut self, rel: &mut Rel, subquery: &Subquery, on: Vec<Tree>) -> Result<Tree> {
+    /// With other conditions than equalities, it is the union of a semi join that is marked true and an anti join that is marked false.
+    ///
+    /// ```text
+    /// before: EXISTS (FROM b WHERE b.k = a.k) over a
+    /// after:  mark IS TRUE over LeftJoin(a.k = b.k, a, Aggregate(by k, mark = count(*) > 0, b))
+    /// ```
+    fn has_match(&mut self, rel: &mut Rel, subquery: &Subquery, on: Vec<Expr>) -> Result<Expr> {
         let (inner, mark) = (subquery.rel.columns(), self.fresh(""));
         let (own, mut on): (Vec<_>, Vec<_>) =
             on.into_iter().partition(|condition| ids([condition]).is_subset(&inner));

@@ -1,10 +1,10 @@
 //! Functions of DuckDB that are short expressions here.
 
-use conveyor_sql::ast::{BinaryOperator, Expr as Tree, Function};
+use conveyor_sql::ast::{BinaryOperator, Expr, Function};
 use conveyor_sql::tree::{arguments, bare, integer, name_of, template};
 
 use crate::interval::length;
-use crate::trees::{Place, Result, refused};
+use crate::trees::{Offset, Result, refused};
 
 /// Those of one argument.
 const UNARY: &[(&str, &str)] = &[
@@ -21,19 +21,19 @@ const UNARY: &[(&str, &str)] = &[
 ];
 
 /// The expression that a call stands for.
-pub(super) fn of(call: &Function, at: Place) -> Result<Option<Tree>> {
+pub(super) fn of(call: &Function, at: Offset) -> Result<Option<Expr>> {
     let (name, Some(arguments)) = (name_of(call), arguments(call)) else { return Ok(None) };
     let form = match (name.as_str(), &arguments[..]) {
         ("year" | "quarter" | "month" | "week" | "day" | "hour" | "minute" | "second", [_]) => {
             &format!("CAST(date_part('{name}', $1) AS BIGINT)")
         }
         // `%f` has other digits here.
-        ("strftime", [_, format @ Tree::Value(_)])
+        ("strftime", [_, format @ Expr::Value(_)])
             if !format.to_string().contains(['f', 'g', 'n', 'c', 'x', 'z', 'Z']) =>
         {
             "to_char($1, $2)"
         }
-        ("strptime", [_, format @ Tree::Value(_)])
+        ("strptime", [_, format @ Expr::Value(_)])
             if format
                 .to_string()
                 .split('%')
@@ -87,16 +87,16 @@ pub(super) fn of(call: &Function, at: Place) -> Result<Option<Tree>> {
 }
 
 /// The expression for `INTERVAL (n) DAY` or `n * INTERVAL '1 day'`.
-pub(super) fn computed_interval(node: &Tree) -> Result<Option<Tree>> {
+pub(super) fn computed_interval(node: &Expr) -> Result<Option<Expr>> {
     let (count, factor, unit) = match node {
-        Tree::Interval(of) if let (Tree::Nested(count), Some(unit)) = (&*of.value, &of.leading_field) => {
+        Expr::Interval(of) if let (Expr::Nested(count), Some(unit)) = (&*of.value, &of.leading_field) => {
             return template(
                 &format!("CAST(CAST(trunc(CAST($1 AS DOUBLE)) AS BIGINT) || ' {unit}' AS INTERVAL)"),
                 &[bare(count)],
             )
             .map(Some);
         }
-        Tree::BinaryOp { left, op: BinaryOperator::Multiply, right } => {
+        Expr::BinaryOp { left, op: BinaryOperator::Multiply, right } => {
             match length(left).zip(Some(right)).or(length(right).zip(Some(left))) {
                 Some(((months, 0), count)) => (count, months.into(), "months"),
                 Some(((0, ms), count)) if ms % 86_400_000 == 0 => (count, ms / 86_400_000, "days"),

@@ -2,7 +2,7 @@
 
 use arrow::datatypes::{DataType, SchemaRef};
 use conveyor_sql::ast::{
-    self, BinaryOperator as Operator, CastKind, ExactNumberInfo, Expr as Tree, FunctionArg, FunctionArgExpr,
+    self, BinaryOperator as Operator, CastKind, ExactNumberInfo, Expr, FunctionArg, FunctionArgExpr,
     FunctionArguments,
 };
 use conveyor_sql::tree::{arguments, bare, integer, name_of, template};
@@ -13,7 +13,7 @@ use crate::steps::Dialect;
 use crate::trees::Result;
 
 /// Rewrites a node whose operands are done. A mistake in it is found again when it is compiled.
-pub(super) fn adapt(node: &mut Tree, schema: &SchemaRef, dialect: Dialect) -> Result<()> {
+pub(super) fn adapt(node: &mut Expr, schema: &SchemaRef, dialect: Dialect) -> Result<()> {
     exact_operands(node, schema)?;
     if dialect == Dialect::DuckDb {
         as_duckdb(node, schema)?;
@@ -23,10 +23,10 @@ pub(super) fn adapt(node: &mut Tree, schema: &SchemaRef, dialect: Dialect) -> Re
     } else {
         "CAST($1 AS TIMESTAMP)"
     };
-    let type_of = |tree: &Tree| compile(tree, schema);
+    let type_of = |tree: &Expr| compile(tree, schema);
     match node {
-        Tree::BinaryOp { op: op @ Operator::DuckIntegerDivide, .. } => *op = Operator::Divide,
-        Tree::BinaryOp { left, op: Operator::Divide, right } => {
+        Expr::BinaryOp { op: op @ Operator::DuckIntegerDivide, .. } => *op = Operator::Divide,
+        Expr::BinaryOp { left, op: Operator::Divide, right } => {
             let types = [type_of(left)?, type_of(right)?];
             let is_float = types.iter().any(DataType::is_decimal)
                 || (dialect == Dialect::DuckDb && types.iter().all(DataType::is_integer));
@@ -34,20 +34,20 @@ pub(super) fn adapt(node: &mut Tree, schema: &SchemaRef, dialect: Dialect) -> Re
                 *node = template("CAST($1 AS DOUBLE) / CAST($2 AS DOUBLE)", &[left, right])?;
             }
         }
-        Tree::BinaryOp { left, op: Operator::Plus | Operator::Minus, right }
+        Expr::BinaryOp { left, op: Operator::Plus | Operator::Minus, right }
             if has_hours(right)
                 && type_of(left)? == DataType::Date32
                 && matches!(type_of(right)?, DataType::Interval(_)) =>
         {
             wrap(left, midnight)?
         }
-        Tree::Floor { expr, .. } | Tree::Ceil { expr, .. } if type_of(expr)?.is_decimal() => {
+        Expr::Floor { expr, .. } | Expr::Ceil { expr, .. } if type_of(expr)?.is_decimal() => {
             wrap(node, "CAST($1 AS DECIMAL(38, 0))")?
         }
-        Tree::Extract { field, expr, .. } if matches!(type_of(expr)?, DataType::Duration(_)) => {
+        Expr::Extract { field, expr, .. } if matches!(type_of(expr)?, DataType::Duration(_)) => {
             *node = part_of_duration(&field.to_string(), expr)?
         }
-        Tree::Function(call) => match (name_of(call).as_str(), &arguments(call).unwrap_or_default()[..]) {
+        Expr::Function(call) => match (name_of(call).as_str(), &arguments(call).unwrap_or_default()[..]) {
             ("date_part" | "datepart", [unit, of]) if matches!(type_of(of)?, DataType::Duration(_)) => {
                 *node = part_of_duration(&unit.to_string(), of)?
             }
@@ -61,7 +61,7 @@ pub(super) fn adapt(node: &mut Tree, schema: &SchemaRef, dialect: Dialect) -> Re
                 operands(node).into_iter().try_for_each(|flag| wrap(flag, "CAST($1 AS BIGINT)"))?
             }
             ("regexp_replace", [_, _, _, ..]) => wrap(operands(node).remove(2), "replace($1, '$', '$$')")?,
-            ("coalesce" | "ifnull", [first, .., Tree::Value(_)])
+            ("coalesce" | "ifnull", [first, .., Expr::Value(_)])
                 if let time @ (DataType::Date32 | DataType::Timestamp(..)) = type_of(first)? =>
             {
                 operands(node)
@@ -77,17 +77,17 @@ pub(super) fn adapt(node: &mut Tree, schema: &SchemaRef, dialect: Dialect) -> Re
 }
 
 /// Makes a number with a point a decimal, as in SQL. In other steps it is a float once it leaves its expression.
-pub(super) fn make_exact(value: &mut Tree) -> Result<()> {
+pub(super) fn make_exact(value: &mut Expr) -> Result<()> {
     decimal_type(value).map_or(Ok(()), |(digits, scale)| {
         template(&format!("CAST($1 AS DECIMAL({digits}, {scale}))"), &[bare(value)])
             .map(|exact| *value = exact)
     })
 }
 
-fn decimal_type(value: &Tree) -> Option<(usize, usize)> {
+fn decimal_type(value: &Expr) -> Option<(usize, usize)> {
     match bare(value) {
-        Tree::UnaryOp { expr, .. } => decimal_type(expr),
-        Tree::Value(ast::ValueWithSpan { value: ast::Value::Number(text, _), .. })
+        Expr::UnaryOp { expr, .. } => decimal_type(expr),
+        Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(text, _), .. })
             if text.len() <= 39 && !text.contains(['e', 'E', '_']) =>
         {
             Some((text.len() - 1, text.split_once('.')?.1.len()))
@@ -97,18 +97,18 @@ fn decimal_type(value: &Tree) -> Option<(usize, usize)> {
 }
 
 /// The operands that decide a node's type together.
-fn mixed_operands(node: &mut Tree) -> Vec<&mut Tree> {
+fn mixed_operands(node: &mut Expr) -> Vec<&mut Expr> {
     match node {
-        Tree::BinaryOp {
+        Expr::BinaryOp {
             left,
             op: Operator::Plus | Operator::Minus | Operator::Multiply | Operator::Modulo,
             right,
         } => vec![&mut **left, right],
-        Tree::Array(list) => list.elem.iter_mut().collect(),
-        Tree::Case { conditions, else_result, .. } => {
+        Expr::Array(list) => list.elem.iter_mut().collect(),
+        Expr::Case { conditions, else_result, .. } => {
             conditions.iter_mut().map(|when| &mut when.result).chain(else_result.as_deref_mut()).collect()
         }
-        Tree::Function(call)
+        Expr::Function(call)
             if ["coalesce", "ifnull", "greatest", "least", "round", "sum"]
                 .contains(&name_of(call).as_str()) =>
         {
@@ -119,14 +119,14 @@ fn mixed_operands(node: &mut Tree) -> Vec<&mut Tree> {
 }
 
 /// DuckDB mixes a 32-bit float with decimals as 32-bit floats.
-fn narrow_operands(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
+fn narrow_operands(node: &mut Expr, schema: &SchemaRef) -> Result<()> {
     let all = match node {
-        Tree::BinaryOp { op: Operator::StringConcat | Operator::And | Operator::Or, .. } => return Ok(()),
-        Tree::BinaryOp { left, right, .. } => vec![&mut **left, right],
-        Tree::Between { expr, low, high, .. } => vec![&mut **expr, low, high],
+        Expr::BinaryOp { op: Operator::StringConcat | Operator::And | Operator::Or, .. } => return Ok(()),
+        Expr::BinaryOp { left, right, .. } => vec![&mut **left, right],
+        Expr::Between { expr, low, high, .. } => vec![&mut **expr, low, high],
         other => mixed_operands(other),
     };
-    let type_of = |one: &Tree| {
+    let type_of = |one: &Expr| {
         decimal_type(one).map_or_else(|| compile(one, schema).ok(), |_| Some(DataType::Decimal128(38, 0)))
     };
     let types = Vec::from_iter(all.iter().map(|one| type_of(one).unwrap_or(DataType::Null)));
@@ -138,7 +138,7 @@ fn narrow_operands(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
 }
 
 /// Makes the numbers among the mixed operands exact, unless another is a float.
-fn exact_operands(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
+fn exact_operands(node: &mut Expr, schema: &SchemaRef) -> Result<()> {
     let all = mixed_operands(node);
     let (numbers, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| decimal_type(one).is_some());
     if numbers.is_empty()
@@ -149,17 +149,17 @@ fn exact_operands(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
     numbers.into_iter().try_for_each(make_exact)
 }
 
-fn as_duckdb(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
+fn as_duckdb(node: &mut Expr, schema: &SchemaRef) -> Result<()> {
     let has_cast = ["FLOAT", "REAL"].iter().any(|name| node.to_string().contains(name));
     if has_cast || schema.fields().iter().any(|field| *field.data_type() == DataType::Float32) {
         narrow_operands(node, schema)?;
     }
-    let target = matches!(node, Tree::Cast { .. })
+    let target = matches!(node, Expr::Cast { .. })
         .then(|| compile(node, schema))
         .transpose()?
         .unwrap_or(DataType::Null);
     match node {
-        Tree::Cast {
+        Expr::Cast {
             data_type:
                 ast::DataType::Numeric(digits @ ExactNumberInfo::None)
                 | ast::DataType::Decimal(digits @ ExactNumberInfo::None),
@@ -168,15 +168,15 @@ fn as_duckdb(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
             *digits = ExactNumberInfo::PrecisionAndScale(18, 3);
         }
         // In other steps, such a time is in UTC.
-        Tree::Cast { data_type, .. } | Tree::TypedString(ast::TypedString { data_type, .. })
+        Expr::Cast { data_type, .. } | Expr::TypedString(ast::TypedString { data_type, .. })
             if ["TIMESTAMP", "TIMESTAMP WITHOUT TIME ZONE", "DATETIME"]
                 .contains(&data_type.to_string().as_str()) =>
         {
             wrap(node, "to_local_time($1)")?
         }
-        Tree::Cast { expr, .. } if target.is_string() => print_time(expr, schema)?,
-        Tree::Cast { expr, kind, .. } if target.is_integer() => match compile(expr, schema)? {
-            of if of.is_decimal() || (of.is_floating() && matches!(bare(expr), Tree::Value(_))) => {
+        Expr::Cast { expr, .. } if target.is_string() => print_time(expr, schema)?,
+        Expr::Cast { expr, kind, .. } if target.is_integer() => match compile(expr, schema)? {
+            of if of.is_decimal() || (of.is_floating() && matches!(bare(expr), Expr::Value(_))) => {
                 wrap(expr, "round($1)")?
             }
             // Halves of floats go to the even neighbour.
@@ -188,14 +188,14 @@ fn as_duckdb(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
             }
             _ => {}
         },
-        Tree::BinaryOp { left, op: Operator::StringConcat, right } => {
+        Expr::BinaryOp { left, op: Operator::StringConcat, right } => {
             [left, right].into_iter().try_for_each(|side| print_time(side, schema))?
         }
-        Tree::Substring { expr, substring_from: Some(start), .. } if integer(start) < Some(0) => {
+        Expr::Substring { expr, substring_from: Some(start), .. } if integer(start) < Some(0) => {
             **start = template("CASE WHEN $2 < 0 THEN length($1) + $2 + 1 ELSE $2 END", &[expr, start])?;
         }
-        Tree::SimilarTo { .. } | Tree::Like { .. } | Tree::ILike { .. } => duckdb_pattern(node)?,
-        Tree::Function(call) => match (
+        Expr::SimilarTo { .. } | Expr::Like { .. } | Expr::ILike { .. } => duckdb_pattern(node)?,
+        Expr::Function(call) => match (
             name_of(call).replace("array_", "list_").as_str(),
             &arguments(call).unwrap_or_default()[..],
         ) {
@@ -217,14 +217,14 @@ fn as_duckdb(node: &mut Tree, schema: &SchemaRef) -> Result<()> {
 }
 
 /// In DuckDB, `SIMILAR TO` takes a regular expression, and `LIKE` has no escape character by default.
-fn duckdb_pattern(node: &mut Tree) -> Result<()> {
+fn duckdb_pattern(node: &mut Expr) -> Result<()> {
     match node {
-        Tree::SimilarTo { negated, expr, pattern, .. } => {
+        Expr::SimilarTo { negated, expr, pattern, .. } => {
             let not = if *negated { "NOT " } else { "" };
             *node = template(&format!("({not}regexp_like($1, '^(?:' || $2 || ')$'))"), &[expr, pattern])?;
         }
-        Tree::Like { pattern, escape_char: None, .. } | Tree::ILike { pattern, escape_char: None, .. }
-            if !matches!(**pattern, Tree::Value(_)) || pattern.to_string().contains('\\') =>
+        Expr::Like { pattern, escape_char: None, .. } | Expr::ILike { pattern, escape_char: None, .. }
+            if !matches!(**pattern, Expr::Value(_)) || pattern.to_string().contains('\\') =>
         {
             wrap(pattern, "replace($1, chr(92), repeat(chr(92), 2))")?
         }
@@ -234,18 +234,18 @@ fn duckdb_pattern(node: &mut Tree) -> Result<()> {
 }
 
 /// Whether an interval may have a part of a day.
-fn has_hours(interval: &Tree) -> bool {
+fn has_hours(interval: &Expr) -> bool {
     let has_unit =
         || ["hour", "minute", "second"].iter().any(|unit| interval.to_string().to_lowercase().contains(unit));
     length(interval).map_or_else(has_unit, |(_, ms)| ms % 86_400_000 != 0)
 }
 
-fn wrap(tree: &mut Tree, form: &str) -> Result<()> {
+fn wrap(tree: &mut Expr, form: &str) -> Result<()> {
     template(form, &[tree]).map(|wrapped| *tree = wrapped)
 }
 
-fn operands(call: &mut Tree) -> Vec<&mut Tree> {
-    let Tree::Function(ast::Function { args: FunctionArguments::List(list), .. }) = call else {
+fn operands(call: &mut Expr) -> Vec<&mut Expr> {
+    let Expr::Function(ast::Function { args: FunctionArguments::List(list), .. }) = call else {
         return Vec::new();
     };
     list.args
@@ -257,7 +257,7 @@ fn operands(call: &mut Tree) -> Vec<&mut Tree> {
 }
 
 /// Turns a timestamp into text with a space, and without trailing zeros.
-fn print_time(value: &mut Tree, schema: &SchemaRef) -> Result<()> {
+fn print_time(value: &mut Expr, schema: &SchemaRef) -> Result<()> {
     let DataType::Timestamp(_, zone) = compile(value, schema)? else { return Ok(()) };
     wrap(
         value,
@@ -269,7 +269,7 @@ fn print_time(value: &mut Tree, schema: &SchemaRef) -> Result<()> {
 }
 
 /// A field of the difference of two times. DataFusion gives the whole length in that unit.
-fn part_of_duration(unit: &str, duration: &Tree) -> Result<Tree> {
+fn part_of_duration(unit: &str, duration: &Expr) -> Result<Expr> {
     let form = match unit.trim_matches('\'').to_lowercase().trim_end_matches('s') {
         "epoch" => "(CAST($1 AS DOUBLE) / 1e6)",
         "day" => "($1 / 86400000000)",

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::datatypes::{DataType, SchemaRef};
-use conveyor_expr::{Expr, ExprError, keys};
+use conveyor_expr::{ExprError, keys};
 use conveyor_model::advice::literal;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::types::type_name;
-use conveyor_sql::ast::{Expr as Tree, Ident, Value};
+use conveyor_sql::ast::{Expr, Ident, Value};
 use conveyor_sql::codes;
 use conveyor_sql::tree::{bare, is_keyword, template, text};
 use conveyor_sql::walk::{change_each, try_change};
@@ -32,10 +32,10 @@ pub(super) fn unused_name(sql: &str, taken: &mut BTreeSet<String>) -> String {
 }
 
 /// A value, or null, as this type.
-pub(super) fn cast(value: Option<&Tree>, to: &DataType) -> Result<Tree> {
+pub(super) fn cast(value: Option<&Expr>, to: &DataType) -> Result<Expr> {
     let typed = template(
         &format!("arrow_cast($1, {})", literal(&to.to_string())),
-        &[value.unwrap_or(&Tree::value(Value::Null))],
+        &[value.unwrap_or(&Expr::value(Value::Null))],
     )?;
     // An expression would give it a zone.
     if value.is_some() && matches!(to, DataType::Timestamp(_, None)) {
@@ -67,12 +67,12 @@ pub(super) fn common_type(a: &DataType, b: &DataType) -> std::result::Result<Dat
     }
 }
 
-pub(super) fn compile(tree: &Tree, schema: &SchemaRef) -> Result<DataType> {
-    let typed = Expr::compile(&text(tree), schema)?;
+pub(super) fn compile(tree: &Expr, schema: &SchemaRef) -> Result<DataType> {
+    let typed = conveyor_expr::Expr::compile(&text(tree), schema)?;
     typed
-        .doubt()
-        .filter(|doubt| doubt.code != codes::NEVER_TRUE)
-        .map_or_else(|| Ok(typed.data_type().clone()), |doubt| Err(doubt.clone()))
+        .lint()
+        .filter(|lint| lint.code != codes::NEVER_TRUE)
+        .map_or_else(|| Ok(typed.data_type().clone()), |lint| Err(lint.clone()))
 }
 
 impl Lowering<'_> {
@@ -81,11 +81,11 @@ impl Lowering<'_> {
         &self,
         names: &BTreeMap<Id, String>,
         schema: &SchemaRef,
-        tree: &Tree,
-    ) -> Result<Tree> {
+        tree: &Expr,
+    ) -> Result<Expr> {
         let mut tree = bare(tree).clone();
         try_change(&mut tree, |node| {
-            let (Some(id), Tree::Identifier(column)) = (id_of(node), &mut *node) else { return Ok(()) };
+            let (Some(id), Expr::Identifier(column)) = (id_of(node), &mut *node) else { return Ok(()) };
             let name = names.get(&id).ok_or_else(|| correlated(self.text.of(column)))?;
             if PENDING.contains(&name.as_str()) {
                 return Err(ungrouped(self.text.of(column)));
@@ -104,10 +104,10 @@ impl Lowering<'_> {
     }
 
     /// Moves an error to the innermost part of a named tree that causes it.
-    pub(super) fn located(&self, error: ExprError, tree: &Tree, schema: &SchemaRef) -> ExprError {
+    pub(super) fn located(&self, error: ExprError, tree: &Expr, schema: &SchemaRef) -> ExprError {
         let mut offset = self.text.place(tree);
         each(tree, |node| {
-            if !matches!(node, Tree::Value(_))
+            if !matches!(node, Expr::Value(_))
                 && compile(node, schema).is_err_and(|own| own.message == error.message)
             {
                 offset = self.text.place(node).or(offset);
@@ -117,7 +117,7 @@ impl Lowering<'_> {
     }
 
     /// The text and type of a row expression.
-    pub(super) fn typed(&self, rows: &Rows, tree: &Tree) -> Result<(String, DataType)> {
+    pub(super) fn typed(&self, rows: &Rows, tree: &Expr) -> Result<(String, DataType)> {
         self.typed_over(&rows.names, &self.schema(rows), tree)
     }
 
@@ -125,11 +125,11 @@ impl Lowering<'_> {
         &self,
         names: &BTreeMap<Id, String>,
         schema: &SchemaRef,
-        tree: &Tree,
+        tree: &Expr,
     ) -> Result<(String, DataType)> {
         let tree = self.named(names, schema, tree)?;
         let of = match &tree {
-            Tree::Identifier(name) if let Ok(field) = schema.field_with_name(&name.value) => {
+            Expr::Identifier(name) if let Ok(field) = schema.field_with_name(&name.value) => {
                 field.data_type().clone()
             }
             _ => compile(&tree, schema).map_err(|error| self.located(error, &tree, schema))?,
@@ -138,14 +138,14 @@ impl Lowering<'_> {
     }
 
     /// The column with the value of each tree. Those that are no columns yet are computed in one step.
-    pub(super) fn columns(&mut self, rows: &mut Rows, trees: &[Tree]) -> Result<Vec<String>> {
+    pub(super) fn columns(&mut self, rows: &mut Rows, trees: &[Expr]) -> Result<Vec<String>> {
         self.columns_or_copies(rows, trees, false)
     }
 
     pub(super) fn columns_or_copies(
         &mut self,
         rows: &mut Rows,
-        trees: &[Tree],
+        trees: &[Expr],
         copies: bool,
     ) -> Result<Vec<String>> {
         let (mut taken, mut computed, mut names) = (self.taken_names(rows), Map::new(), Vec::new());
@@ -156,7 +156,7 @@ impl Lowering<'_> {
             }
             let (sql, _) = self.typed(rows, tree)?;
             let name = unused_name(&sql, &mut taken);
-            rows.nulls.extend((*bare(tree) == Tree::value(Value::Null)).then(|| name.clone()));
+            rows.nulls.extend((*bare(tree) == Expr::value(Value::Null)).then(|| name.clone()));
             computed.insert(name.clone(), sql.into());
             names.push(name);
         }

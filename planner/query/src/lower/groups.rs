@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use conveyor_expr::Aggregates;
 use conveyor_model::step::NamedExpr;
-use conveyor_sql::ast::{Expr as Tree, OrderByExpr};
+use conveyor_sql::ast::{Expr, OrderByExpr};
 use conveyor_sql::tree::{template, text};
 use serde_json::{Map, Value, json};
 
@@ -16,7 +16,7 @@ use crate::trees::{Ids, Result, id_of, ids, refused};
 /// The greatest `limit` of a `top`.
 const MAX_TOP: u64 = 1_000_000;
 
-fn terms(order: &[OrderByExpr]) -> impl Iterator<Item = &Tree> {
+fn terms(order: &[OrderByExpr]) -> impl Iterator<Item = &Expr> {
     order.iter().map(|term| &term.expr)
 }
 

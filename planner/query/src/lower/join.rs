@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Schema, SchemaRef};
 use conveyor_expr::ExprError;
 use conveyor_expr::keys::{filled_type, join_type};
-use conveyor_sql::ast::{BinaryOperator, Expr as Tree};
+use conveyor_sql::ast::{BinaryOperator, Expr};
 use conveyor_sql::codes;
 use conveyor_sql::tree::{bare, template};
 use serde_json::{Value, json};
@@ -15,9 +15,9 @@ use super::expression::{cast, common_type, unused_name};
 use super::{BOUNDS, Lowering, Rows};
 use crate::relation::{Join, Kind, Op, Rel};
 use crate::steps::{Dialect, Table};
-use crate::trees::{Id, Ids, Place, Result, chain, id_of, ids, refused, sides};
+use crate::trees::{Id, Ids, Offset, Result, chain, id_of, ids, refused, sides};
 
-pub(super) fn misplaced_lookup(at: Place) -> ExprError {
+pub(super) fn misplaced_lookup(at: Offset) -> ExprError {
     let help = "write JOIN with an equality on its column, or LEFT JOIN with only such equalities; for anything else, list it as a source";
     refused("this use of a lookup", at, help)
 }
@@ -34,10 +34,10 @@ impl Lowering<'_> {
             return self.lookup(left, join, needed);
         }
         let mut right = self.settled(&join.right, &all)?;
-        let (mut keys, mut rest) = (<[Vec<Tree>; 2]>::default(), Vec::new());
+        let (mut keys, mut rest) = (<[Vec<Expr>; 2]>::default(), Vec::new());
         for condition in &join.on {
             let (both, is_null_safe) =
-                (sides(condition, &own), matches!(bare(condition), Tree::IsNotDistinctFrom(..)));
+                (sides(condition, &own), matches!(bare(condition), Expr::IsNotDistinctFrom(..)));
             rest.extend((both.is_none() || is_null_safe).then(|| condition.clone()));
             if let Some(both) = both {
                 keys.iter_mut()
@@ -83,7 +83,7 @@ impl Lowering<'_> {
     }
 
     /// The sides of an equality in types that a join can compare. If nulls match, it only narrows the pairs to test.
-    fn key(&self, inputs: [&Rows; 2], both: [&Tree; 2], kind: Kind, is_null_safe: bool) -> Result<[Tree; 2]> {
+    fn key(&self, inputs: [&Rows; 2], both: [&Expr; 2], kind: Kind, is_null_safe: bool) -> Result<[Expr; 2]> {
         let (a, b) = (self.typed(inputs[0], both[0])?.1, self.typed(inputs[1], both[1])?.1);
         if self.dialect == Dialect::DuckDb
             && [&a, &b].contains(&&DataType::Float32)
@@ -94,7 +94,7 @@ impl Lowering<'_> {
         }
         let compared = if kind == Kind::Full { filled_type(&a, &b) } else { join_type(&a, &b) };
         if compared.is_some() && !is_null_safe {
-            return Ok(both.map(Tree::clone));
+            return Ok(both.map(Expr::clone));
         }
         let mismatch = |why| {
             ExprError::new(codes::TYPE_MISMATCH, format!("this key is {why}"))
@@ -148,7 +148,7 @@ impl Lowering<'_> {
             (BTreeMap::from_iter(columns.iter().cloned()), Vec::new(), Vec::new());
         for condition in &join.on {
             let both = sides(condition, &scan.columns())
-                .filter(|_| matches!(bare(condition), Tree::BinaryOp { .. }));
+                .filter(|_| matches!(bare(condition), Expr::BinaryOp { .. }));
             match both.and_then(|[key, value]| Some((&names[&id_of(key)?], value))) {
                 Some((key, value)) if !theirs.contains(key) => {
                     ours.push(value.clone());

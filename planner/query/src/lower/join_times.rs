@@ -1,6 +1,6 @@
 //! Finds what the conditions of a join say about the times of its inputs.
 
-use conveyor_sql::ast::{BinaryOperator as Operator, Expr as Tree};
+use conveyor_sql::ast::{BinaryOperator as Operator, Expr};
 use conveyor_sql::tree::{bare, template};
 use serde_json::{Value, json};
 
@@ -10,12 +10,12 @@ use crate::relation::{Join, Kind};
 use crate::trees::{Result, id_of, ids, refused};
 
 /// The pairs of which a condition says that the first is at most the second.
-fn inequalities(condition: &Tree) -> Vec<[&Tree; 2]> {
+fn inequalities(condition: &Expr) -> Vec<[&Expr; 2]> {
     match bare(condition) {
-        Tree::Between { expr, negated: false, low, high } => vec![[low, expr], [expr, high]],
-        Tree::BinaryOp { left, op: Operator::Lt | Operator::LtEq, right } => vec![[left, right]],
-        Tree::BinaryOp { left, op: Operator::Gt | Operator::GtEq, right } => vec![[right, left]],
-        Tree::BinaryOp { left, op: Operator::Eq, right } => vec![[left, right], [right, left]],
+        Expr::Between { expr, negated: false, low, high } => vec![[low, expr], [expr, high]],
+        Expr::BinaryOp { left, op: Operator::Lt | Operator::LtEq, right } => vec![[left, right]],
+        Expr::BinaryOp { left, op: Operator::Gt | Operator::GtEq, right } => vec![[right, left]],
+        Expr::BinaryOp { left, op: Operator::Eq, right } => vec![[left, right], [right, left]],
         _ => Vec::new(),
     }
 }
@@ -26,7 +26,7 @@ impl Lowering<'_> {
         &mut self,
         join: &Join,
         [left, right]: [&mut Rows; 2],
-        rest: &mut Vec<Tree>,
+        rest: &mut Vec<Expr>,
     ) -> Result<Value> {
         if join.is_as_of {
             return self.as_of(join, [left, right], &std::mem::take(rest));
@@ -44,8 +44,8 @@ impl Lowering<'_> {
     }
 
     /// The milliseconds that a tree adds to the event time of these rows.
-    fn shift(&self, rows: &Rows, tree: &Tree) -> Option<i64> {
-        if let Tree::BinaryOp { left, op: op @ (Operator::Plus | Operator::Minus), right } = bare(tree) {
+    fn shift(&self, rows: &Rows, tree: &Expr) -> Option<i64> {
+        if let Expr::BinaryOp { left, op: op @ (Operator::Plus | Operator::Minus), right } = bare(tree) {
             let (0, ms) = length(right)? else { return None };
             return Some(self.shift(rows, left)? + if *op == Operator::Plus { ms } else { -ms });
         }
@@ -57,9 +57,9 @@ impl Lowering<'_> {
             .then_some(0)
     }
 
-    fn as_of(&mut self, join: &Join, [left, right]: [&mut Rows; 2], conditions: &[Tree]) -> Result<Value> {
+    fn as_of(&mut self, join: &Join, [left, right]: [&mut Rows; 2], conditions: &[Expr]) -> Result<Value> {
         let found = match conditions {
-            [only] if matches!(bare(only), Tree::BinaryOp { op: Operator::LtEq | Operator::GtEq, .. }) => {
+            [only] if matches!(bare(only), Expr::BinaryOp { op: Operator::LtEq | Operator::GtEq, .. }) => {
                 inequalities(only).pop()
             }
             _ => None,
@@ -73,7 +73,7 @@ impl Lowering<'_> {
                 "write equalities, and one comparison left.time >= right.time",
             ));
         };
-        let mut column = |rows: &mut Rows, time: &Tree, keeps_nulls: bool| {
+        let mut column = |rows: &mut Rows, time: &Expr, keeps_nulls: bool| {
             if !keeps_nulls {
                 self.filter(rows, &[template("$1 IS NOT NULL", &[time])?])?;
             }

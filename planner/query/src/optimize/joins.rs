@@ -3,30 +3,30 @@
 //! Tables are joined as written, except that a table waits until an equality connects it. Before that, a table that is restricted to
 //! some values and connected to just one other is joined with that one, since it can only narrow it.
 
-use conveyor_sql::ast::{BinaryOperator as Operator, Expr as Tree};
+use conveyor_sql::ast::{BinaryOperator as Operator, Expr};
 use conveyor_sql::tree::bare;
 
 use super::{Optimizer, factored, has_window, take_within};
 use crate::relation::{Join, Kind, Op, Rel};
-use crate::trees::{Ids, Place, chain, ids, sides, split};
+use crate::trees::{Ids, Offset, chain, ids, sides, split};
 
 /// An input of consecutive inner joins.
 struct Member {
     rel: Rel,
     columns: Ids,
     is_restricted: bool,
-    at: Place,
+    at: Offset,
 }
 
 impl Member {
-    fn is_connected(&self, other: &Self, conditions: &[Tree]) -> bool {
+    fn is_connected(&self, other: &Self, conditions: &[Expr]) -> bool {
         conditions
             .iter()
             .filter_map(|condition| sides(condition, &self.columns))
             .any(|[_, theirs]| ids([theirs]).is_subset(&other.columns))
     }
 
-    fn join(&mut self, mut other: Self, conditions: &mut Vec<Tree>) {
+    fn join(&mut self, mut other: Self, conditions: &mut Vec<Expr>) {
         if self.rel.is_lookup() {
             std::mem::swap(&mut self.rel, &mut other.rel);
         }
@@ -40,7 +40,7 @@ fn is_plain(join: &Join) -> bool {
     join.kind == Kind::Inner && !join.is_as_of
 }
 
-fn flatten(rel: Rel, at: Place, members: &mut Vec<Member>, conditions: &mut Vec<Tree>) {
+fn flatten(rel: Rel, at: Offset, members: &mut Vec<Member>, conditions: &mut Vec<Expr>) {
     match rel {
         Rel::Join(join) if is_plain(&join) => {
             flatten(join.left, at, members, conditions);
@@ -61,8 +61,13 @@ fn flatten(rel: Rel, at: Place, members: &mut Vec<Member>, conditions: &mut Vec<
 }
 
 /// What an OR over several tables implies for one of them.
-fn implied(condition: &Tree, columns: &Ids) -> Option<Tree> {
-    let of_branch = |branch: &Tree| {
+///
+/// ```text
+/// before: Join(a.x = 1 AND b.y = 2 OR a.x = 3 AND b.y = 4, a, b)
+/// after:  Join(the same condition, Filter(x = 1 OR x = 3, a), Filter(y = 2 OR y = 4, b))
+/// ```
+fn implied(condition: &Expr, columns: &Ids) -> Option<Expr> {
+    let of_branch = |branch: &Expr| {
         let mut parts = take_within(&mut split(branch, &Operator::And), columns);
         // Others could fail for rows that the rest of the condition excludes.
         parts.retain(|part| !conveyor_sql::tree::any(part, |node| !cannot_fail(node)));
@@ -74,28 +79,28 @@ fn implied(condition: &Tree, columns: &Ids) -> Option<Tree> {
     ))
 }
 
-fn cannot_fail(node: &Tree) -> bool {
+fn cannot_fail(node: &Expr) -> bool {
     use Operator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
     ids([node]).is_empty()
         || matches!(
             node,
-            Tree::Identifier(_)
-                | Tree::Nested(_)
-                | Tree::InList { .. }
-                | Tree::Between { .. }
-                | Tree::BinaryOp { op: Eq | NotEq | Lt | LtEq | Gt | GtEq, .. }
+            Expr::Identifier(_)
+                | Expr::Nested(_)
+                | Expr::InList { .. }
+                | Expr::Between { .. }
+                | Expr::BinaryOp { op: Eq | NotEq | Lt | LtEq | Gt | GtEq, .. }
         )
 }
 
-fn restricts(condition: &Tree) -> bool {
+fn restricts(condition: &Expr) -> bool {
     match bare(condition) {
-        Tree::BinaryOp { left, op: Operator::Or, right } => restricts(left) && restricts(right),
-        Tree::BinaryOp { left, op: Operator::And, right } => restricts(left) || restricts(right),
+        Expr::BinaryOp { left, op: Operator::Or, right } => restricts(left) && restricts(right),
+        Expr::BinaryOp { left, op: Operator::And, right } => restricts(left) || restricts(right),
         other => matches!(
             other,
-            Tree::BinaryOp { op: Operator::Eq, .. }
-                | Tree::InList { negated: false, .. }
-                | Tree::Like { negated: false, .. }
+            Expr::BinaryOp { op: Operator::Eq, .. }
+                | Expr::InList { negated: false, .. }
+                | Expr::Like { negated: false, .. }
         ),
     }
 }
@@ -115,7 +120,16 @@ fn owner<'r>(rel: &'r mut Rel, columns: &Ids) -> &'r mut Rel {
 }
 
 impl Optimizer {
-    pub(super) fn join(self, mut join: Join, mut conditions: Vec<Tree>) -> Rel {
+    /// Moves conditions into the inputs of a join, and a semi join down to the table that it tests.
+    ///
+    /// ```text
+    /// before: Filter(a.x > 1, LeftJoin(a.k = b.k AND b.y > 2, a, b))
+    /// after:  LeftJoin(a.k = b.k, Filter(x > 1, a), Filter(y > 2, b))
+    ///
+    /// before: SemiJoin(a.k = s.k, Join(a, b), s)
+    /// after:  Join(SemiJoin(a.k = s.k, a, s), b)
+    /// ```
+    pub(super) fn join(self, mut join: Join, mut conditions: Vec<Expr>) -> Rel {
         if is_plain(&join) {
             return self.inner_joins(join, conditions);
         }
@@ -136,7 +150,13 @@ impl Optimizer {
         Rel::Join(Box::new(join)).filter(conditions)
     }
 
-    fn inner_joins(self, join: Join, later: Vec<Tree>) -> Rel {
+    /// Orders consecutive inner joins so that each has an equality.
+    ///
+    /// ```text
+    /// before: Filter(a.k = c.k AND b.j = c.j, Join(Join(a, b), c))
+    /// after:  Join(b.j = c.j, Join(a.k = c.k, a, c), b)
+    /// ```
+    fn inner_joins(self, join: Join, later: Vec<Expr>) -> Rel {
         let (mut members, mut conditions) = (Vec::new(), Vec::new());
         flatten(Rel::Join(Box::new(join)), None, &mut members, &mut conditions);
         conditions.extend(later);
@@ -161,7 +181,12 @@ impl Optimizer {
 }
 
 /// Joins restricted members with their only neighbours. It starts at the end, where dimensions are usually written.
-fn join_restricted(members: &mut Vec<Member>, conditions: &mut Vec<Tree>) {
+///
+/// ```text
+/// before: Join(Join(sales, shops), Filter(name = 'Asia', regions))
+/// after:  Join(sales, Join(shops, Filter(name = 'Asia', regions)))
+/// ```
+fn join_restricted(members: &mut Vec<Member>, conditions: &mut Vec<Expr>) {
     let mut latest = None;
     loop {
         let neighbour = |leaf: usize| {

@@ -46,7 +46,7 @@ impl Typing<'_> {
             return (vertex, rows, Timeline::of_source(def, mode, true));
         };
         let sql = Located { value: column.clone(), at: at.clone() };
-        rows.report_lints(Expr::compile(column, &rows.schema), Expr::doubt, &sql, self.diags);
+        rows.report_lints(Expr::compile(column, &rows.schema), Expr::lint, &sql, self.diags);
         self.hidden.insert(column.clone());
         let (id, parallelism) =
             (self.unique(format!("{}.event-time", def.name.value)), self.flow[vertex].parallelism);

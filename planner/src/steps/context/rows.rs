@@ -68,24 +68,24 @@ impl Rows {
     /// Type-checks a condition and reports its errors, unless they follow from an earlier one.
     pub(crate) fn condition(&self, sql: &Located<String>, diags: &mut Diagnostics) -> Option<Expr> {
         let expr = Expr::compile_boolean(&sql.value, &self.schema);
-        self.report_lints(expr, Expr::doubt, sql, diags)
+        self.report_lints(expr, Expr::lint, sql, diags)
     }
 
     /// Like `report`, but also rejects suspicious expressions. Stored plans may contain them and still run.
     pub(crate) fn report_lints<T>(
         &self,
         result: Result<T, ExprError>,
-        doubt: impl Fn(&T) -> Option<&ExprError>,
+        lint: impl Fn(&T) -> Option<&ExprError>,
         sql: &Located<String>,
         diags: &mut Diagnostics,
     ) -> Option<T> {
-        let result = result.and_then(|value| match doubt(&value).cloned() {
+        let result = result.and_then(|value| match lint(&value).cloned() {
             // Its meaning is clear, even if probably unintended.
-            Some(doubt) if doubt.code == codes::NEVER_TRUE => {
-                diags.warning(doubt.code, &place(diags, sql, doubt.offset), doubt.message, doubt.help);
+            Some(lint) if lint.code == codes::NEVER_TRUE => {
+                diags.warning(lint.code, &place(diags, sql, lint.offset), lint.message, lint.help);
                 Ok(value)
             }
-            Some(doubt) => Err(doubt),
+            Some(lint) => Err(lint),
             None => Ok(value),
         });
         self.report(result, sql, diags)

@@ -7,7 +7,7 @@ use arrow::array::{BooleanBufferBuilder, UInt32Array};
 use arrow::compute::take_arrays;
 use conveyor_model::Result;
 
-use super::WholeJoin;
+use super::HashJoin;
 use super::rows::Rows;
 use super::table::Table;
 use crate::groups::ABSENT;
@@ -73,7 +73,7 @@ impl Matches {
 
     /// The new rows without a match. Fails if a row that was written without one has one now.
     /// For a semi join, the rows with a match that are not written yet.
-    fn unmatched(&mut self, of: &Rows, join: &WholeJoin) -> Result<Vec<u32>> {
+    fn unmatched(&mut self, of: &Rows, join: &HashJoin) -> Result<Vec<u32>> {
         self.bits.resize(2 * of.len());
         let bits = self.bits.finish();
         if join.output.is_semi() {
@@ -93,7 +93,7 @@ impl Matches {
 }
 
 impl Pass {
-    pub(super) fn new(join: &WholeJoin, range: HashRange) -> Self {
+    pub(super) fn new(join: &HashJoin, range: HashRange) -> Self {
         let (state, both) = (&join.state, [LEFT, RIGHT].map(|side| join.chunks(side, range)));
         let bytes = both.each_ref().map(|chunks| state.row_bytes(chunks.iter().flatten()));
         let side = if bytes[LEFT] < bytes[RIGHT] { LEFT } else { RIGHT };
@@ -119,7 +119,7 @@ impl Pass {
     }
 
     /// Does the next piece of work, and returns whether there may be more.
-    pub(super) fn next_part(&mut self, join: &mut WholeJoin, out: &mut Emitter) -> Result<bool> {
+    pub(super) fn next_part(&mut self, join: &mut HashJoin, out: &mut Emitter) -> Result<bool> {
         if let Some((side, rows, mut rest)) = self.unmatched.take().filter(|(.., rest)| rest.len() > 0) {
             let part = UInt32Array::from_iter_values(rest.by_ref().take(self.limit));
             out.produced(part.len() as u64);
@@ -150,7 +150,7 @@ impl Pass {
     /// Emits the next pairs of the current chunk.
     fn look_up(
         &mut self,
-        join: &WholeJoin,
+        join: &HashJoin,
         table: &mut Table,
         of_table: &mut Matches,
         out: &mut Emitter,
@@ -244,7 +244,7 @@ impl Probe {
 }
 
 fn unmatched(
-    join: &WholeJoin,
+    join: &HashJoin,
     side: usize,
     rows: Rows,
     matches: &mut Matches,

@@ -3,7 +3,7 @@
 use arrow::array::RecordBatch;
 use conveyor_model::Result;
 
-use super::WholeJoin;
+use super::HashJoin;
 use super::rows::Rows;
 use crate::join::RIGHT;
 use crate::key_index::KeyIndex;
@@ -16,7 +16,7 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(join: &WholeJoin, side: usize, chunks: &[ChunkId], range: HashRange) -> Result<Self> {
+    pub(super) fn new(join: &HashJoin, side: usize, chunks: &[ChunkId], range: HashRange) -> Result<Self> {
         let (input, mut key_parts) = (&join.inputs[side], Vec::new());
         let mut empty = Rows::new(&RecordBatch::new_empty(join.schemas[side].clone()), input.key_types.len());
         empty.keys.retain(|_| side == RIGHT && input.is_outer);

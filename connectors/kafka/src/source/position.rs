@@ -8,7 +8,7 @@ use crate::codes;
 /// A partition's read position.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct Place {
+pub(super) struct PartitionOffset {
     pub(super) offset: i64,
     /// The topic that the offset belongs to; empty if the brokers report no ids.
     pub(super) topic_id: String,
@@ -23,7 +23,7 @@ pub(super) struct Place {
     pub(super) leader_epoch: Option<i32>,
 }
 
-impl Place {
+impl PartitionOffset {
     pub(super) fn of(split: &str, state: &SplitState) -> Result<Self> {
         Self::deserialize(&state.position.0).map_err(|e| {
             Error::corrupt(
@@ -73,9 +73,14 @@ mod tests {
 
     #[test]
     fn the_stored_form_stays() {
-        let old =
-            Place { offset: 7, topic_id: "id".into(), generation: Some(2), end: Some(9), leader_epoch: None };
-        let new = Place { leader_epoch: Some(4), ..old.clone() };
+        let old = PartitionOffset {
+            offset: 7,
+            topic_id: "id".into(),
+            generation: Some(2),
+            end: Some(9),
+            leader_epoch: None,
+        };
+        let new = PartitionOffset { leader_epoch: Some(4), ..old.clone() };
         assert_eq!(
             new.state(level::SECOND).position.0.to_string(),
             r#"{"offset":7,"topicId":"id","generation":2,"end":9}"#
@@ -84,8 +89,8 @@ mod tests {
             new.state(level::THIRD).position.0.to_string(),
             r#"{"offset":7,"topicId":"id","generation":2,"end":9,"leaderEpoch":4}"#
         );
-        assert_eq!(Place::of("orders/3", &new.state(level::SECOND)).unwrap(), old);
-        assert_eq!(Place::of("orders/3", &new.state(level::THIRD)).unwrap(), new);
+        assert_eq!(PartitionOffset::of("orders/3", &new.state(level::SECOND)).unwrap(), old);
+        assert_eq!(PartitionOffset::of("orders/3", &new.state(level::THIRD)).unwrap(), new);
         assert_eq!(parts("orders/3#2"), ("orders", 3));
     }
 }

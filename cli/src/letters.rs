@@ -103,7 +103,7 @@ pub(crate) async fn places_with(
         ));
     }
     if let Some(target) = cluster_of(&args.cluster, &args.data)? {
-        return of_cluster(&Client::new(&target)?, wanted, (args, &lives), passed, registry).await;
+        return of_cluster(&Client::new(&target)?, wanted, args, &lives, passed, registry).await;
     }
     let unknown = || {
         Error::bad_input(codes::NO_DATA_DIR, "there is no data directory with a log")
@@ -148,7 +148,8 @@ pub(crate) async fn places_with(
 async fn of_cluster(
     client: &Client,
     wanted: Option<PipelineId>,
-    (args, lives): (&DlqArgs, &Lives),
+    args: &DlqArgs,
+    lives: &Lives,
     passed: &PassedOver,
     registry: &Registry,
 ) -> Result<(Vec<LetterLocation>, FieldDecoder)> {

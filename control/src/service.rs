@@ -205,7 +205,7 @@ async fn look(components: &RowComponents, request: &RowRequest) -> Result<Vec<u8
         RowOperation::List { filter, all, limit } | RowOperation::ListFields { filter, all, limit } => {
             let (places, condition, decoder) = read::selection(components, request, filter).await?;
             let decoder = matches!(request.operation, RowOperation::ListFields { .. }).then_some(&decoder);
-            json(list::newest(&places, (&condition, *all), *limit, decoder).await?)
+            json(list::newest(&places, &condition, *all, *limit, decoder).await?)
         }
         RowOperation::Query(sql) => json(read::query(components, request, sql).await?),
         RowOperation::Replay { body, .. } | RowOperation::Correct { body, .. } => {

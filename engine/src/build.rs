@@ -106,7 +106,7 @@ impl Builder<'_> {
                     _ => 0..plan.node(edge.to).parallelism,
                 };
                 for to in to {
-                    self.channel(index, (from, to), number, &mut all).await?;
+                    self.channel(index, from, to, number, &mut all).await?;
                     number += 1;
                 }
             }
@@ -118,7 +118,8 @@ impl Builder<'_> {
     async fn channel(
         &self,
         index: usize,
-        (from, to): (u32, u32),
+        from: u32,
+        to: u32,
         number: usize,
         all: &mut Channels,
     ) -> Result<()> {
@@ -197,7 +198,7 @@ impl Builder<'_> {
             let continued = self.restored.record_runs(&node.name, id.subtask);
             runs.extend(continued.map(|runs| (source_records::STEP.to_owned(), runs)));
         }
-        let worker = self.worker((node, id), (output, self.copies(node, id, outlets)?), chain, runs);
+        let worker = self.worker(node, id, output, self.copies(node, id, outlets)?, chain, runs);
         match opened {
             None => {
                 let upstream = topology::upstream(self.plan(), id);
@@ -249,8 +250,7 @@ impl Builder<'_> {
                 topology::has_windows_over_inputs(plan, node)
             }),
         };
-        let mut times =
-            EventTimes::new(settings, restored, marks.task(id), (plan.mode, self.shared.now_us()));
+        let mut times = EventTimes::new(settings, restored, marks.task(id), plan.mode, self.shared.now_us());
         if node.parallelism > 1 && restored.0.values().any(|split| !split.done) {
             times.note_open_split();
         }
@@ -282,8 +282,10 @@ impl Builder<'_> {
 
     fn worker(
         &self,
-        (node, id): (&Node, TaskId),
-        (output, copies): (Output, Option<(FanOut, SchemaRef)>),
+        node: &Node,
+        id: TaskId,
+        output: Output,
+        copies: Option<(FanOut, SchemaRef)>,
         chain: Chain,
         runs: BTreeMap<String, Vec<Run>>,
     ) -> Worker {
@@ -341,13 +343,13 @@ impl Builder<'_> {
         };
         let (mut operators, registry) = (operators::build_chain(steps, &context)?, &self.components.registry);
         let markers =
-            self.restored.continuation.adapt(&mut operators, node, (self.part, registry), &context)?;
+            self.restored.continuation.adapt(&mut operators, node, self.part, registry, &context)?;
         let mut chain = Chain::new(operators);
         chain.set_markers(markers, id.subtask);
         let before = usize::from(node.input != NodeInput::Edges) + node.steps.len() - steps.len();
         chain.measure(steps, &self.metrics.meters(id)[before..]);
         let state = self.components.state.as_ref();
-        let runs = self.restored.give(&mut chain, (id.subtask, node.parallelism), state).await?;
+        let runs = self.restored.give(&mut chain, id.subtask, node.parallelism, state).await?;
         crate::replayed::merge(&mut chain, state, &self.plan().pipeline, |step| !self.restored.has(step))
             .await?;
         Ok((chain, runs))
@@ -410,7 +412,7 @@ impl Builder<'_> {
         let mut opened = loop {
             let clock = self.shared.clock.clone();
             let context =
-                publish::context(&**connector, self.plan(), (node, sink), self.part, id.subtask, clock);
+                publish::context(&**connector, self.plan(), node, sink, self.part, id.subtask, clock);
             let staging = Rows {
                 store: self.components.state.clone(),
                 pipeline: self.plan().pipeline.clone(),

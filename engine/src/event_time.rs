@@ -94,7 +94,8 @@ impl EventTimes {
         settings: EventTime,
         (restored, idle): (&Positions, &BTreeSet<String>),
         floor: Watermark,
-        (mode, now_us): (Mode, u64),
+        mode: Mode,
+        now_us: u64,
     ) -> Self {
         let splits = restored.iter().map(|(id, state)| {
             (Arc::from(id.as_str()), Split { rested: idle.contains(id), ..Split::new(state, now_us) })

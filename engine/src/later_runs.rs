@@ -224,7 +224,8 @@ impl Continuation {
         &self,
         operators: &mut Vec<(StepInfo, Box<dyn Operator>)>,
         node: &Node,
-        (part, registry): (&Portion, &Registry),
+        part: &Portion,
+        registry: &Registry,
         context: &BuildContext<'_>,
     ) -> Result<Vec<&'static str>> {
         check_lookups(&part.plan, node, context)?;
@@ -236,7 +237,7 @@ impl Continuation {
             Behaviour::Ordinary => Vec::new(),
             Behaviour::WritesFullResult(sink) => {
                 if role.write_mode == WriteMode::Upsert {
-                    operators.extend(written::build((node, sink), part, registry, context)?);
+                    operators.extend(written::build(node, sink, part, registry, context)?);
                 }
                 vec![Marker::FullResult]
             }

@@ -92,7 +92,8 @@ pub(crate) fn connector<'a>(registry: &'a Registry, sink: &SinkPlan) -> Result<&
 pub(crate) fn context(
     connector: &dyn SinkConnector,
     plan: &Plan,
-    (node, sink): (&Node, &SinkPlan),
+    node: &Node,
+    sink: &SinkPlan,
     part: &Portion,
     subtask: u32,
     clock: Arc<dyn Clock>,
@@ -137,7 +138,7 @@ impl Publisher {
             let waits = metrics.waits(&node.name);
             let mut backoff = Backoff::new(sink.retry).told(waits.place());
             let mut committer = loop {
-                let context = context(&**connector, plan, (node, sink), part, 0, clock.clone());
+                let context = context(&**connector, plan, node, sink, part, 0, clock.clone());
                 let staging = Rows {
                     store: components.state.clone(),
                     pipeline: plan.pipeline.clone(),

@@ -114,7 +114,7 @@ impl StartState {
         all.rewound = rewind.steps(plan);
         all.marks = StartWatermarks::of(manifest, plan, &forget.sources);
         if let Some(before) = &components.before {
-            all.marks.inherit(manifest, (&before.plan, plan), &forget.sources, &all.rewound);
+            all.marks.inherit(manifest, &before.plan, plan, &forget.sources, &all.rewound);
         }
         for task in manifest.tasks.iter().filter(|t| !forget.sources.contains(&t.node)) {
             let positions = all.positions.entry(task.node.clone()).or_default();
@@ -209,7 +209,8 @@ impl StartState {
     pub(crate) async fn give(
         &self,
         chain: &mut Chain,
-        (subtask, parallelism): (u32, u32),
+        subtask: u32,
+        parallelism: u32,
         state: &dyn StateStore,
     ) -> Result<BTreeMap<String, Vec<Run>>> {
         let mut runs = BTreeMap::new();

@@ -60,7 +60,8 @@ impl StartWatermarks {
     pub(crate) fn inherit(
         &mut self,
         manifest: &Manifest,
-        (before, plan): (&Plan, &Plan),
+        before: &Plan,
+        plan: &Plan,
         forgotten: &BTreeSet<String>,
         limits: &BTreeMap<String, Watermark>,
     ) {

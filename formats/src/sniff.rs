@@ -186,7 +186,7 @@ fn looked_at(csv: &CsvOptions, sample: &[u8], complete: bool) -> (Vec<Row>, usiz
     let (mut at, mut line) = (skip_lines(sample, csv.skip_lines).unwrap_or(sample.len()), csv.skip_lines);
     while at < sample.len() && rows.len() < RECORDS {
         let rest = &sample[at..];
-        let (record, next) = match ending(csv, rest, None, (64 << 10, complete)) {
+        let (record, next) = match ending(csv, rest, None, 64 << 10, complete) {
             Ending::Line(end) => (&rest[..end], end + 1),
             Ending::Text => (rest, rest.len()),
             Ending::Unseen => break,
@@ -243,7 +243,7 @@ pub fn csv(
         shape.settings.insert("trim", json!(true));
         rows_now = rows(&csv, sample, complete);
     }
-    if let Some((name, value)) = quotes::found(&mut csv, &given, (sample, complete)) {
+    if let Some((name, value)) = quotes::found(&mut csv, &given, sample, complete) {
         shape.settings.insert(name, value);
         rows_now = rows(&csv, sample, complete);
     }

@@ -97,7 +97,7 @@ impl Material {
         });
         let identity = match (&files.identity, &paths.identity) {
             (Some((cert, key)), Some((cert_path, key_path))) => {
-                Some(Identity::parse((cert, cert_path), (key, key_path), paths.ca.is_some(), now)?)
+                Some(Identity::parse(cert, cert_path, key, key_path, paths.ca.is_some(), now)?)
             }
             _ => None,
         };
@@ -113,8 +113,10 @@ impl Material {
 
 impl Identity {
     fn parse(
-        (cert, cert_path): (&[u8], &Path),
-        (key, key_path): (&[u8], &Path),
+        cert: &[u8],
+        cert_path: &Path,
+        key: &[u8],
+        key_path: &Path,
         is_process: bool,
         now: i64,
     ) -> Result<Self> {

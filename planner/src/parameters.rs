@@ -134,7 +134,7 @@ pub(crate) fn expand(
         let uses = fill::fill(spec, &params, registry, diags);
         let named_by = document.and_then(|root| in_spec(root, NAMED_BY)?.scalar());
         let instance = (word(spec, "mode") == "job" && test.is_none() && diags.errors() == before)
-            .then(|| name_instance(&mut root, (&params, &uses), named_by, diags));
+            .then(|| name_instance(&mut root, &params, &uses, named_by, diags));
         let id = (diags.errors() == before).then(|| id_of(&root));
         filled.extend(id.is_some().then_some(root));
         let values = document.map(|root| root.at.clone());
@@ -223,7 +223,8 @@ fn require(params: &Params, test: Option<&Node>, diags: &mut Diagnostics) -> Vec
 /// another parameter.
 fn name_instance(
     root: &mut Node,
-    (params, uses): (&Params, &fill::Uses),
+    params: &Params,
+    uses: &fill::Uses,
     named_by: Option<&str>,
     diags: &mut Diagnostics,
 ) -> Instance {

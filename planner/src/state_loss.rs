@@ -36,7 +36,7 @@ impl PlanDiff {
         for state in self.states.iter_mut().filter(|s| s.verdict == StateVerdict::Drop) {
             match state.of {
                 ObjectKind::Source => {
-                    if let Some(reason) = reread_reason(state, (old, new), totals, registry) {
+                    if let Some(reason) = reread_reason(state, old, new, totals, registry) {
                         state.reason = reason;
                     }
                 }
@@ -57,7 +57,8 @@ impl PlanDiff {
 /// The effect of a source's lost positions if `new` reads the same data again, under any name.
 fn reread_reason(
     lost: &StateChange,
-    (old, new): (&Plan, &Plan),
+    old: &Plan,
+    new: &Plan,
     totals: &BTreeMap<String, RowCounters>,
     registry: &Registry,
 ) -> Option<String> {

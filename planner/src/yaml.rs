@@ -421,7 +421,7 @@ pub(crate) fn read_roots(documents: &[Document]) -> (Vec<Node>, Diagnostics) {
     let (mut roots, mut diags) = (Vec::new(), Diagnostics::new(files));
     for (file, document) in documents.iter().enumerate() {
         match document.is_script() && document.text.len() <= MAX_BYTES {
-            true => roots.extend(script::job((file, 1, 1), &document.name, &document.text, &mut diags)),
+            true => roots.extend(script::job(file, 1, 1, &document.name, &document.text, &mut diags)),
             false => roots.extend(
                 parse(file, &document.text, &mut diags)
                     .into_iter()

@@ -353,7 +353,8 @@ pub(crate) fn dlq_staged(
     id: &PipelineId,
     i: Incarnation,
     task: TaskId,
-    (sequence, random): (u64, &str),
+    sequence: u64,
+    random: &str,
     life: &str,
 ) -> String {
     format!("{}{:020}-{task}-{sequence}-{random}{}.staged", dlq_staging(id), i.0, life_suffix(life))
@@ -473,7 +474,7 @@ mod tests {
                 let key = format!("{}/{name}", dlq_folder(&id, "op 1", "2026-01-02"));
                 assert_eq!(parse_dlq(&key), Some(said));
             }
-            let staged = dlq_staged(&id, Incarnation(7), task, (1, "r"), life);
+            let staged = dlq_staged(&id, Incarnation(7), task, 1, "r", life);
             assert_eq!(parse_staged(&staged), Some((Incarnation(7), life)));
         }
     }

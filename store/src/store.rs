@@ -139,7 +139,9 @@ impl Store {
     async fn upload(
         &self,
         pipeline: &PipelineId,
-        (incarnation, task, step): (Incarnation, TaskId, &str),
+        incarnation: Incarnation,
+        task: TaskId,
+        step: &str,
         checksum: String,
         bytes: Bytes,
     ) -> Result<StateRef> {
@@ -257,7 +259,7 @@ impl StateStore for Store {
         step: &str,
         snapshot: Bytes,
     ) -> Result<StateRef> {
-        self.upload(pipeline, (incarnation, task, step), sha256(&snapshot), snapshot).await
+        self.upload(pipeline, incarnation, task, step, sha256(&snapshot), snapshot).await
     }
 
     async fn put_rows(
@@ -268,7 +270,7 @@ impl StateStore for Store {
         step: &str,
         rows: Bytes,
     ) -> Result<StateRef> {
-        self.upload(pipeline, (incarnation, task, step), crc32(&rows), rows).await
+        self.upload(pipeline, incarnation, task, step, crc32(&rows), rows).await
     }
 
     async fn replay_state(&self, pipeline: &PipelineId, number: u64) -> Result<Option<ReplayState>> {

@@ -23,7 +23,7 @@ pub(super) async fn run(global: &Global, command: &BackupCommand) -> Result<(), 
         BackupCommand::Restore { name, place, cluster, except, only, validate_only, output } => {
             let (except, only) = (pipeline_ids(except)?, pipeline_ids(only)?);
             let done =
-                restore(global, &place.location, name, cluster, (&only, &except), *validate_only).await?;
+                restore(global, &place.location, name, cluster, &only, &except, *validate_only).await?;
             if *output != Format::Text {
                 output::documents(vec![done.json], *output)?;
             } else if !global.quiet {
@@ -140,7 +140,8 @@ async fn restore(
     location: &str,
     name: &str,
     cluster: &ClusterArgs,
-    (only, except): (&[PipelineId], &[PipelineId]),
+    only: &[PipelineId],
+    except: &[PipelineId],
     validate_only: bool,
 ) -> Result<Typed<Restored>, Failure> {
     let client = super::client(cluster)?;

@@ -55,7 +55,7 @@ pub(super) async fn run(
                 .into_iter()
                 .find_map(|name| std::env::var(name).ok())
                 .unwrap_or_else(|| "conveyorctl".to_owned());
-            super::replay::run(global, &files, (&data, &cluster), (&wanted, &repair), registry).await
+            super::replay::run(global, &files, &data, &cluster, &wanted, &repair, registry).await
         }
     }
 }

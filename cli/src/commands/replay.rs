@@ -33,8 +33,10 @@ use crate::{codes, exit, progress, summary};
 pub(super) async fn run(
     global: &Global,
     files: &Files,
-    (data, cluster): (&DataDir, &ClusterArgs),
-    (wanted, repair): (&LetterChoice<'_>, &Repair),
+    data: &DataDir,
+    cluster: &ClusterArgs,
+    wanted: &LetterChoice<'_>,
+    repair: &Repair,
     registry: &Registry,
 ) -> Result<(), Failure> {
     let known = Node::continued(data, registry).await;
@@ -54,7 +56,7 @@ pub(super) async fn run(
         let client = Client::new(&target)?;
         for compiled in &loaded.compiled {
             let plan = &compiled.plan;
-            in_cluster(global, &client, data, (plan, registry), (wanted, repair))
+            in_cluster(global, &client, data, plan, registry, wanted, repair)
                 .await
                 .map_err(|e| e.in_pipeline(&plan.pipeline))?;
         }
@@ -98,8 +100,10 @@ async fn in_cluster(
     global: &Global,
     client: &Client,
     data: &DataDir,
-    (plan, registry): (&Plan, &Registry),
-    (wanted, repair): (&LetterChoice<'_>, &Repair),
+    plan: &Plan,
+    registry: &Registry,
+    wanted: &LetterChoice<'_>,
+    repair: &Repair,
 ) -> Result<()> {
     let storage = ClusterStorage::of(client, &plan.pipeline).await?;
     storage.check_store()?;

@@ -269,7 +269,7 @@ impl Paging {
             return Err(Error::bad_input(codes::HTTP_PAGING, what).help(set_id(likely_id)));
         }
         let Some(next) = next else {
-            let doubt = self.doubt(page, answer, signs, (flag, named.as_deref()), count)?;
+            let doubt = self.doubt(page, answer, signs, flag, named.as_deref(), count)?;
             return Ok(Outcome { doubt, ..Outcome::default() });
         };
         let mut more = flag.or(signs.more());
@@ -375,7 +375,8 @@ impl Paging {
         page: &Page,
         answer: &Response,
         signs: &Signs,
-        (flag, named): (Option<bool>, Option<&str>),
+        flag: Option<bool>,
+        named: Option<&str>,
         count: usize,
     ) -> Result<Option<Doubt>> {
         if flag == Some(true) {

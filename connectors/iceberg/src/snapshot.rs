@@ -46,7 +46,7 @@ impl Edit {
         now_ms: i64,
     ) -> Result<Vec<Json>> {
         let (metadata, sequence) = (&table.metadata, table.metadata.last_sequence_number + 1);
-        let (kept, groups) = self.entries(table, known, (id, sequence)).await?;
+        let (kept, groups) = self.entries(table, known, id, sequence).await?;
         let unsupported = || {
             unfit(&table.name, "a partition spec has an unknown transform, or a manifest lacks its counts")
                 .help("rewrite its data files and manifests with the engine that wrote them")
@@ -55,7 +55,7 @@ impl Edit {
         for entries in groups.values().flat_map(|entries| entries.chunks(MANIFEST_FILES)) {
             let path = table.new_path("metadata", "-m0.avro");
             let (bytes, manifest) =
-                manifest::write(path, entries, (id, sequence), metadata).ok_or_else(unsupported)?;
+                manifest::write(path, entries, id, sequence, metadata).ok_or_else(unsupported)?;
             table.files.write(&manifest.path, bytes).await?;
             manifests.push(manifest);
         }
@@ -93,7 +93,8 @@ impl Edit {
         &self,
         table: &Table,
         known: &Manifests,
-        (snapshot, sequence): (i64, i64),
+        snapshot: i64,
+        sequence: i64,
     ) -> Result<(Vec<Manifest>, BTreeMap<Group, Vec<Entry>>)> {
         let (metadata, mut groups) = (&table.metadata, BTreeMap::<Group, Vec<Entry>>::new());
         for file in self.added.iter().cloned() {

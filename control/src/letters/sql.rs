@@ -54,12 +54,13 @@ pub(crate) async fn run_query(
         other => return other,
     }
     let table = LetterTable::open(places, Condition::new(None)?, true).await?;
-    query_any((TABLE, table), decoder, sql, memory, max_rows).await
+    query_any(TABLE, table, decoder, sql, memory, max_rows).await
 }
 
 /// A query that may use any column of the table with this name.
 pub(crate) async fn query_any(
-    (name, table): (&str, Arc<LetterTable>),
+    name: &str,
+    table: Arc<LetterTable>,
     decoder: FieldDecoder,
     sql: &str,
     memory: usize,

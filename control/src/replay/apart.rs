@@ -13,12 +13,7 @@ use conveyor_model::windows::{Aggregate, Emit, Top};
 use crate::codes;
 
 /// Why the plan of a replay from `operator` must not group its rows among themselves.
-pub(super) fn refusal(
-    (pipeline, replay): (&Plan, &Plan),
-    operator: &str,
-
-    registry: &Registry,
-) -> Option<Error> {
+pub(super) fn refusal(pipeline: &Plan, replay: &Plan, operator: &str, registry: &Registry) -> Option<Error> {
     let steps = || replay.nodes.iter().flat_map(|node| &node.steps);
     let step = steps().find(|step| step.is_join()).or_else(|| steps().find(|step| step.folds_rows()))?;
     let roles = Roles::of(pipeline, registry);

@@ -172,7 +172,7 @@ impl Replay<'_> {
         eras.sort_by_key(|era| era.since);
         eras.extend(self.eras(&reader, wanted.life).await?);
         for era in eras {
-            for ((operator, raw), group) in self.select(&reader, &era, condition, (wanted, repair)).await? {
+            for ((operator, raw), group) in self.select(&reader, &era, condition, wanted, repair).await? {
                 let rows = group.rows + group.refused.rows;
                 found += rows;
                 if let Some(refusal) = group.refusal {
@@ -186,7 +186,7 @@ impl Replay<'_> {
                 let sql = repair.correction.as_ref().map(SqlCorrection::text);
                 let note = (sql.is_some() || wanted.corrections.is_some())
                     .then(|| CorrectionNote::new(repair.by.clone(), SystemClock::new().wall_us(), sql));
-                match self.replay((&reader, &era), (&operator, raw), group, (note, wanted)).await {
+                match self.replay(&reader, &era, &operator, raw, group, (note, wanted)).await {
                     Err(refusal) if refusal.code() == codes::REPLAY_INTO_STATE => {
                         stuck = stuck.or(Some(refusal))
                     }
@@ -219,8 +219,10 @@ impl Replay<'_> {
     /// Replays the dead letters of one step, or tries them in a dry run.
     async fn replay(
         &self,
-        (reader, era): (&DeadLetterReader, &Era),
-        (operator, raw): (&str, bool),
+        reader: &DeadLetterReader,
+        era: &Era,
+        operator: &str,
+        raw: bool,
         group: Group,
         (note, wanted): (Option<CorrectionNote>, &LetterChoice<'_>),
     ) -> Result<()> {
@@ -324,7 +326,7 @@ impl Replay<'_> {
             ))),
             None => plan
                 .filter(|_| wanted.apart)
-                .and_then(|plan| apart::refusal((self.plan, &plan), operator, self.registry)),
+                .and_then(|plan| apart::refusal(self.plan, &plan, operator, self.registry)),
         };
         let scratch = wanted.dry_run.then(|| Scratch::new(self.node)).transpose()?;
         let replay = if refusal.is_some() { None } else { Some(self.begin(era, scratch.as_ref())?) };

@@ -40,7 +40,7 @@ pub(super) fn sample(rows: &RecordBatch) -> Rows {
     table.answer
 }
 
-pub(super) fn add_failures(preview: &mut Preview, step: &str, (code, message): (&str, &str), rows: usize) {
+pub(super) fn add_failures(preview: &mut Preview, step: &str, code: &str, message: &str, rows: usize) {
     let known = preview.failures.iter().position(|known| known.step == step && known.code == code);
     let at = known.unwrap_or_else(|| {
         let mut new = PreviewFailure::default();
@@ -162,7 +162,7 @@ impl DeadLetters for Recorder {
             DeadRows::Typed { errors, .. } => errors,
         };
         let mut preview = self.preview.lock();
-        errors.iter().for_each(|error| add_failures(&mut preview, name, (&error.code, &error.message), 1));
+        errors.iter().for_each(|error| add_failures(&mut preview, name, &error.code, &error.message, 1));
         Ok(())
     }
 

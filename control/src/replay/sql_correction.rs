@@ -111,7 +111,7 @@ impl SqlCorrection {
             let wanted = source
                 .map(read_fields)
                 .or_else(|| parts.first().map(|part| part.rows.schema_ref().fields().to_vec()));
-            after = self.with_rows(&after, &parts, (&fields, wanted.unwrap_or_default()), &mut unfit)?;
+            after = self.with_rows(&after, &parts, &fields, wanted.unwrap_or_default(), &mut unfit)?;
         }
         refused.rows += unfit.len();
         if let Some((row, why)) = unfit.first_key_value().filter(|_| refused.first.is_none()) {
@@ -127,7 +127,8 @@ impl SqlCorrection {
         &self,
         letters: &RecordBatch,
         parts: &[Part],
-        (assigned, wanted): (&BTreeSet<&str>, Vec<FieldRef>),
+        assigned: &BTreeSet<&str>,
+        wanted: Vec<FieldRef>,
         unfit: &mut Unfit,
     ) -> Result<RecordBatch> {
         let mut objects = vec![None; letters.num_rows()];

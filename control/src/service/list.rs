@@ -30,7 +30,8 @@ const SCANNED_BYTES: u64 = 64 << 20;
 /// The dead letters that failed last: the open ones, or `all`. With a decoder, their corrections and fields follow.
 pub(super) async fn newest(
     places: &[LetterLocation],
-    (condition, all): (&Condition, bool),
+    condition: &Condition,
+    all: bool,
     limit: usize,
     decoder: Option<&FieldDecoder>,
 ) -> Result<Rows> {

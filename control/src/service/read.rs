@@ -93,7 +93,7 @@ pub(super) async fn export(
         .pop()
         .unwrap_or_else(|| "dead_letters".to_owned());
     let (schema, rows) =
-        letters::query_any((&name, table), decoder, sql, QUERY_BYTES, Some(usize::MAX)).await?;
+        letters::query_any(&name, table, decoder, sql, QUERY_BYTES, Some(usize::MAX)).await?;
     letters::export((schema, rows.map_err(as_bad_query).boxed()), what.format, what.spreadsheet)
 }
 

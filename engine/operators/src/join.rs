@@ -248,7 +248,9 @@ impl Join {
     /// Emits one part of a chunk's due rows, and returns whether there are more.
     fn release(
         &mut self,
-        (side, run, entry): (usize, usize, usize),
+        side: usize,
+        run: usize,
+        entry: usize,
         horizon: i64,
         out: &mut Emitter,
     ) -> Result<bool> {
@@ -378,7 +380,7 @@ impl Operator for Join {
             }
             Work::Close(watermark) => self.close(watermark)?,
             Work::Release { side, run, entry, horizon } => {
-                if self.release((side, run, entry), horizon, out)? {
+                if self.release(side, run, entry, horizon, out)? {
                     self.work.push_front(work);
                 }
             }

@@ -32,7 +32,7 @@ fn state(done: bool, max: Option<i64>) -> SplitState {
 
 /// A subtask at its start, with these positions restored.
 fn begun(settings: EventTime, restored: &Positions, floor: Watermark) -> EventTimes {
-    EventTimes::new(settings, (restored, &BTreeSet::new()), floor, (Mode::Streaming, 0))
+    EventTimes::new(settings, (restored, &BTreeSet::new()), floor, Mode::Streaming, 0)
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn a_subtask_without_open_splits_is_idle_at_once_and_not_when_it_gets_one() {
 #[test]
 fn a_job_has_more_to_come_until_it_ends() {
     let none = (&Positions::new(), &BTreeSet::new());
-    let mut times = EventTimes::new(settings(0, Some(10)), none, Watermark(5), (Mode::Job, 0));
+    let mut times = EventTimes::new(settings(0, Some(10)), none, Watermark(5), Mode::Job, 0);
     assert_eq!(times.watermark(9_999, true), (Watermark(5), false));
     assert_eq!(times.watermark(10_000, true), (Watermark(5), true));
 }
@@ -113,7 +113,7 @@ fn what_was_idle_stays_so_over_a_restart_until_it_has_rows() {
     let restored =
         Positions::from([("a".into(), state(false, Some(10))), ("b".into(), state(false, Some(70)))]);
     let idle = BTreeSet::from(["a".to_owned()]);
-    let begin = |settings| EventTimes::new(settings, (&restored, &idle), Watermark(70), (Mode::Streaming, 0));
+    let begin = |settings| EventTimes::new(settings, (&restored, &idle), Watermark(70), Mode::Streaming, 0);
     let mut times = begin(settings(0, Some(10)));
     times.rows(&"b".into(), &rows(&[Some(90)]), 0).unwrap();
     assert_eq!(times.watermark(0, false).0, Watermark(70), "it may have rows by now");

@@ -47,7 +47,8 @@ struct Written {
 
 /// The operator in front of a sink; `None` if its rows have no key.
 pub(super) fn build(
-    (node, sink): (&Node, &SinkPlan),
+    node: &Node,
+    sink: &SinkPlan,
     part: &Portion,
     registry: &Registry,
     context: &BuildContext<'_>,

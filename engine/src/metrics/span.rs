@@ -21,7 +21,8 @@ impl OpenSpan {
     pub(super) fn begin(
         context: Option<SpanContext>,
         parents: &Trace,
-        (stage, clock): (&Arc<Stage>, &TaskClock),
+        stage: &Arc<Stage>,
+        clock: &TaskClock,
         rows_in: u64,
         ago_us: u64,
     ) -> Self {

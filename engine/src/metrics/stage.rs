@@ -209,7 +209,7 @@ impl StageMeter {
     /// Begins the span of this stage's work on a batch.
     pub(crate) fn span(&self, batch: &Batch) -> OpenSpan {
         let context = batch.trace().spans().first().and_then(|parent| exporter()?.child(*parent));
-        OpenSpan::begin(context, batch.trace(), (&self.stage, &self.clock), batch.num_rows() as u64, 0)
+        OpenSpan::begin(context, batch.trace(), &self.stage, &self.clock, batch.num_rows() as u64, 0)
     }
 
     /// Records that a source begins a read.
@@ -227,7 +227,7 @@ impl StageMeter {
             state.traced_at_us = context.map_or(state.traced_at_us, |_| Some(now_us));
             busy_us = state.busy_us - state.busy_before_read_us;
         }
-        OpenSpan::begin(context, &Trace::default(), (&self.stage, &self.clock), rows_in, busy_us)
+        OpenSpan::begin(context, &Trace::default(), &self.stage, &self.clock, rows_in, busy_us)
     }
 
     /// Reports a source's backlog for as long as the caller keeps `gauge`.

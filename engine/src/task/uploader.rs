@@ -113,7 +113,8 @@ impl StateUploader {
     /// Starts the uploader of `task`, whose steps resume from `runs`, and returns its queue.
     pub(crate) fn start(
         shared: &Arc<Shared>,
-        (task, name): (TaskId, Arc<str>),
+        task: TaskId,
+        name: Arc<str>,
         runs: BTreeMap<String, Vec<Run>>,
     ) -> UploadQueue {
         let (sender, queue) = mpsc::unbounded_channel();

@@ -179,7 +179,8 @@ async fn course(
     settings: &Settings,
     script: &[Phase],
     parallelism: u32,
-    (interval_ms, troubles): (u64, &[Trouble]),
+    interval_ms: u64,
+    troubles: &[Trouble],
 ) -> Vec<Option<Watermark>> {
     let mut world = World::new(0, 0, 0);
     world.clock = Arc::new(RuntimeClock::new());
@@ -250,8 +251,8 @@ proptest! {
         interval_ms in prop_oneof![Just(10u64), Just(70), Just(700)],
         troubles in prop::collection::vec(trouble(), 7),
     ) {
-        let undisturbed = paused(course(&settings, &script, parallelism[0], (3_600_000, &[])));
-        let disturbed = paused(course(&settings, &script, parallelism[1], (interval_ms, &troubles)));
+        let undisturbed = paused(course(&settings, &script, parallelism[0], 3_600_000, &[]));
+        let disturbed = paused(course(&settings, &script, parallelism[1], interval_ms, &troubles));
         prop_assert_eq!(disturbed, undisturbed);
     }
 }

@@ -108,7 +108,7 @@ fn pairs(times: EventTime) -> Plan {
 }
 
 /// Adds a finished split, as a file in a watched folder is, and lets a second pass.
-async fn file(world: &World, running: &TestRun, (source, split): (&str, u64), times: &[i64]) {
+async fn file(world: &World, running: &TestRun, source: &str, split: u64, times: &[i64]) {
     world.feeds.push(source, split, times);
     world.feeds.close(source, split);
     running.rest(1000).await;
@@ -158,7 +158,7 @@ fn a_woken_sender_combines_again_after_a_commit_but_never_into_a_closed_window()
     paused(async {
         let world = world();
         let running = world.start(&sums(&["a", "b"], EventTime::default())).await;
-        file(&world, &running, ("a", 0), &[1, 250]).await;
+        file(&world, &running, "a", 0, &[1, 250]).await;
         let before = partial_rows(&running);
         for (times, partial) in [(&[2][..], 0), (&[3, 260, 270], 1)] {
             world.feeds.push("b", 1, times);
@@ -211,12 +211,12 @@ fn a_join_waits_for_a_quiet_input_and_holds_its_watermark_back_over_restarts() {
         let (world, plan) = (world(), pairs(EventTime::default()));
         let ids: Vec<i64> = (100..120).collect();
         let running = world.start(&plan).await;
-        file(&world, &running, ("a", 0), &ids).await;
-        file(&world, &running, ("a", 1), &[900]).await;
+        file(&world, &running, "a", 0, &ids).await;
+        file(&world, &running, "a", 1, &[900]).await;
         assert_eq!(running.watermark("out"), None);
         running.end().await.unwrap();
         let running = world.start(&plan).await;
-        file(&world, &running, ("b", 0), &ids).await;
+        file(&world, &running, "b", 0, &ids).await;
         assert_eq!((output(&world), letters(&world)), (ids, Vec::new()));
         assert_eq!(running.watermark("out"), Some(Watermark(89_000)));
         running.kill().await;
@@ -233,7 +233,7 @@ fn a_join_passes_a_quiet_input_only_after_its_idle_timeout() {
         let world = world();
         let running =
             world.start(&pairs(EventTime { idle_timeout_ms: Some(5000), ..EventTime::default() })).await;
-        file(&world, &running, ("a", 0), &[900]).await;
+        file(&world, &running, "a", 0, &[900]).await;
         assert_eq!(running.watermark("step"), None);
         running.rest(5000).await;
         assert_eq!(running.watermark("step"), Some(Watermark(900_000)));
@@ -277,8 +277,8 @@ fn a_union_waits_for_a_source_without_open_splits_until_its_idle_timeout() {
         let world = world();
         let times = EventTime { idle_timeout_ms: Some(5000), ..EventTime::default() };
         let running = world.start(&sums(&["a", "b"], times)).await;
-        file(&world, &running, ("a", 0), &[1, 150, 900]).await;
-        file(&world, &running, ("b", 0), &[2, 160]).await;
+        file(&world, &running, "a", 0, &[1, 150, 900]).await;
+        file(&world, &running, "b", 0, &[2, 160]).await;
         assert_eq!((output(&world), letters(&world)), (vec![3], Vec::new()));
         running.rest(6000).await;
         assert_eq!(output(&world), [3, 310]);

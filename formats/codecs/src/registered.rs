@@ -115,7 +115,7 @@ impl SchemaReader {
             }
         }
         for ((id, index), payloads) in groups {
-            if let Err(why) = self.group(&mut subject, (id, index), &payloads, out) {
+            if let Err(why) = self.group(&mut subject, id, index, &payloads, out) {
                 out.bad.extend(payloads.iter().map(|(at, _)| (*at, unusable(id, &why))));
             }
         }
@@ -126,7 +126,8 @@ impl SchemaReader {
     fn group(
         &self,
         subject: &mut Subject,
-        (id, index): (u32, &[u8]),
+        id: u32,
+        index: &[u8],
         payloads: &[Payload<'_>],
         out: &mut Decoded,
     ) -> Result<(), String> {

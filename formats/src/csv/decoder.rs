@@ -123,7 +123,7 @@ impl Decoder {
         };
         // The header may follow the comments that have arrived so far.
         while csv.header && (at < text.len() || csv.comment.is_some() && !last) {
-            let (end, next) = match ending(csv, &text[at..], None, (most, last)) {
+            let (end, next) = match ending(csv, &text[at..], None, most, last) {
                 Ending::Line(n) => (at + n, at + n + 1),
                 Ending::Text => (text.len(), text.len()),
                 Ending::Unseen if text.len() - at > most || csv.comment.is_some() && at > most => {
@@ -147,15 +147,9 @@ impl Decoder {
     }
 
     /// Finds the end of a record whose first line leaves a quote open; `None` if more input is needed.
-    fn spanning(
-        &mut self,
-        text: &[u8],
-        (at, end): (usize, usize),
-        position: u64,
-        last: bool,
-    ) -> Option<usize> {
+    fn spanning(&mut self, text: &[u8], at: usize, end: usize, position: u64, last: bool) -> Option<usize> {
         let (columns, most) = (self.record.slot_of.len(), self.records.max_record_bytes);
-        match open(&self.record.csv, &text[at..], Some(columns), (most, last)) {
+        match open(&self.record.csv, &text[at..], Some(columns), most, last) {
             Open::Unseen => None,
             Open::Mistake => {
                 self.reject(position, quotes(Malformed::Open), strip(&text[at..end]));
@@ -269,7 +263,7 @@ impl TextDecoder for Decoder {
                 match self.record.read(&mut self.records, text, start, start + line.len(), position) {
                     Ok(true) => {}
                     Err(error) if error.code == codes::CSV_OPEN => {
-                        match self.spanning(text, (start, end), position, last) {
+                        match self.spanning(text, start, end, position, last) {
                             Some(end) => at = (end + 1).min(text.len()),
                             None => break,
                         }
@@ -311,12 +305,12 @@ impl TextDecoder for Decoder {
 
     fn first_record(&self, text: &[u8], at: usize, last: bool) -> Option<usize> {
         let (columns, most) = (self.record.slot_of.len(), self.records.max_record_bytes);
-        first_record(&self.record.csv, text, at, (columns, most, last))
+        first_record(&self.record.csv, text, at, columns, most, last)
     }
 
     fn first_end(&self, text: &[u8], last: bool) -> Option<usize> {
         let (columns, most) = (self.record.slot_of.len(), self.records.max_record_bytes);
-        match ending(&self.record.csv, text, Some(columns), (most, last)) {
+        match ending(&self.record.csv, text, Some(columns), most, last) {
             Ending::Line(end) => Some(end + 1),
             Ending::Text => Some(text.len()),
             Ending::Unseen => None,

@@ -67,12 +67,7 @@ pub(super) enum Open {
 /// Examines a record whose first line leaves a quote open. It spans lines if that gives a record of `columns`
 /// values (any number if unknown) within `most` bytes.
 #[cold]
-pub(super) fn open(
-    csv: &CsvOptions,
-    text: &[u8],
-    columns: Option<usize>,
-    (most, last): (usize, bool),
-) -> Open {
+pub(super) fn open(csv: &CsvOptions, text: &[u8], columns: Option<usize>, most: usize, last: bool) -> Open {
     if csv.multiline != Multiline::Auto {
         return Open::Mistake;
     }
@@ -117,7 +112,8 @@ pub(crate) fn ending(
     csv: &CsvOptions,
     text: &[u8],
     columns: Option<usize>,
-    (most, last): (usize, bool),
+    most: usize,
+    last: bool,
 ) -> Ending {
     let end = match line_end(csv, text) {
         Some(end) => end,
@@ -129,7 +125,7 @@ pub(crate) fn ending(
     let end = match quoted && csv.comment != line.first().copied() && count(csv, line) == Err(Malformed::Open)
     {
         false => end,
-        true => match open(csv, text, columns, (most, last)) {
+        true => match open(csv, text, columns, most, last) {
             Open::Ends(end) => end,
             Open::Mistake => end,
             Open::Unseen => return Ending::Unseen,
@@ -159,7 +155,9 @@ pub(super) fn first_record(
     csv: &CsvOptions,
     text: &[u8],
     at: usize,
-    (columns, most, last): (usize, usize, bool),
+    columns: usize,
+    most: usize,
+    last: bool,
 ) -> Option<usize> {
     let before = &text[..at];
     let quote = csv.quote.filter(|quote| memchr::memchr(*quote, before).is_some());
@@ -176,7 +174,7 @@ pub(super) fn first_record(
     };
     let mut start = start;
     while start < at {
-        match ending(csv, &text[start..], Some(columns), (most, last)) {
+        match ending(csv, &text[start..], Some(columns), most, last) {
             Ending::Line(end) => start += end + 1,
             Ending::Text => return Some(text.len()),
             Ending::Unseen => return None,
@@ -188,7 +186,7 @@ pub(super) fn first_record(
 /// Counts signs that a text does not start at a record boundary.
 fn faults(csv: &CsvOptions, mut text: &[u8], columns: usize) -> usize {
     let mut faults = 0;
-    while let Ending::Line(end) = ending(csv, text, Some(columns), (usize::MAX - 1, false)) {
+    while let Ending::Line(end) = ending(csv, text, Some(columns), usize::MAX - 1, false) {
         let record = if csv.is_comment(text) { &[] } else { strip(&text[..end]) };
         let mut fields = Fields::new(csv, record, 0, record.len());
         let mut found = 0;

@@ -302,12 +302,12 @@ impl<'a> Iterator for Lines<'a> {
 
     fn next(&mut self) -> Option<&'a [u8]> {
         while !self.rest.is_empty() {
-            let (line, next) =
-                match ending(self.csv, self.rest, self.columns, (usize::MAX - 1, self.complete)) {
-                    Ending::Line(end) => (&self.rest[..end], end + 1),
-                    Ending::Text => (self.rest, self.rest.len()),
-                    Ending::Unseen => return None,
-                };
+            let (line, next) = match ending(self.csv, self.rest, self.columns, usize::MAX - 1, self.complete)
+            {
+                Ending::Line(end) => (&self.rest[..end], end + 1),
+                Ending::Text => (self.rest, self.rest.len()),
+                Ending::Unseen => return None,
+            };
             self.rest = &self.rest[next..];
             let line = strip(line.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(line));
             // Concatenated files repeat their headers.

@@ -207,7 +207,7 @@ impl Line {
         self.cells.fill(Cell::Missing);
         self.undecided = self.tested;
         self.unplanned = 0;
-        match self.cells(records, text, (start, end)) {
+        match self.cells(records, text, start, end) {
             Ok(true) => {}
             Ok(false) => return Outcome::Pruned,
             Err(fault) => return Outcome::Rejected(fault.error(start)),
@@ -233,12 +233,7 @@ impl Line {
 
     /// Fills the cells from the object between `start` and `end`. `false` if a condition is known to be not true.
     #[inline(never)]
-    fn cells(
-        &mut self,
-        records: &Records,
-        text: &[u8],
-        (start, end): (usize, usize),
-    ) -> Result<bool, LineError> {
+    fn cells(&mut self, records: &Records, text: &[u8], start: usize, end: usize) -> Result<bool, LineError> {
         let (mut at, mut place, mut found) = (start, 0, 0);
         let wanted = self.cells.len();
         loop {
@@ -274,11 +269,11 @@ impl Line {
                 self.undecided -= 1;
             } else if holds == Some(false) {
                 let name = wants.name.as_bytes();
-                if is_delimited(text, at) && is_plain_rest(text, (at, end), name) {
+                if is_delimited(text, at) && is_plain_rest(text, at, end, name) {
                     return Ok(false);
                 }
-                match self.rest(text, (at, end), place) {
-                    Err(fault) if may_hide_a_row(text, (at, end), name) => return Err(fault),
+                match self.rest(text, at, end, place) {
+                    Err(fault) if may_hide_a_row(text, at, end, name) => return Err(fault),
                     _ if !matches!(self.cells[slot], Cell::Twice(_)) => return Ok(false),
                     _ => {}
                 }
@@ -288,7 +283,7 @@ impl Line {
                 return match self.wants_most {
                     _ if at + 1 == end => Ok(true),
                     true => self.walk(text, at, place).map(|()| true),
-                    false => self.rest(text, (at, end), place).map(|()| true),
+                    false => self.rest(text, at, end, place).map(|()| true),
                 };
             }
         }
@@ -311,7 +306,7 @@ impl Line {
 
     /// Checks the rest of the object, `from..end`, just enough to rule out a hidden value or record.
     #[inline(always)]
-    fn rest(&mut self, text: &[u8], (from, end): (usize, usize), place: usize) -> Result<(), LineError> {
+    fn rest(&mut self, text: &[u8], from: usize, end: usize, place: usize) -> Result<(), LineError> {
         if !is_delimited(text, from) || self.keys.may_be_in(&text[from..end]) {
             return self.walk(text, from, place);
         }
@@ -416,7 +411,7 @@ fn is_delimited(text: &[u8], at: usize) -> bool {
 /// Whether a malformed line, whose `key` value ends at `from` and fails a condition, could still hold a
 /// matching row: the value may be longer than what was read, or another record may follow.
 #[cold]
-fn may_hide_a_row(text: &[u8], (from, end): (usize, usize), key: &[u8]) -> bool {
+fn may_hide_a_row(text: &[u8], from: usize, end: usize, key: &[u8]) -> bool {
     let rest = &text[from..end];
     let quoted = [b"\"", key, b"\""].concat();
     !is_delimited(text, from)

@@ -10,7 +10,8 @@ use crate::infer::Lines;
 pub(super) fn found(
     csv: &mut CsvOptions,
     given: impl Fn(&str) -> bool,
-    (sample, complete): (&[u8], bool),
+    sample: &[u8],
+    complete: bool,
 ) -> Option<(&'static str, Value)> {
     let (rows, wrong) = looked_at(csv, sample, complete);
     let clean = |csv: &CsvOptions| {

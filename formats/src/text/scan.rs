@@ -89,7 +89,7 @@ fn string_tail(text: &[u8], mut at: usize, mut escaped: bool, mut ascii: bool) -
 ///
 /// A key is suspected wherever two quotes enclose text with its length and first byte.
 #[inline(always)]
-pub(crate) fn is_plain_rest(text: &[u8], (from, end): (usize, usize), key: &[u8]) -> bool {
+pub(crate) fn is_plain_rest(text: &[u8], from: usize, end: usize, key: &[u8]) -> bool {
     let Some(&initial) = key.first() else { return false };
     let is = |chunk: [u8; 16], byte: u8| find_short(chunk, [byte], 0);
     let mut at = from;

@@ -34,7 +34,7 @@ pub async fn warnings(
     objects: &Objects,
     plan: &Plan,
 ) -> Vec<Diagnostic> {
-    find(targets, known, (objects, plan), false).await.into_iter().map(|(warning, _)| warning).collect()
+    find(targets, known, objects, plan, false).await.into_iter().map(|(warning, _)| warning).collect()
 }
 
 /// Like [`warnings`], before a plan is registered. It also asks remote targets for their ledgers.
@@ -48,7 +48,7 @@ pub async fn check(
     plan: &Plan,
 ) -> Result<Vec<Diagnostic>> {
     let is_new = known.0.read(&plan.pipeline).await?.is_none_or(|state| state.plan.is_none());
-    let found = find(targets, Some(known), (objects, plan), is_new).await;
+    let found = find(targets, Some(known), objects, plan, is_new).await;
     if let Some((Diagnostic { message, help, .. }, _)) = found.iter().find(|(_, doubles)| is_new && *doubles)
     {
         let help = format!("{}; --accept-state-loss writes them again", help.as_deref().unwrap_or_default());
@@ -63,7 +63,8 @@ pub async fn check(
 async fn find(
     targets: &Targets<'_>,
     known: Option<(&dyn Log, &Store)>,
-    (objects, plan): (&Objects, &Plan),
+    objects: &Objects,
+    plan: &Plan,
     asks_targets: bool,
 ) -> Vec<(Diagnostic, bool)> {
     let (id, outline) = (&plan.pipeline, Outline::of(plan, targets.registry));
@@ -115,11 +116,11 @@ async fn find(
                 || predecessors.contains(&other)
                 || earlier
                     .get(&other)
-                    .is_some_and(|of| is_renamed(targets.registry, objects, (id, &outline), of));
+                    .is_some_and(|of| is_renamed(targets.registry, objects, id, &outline, of));
             let warning = match stays.unwrap_or(true) {
                 false => None,
                 true if other == *id => renamed_sink_warning(objects, id, &theirs.name, &place),
-                true => warning(objects, id, (&other, earlier.contains_key(&other)), &place),
+                true => warning(objects, id, &other, earlier.contains_key(&other), &place),
             };
             found.extend(warning.map(|warning| (warning, is_same && appends && !outline.inputs.is_empty())));
         }
@@ -137,12 +138,7 @@ async fn other_sinks(targets: &Targets<'_>, plan: &Plan, sink: (&Node, &SinkPlan
 
 /// Whether a new pipeline selects the same rows as another. Instances, and pipelines of the same manifests, may do so on purpose
 /// to compute something else.
-fn is_renamed(
-    registry: &Registry,
-    objects: &Objects,
-    (id, ours): (&PipelineId, &Outline),
-    other: &Plan,
-) -> bool {
+fn is_renamed(registry: &Registry, objects: &Objects, id: &PipelineId, ours: &Outline, other: &Plan) -> bool {
     let theirs = Outline::of(other, registry);
     let is_sibling =
         objects.are_instances(id, &other.pipeline) || objects.pipelines().contains(&other.pipeline);
@@ -263,7 +259,8 @@ fn renamed_sink_warning(objects: &Objects, id: &PipelineId, sink: &str, place: &
 fn warning(
     objects: &Objects,
     id: &PipelineId,
-    (other, is_known): (&PipelineId, bool),
+    other: &PipelineId,
+    is_known: bool,
     place: &str,
 ) -> Option<Diagnostic> {
     let message = match is_known {

@@ -35,7 +35,7 @@ impl ByDay {
     pub(crate) fn evaluate(&self, compiled: &Compiled, rows: &RecordBatch) -> Option<ArrayRef> {
         let days =
             Some(rows.column(0).as_primitive::<Date32Type>()).filter(|days| days.len() >= LEAST_ROWS)?;
-        let (first, values) = self.covering(compiled, (min(days)?, max(days)?), days.len())?;
+        let (first, values) = self.covering(compiled, min(days)?, max(days)?, days.len())?;
         let mut places =
             Vec::from_iter(days.values().iter().map(|day| day.wrapping_sub(first).wrapping_add(1) as u32));
         if let Some(nulls) = days.nulls() {
@@ -45,12 +45,7 @@ impl ByDay {
     }
 
     /// The first day and the values of a range that has these days. It computes fewer values than there are `rows`.
-    fn covering(
-        &self,
-        compiled: &Compiled,
-        (first, last): (i32, i32),
-        rows: usize,
-    ) -> Option<(i32, ArrayRef)> {
+    fn covering(&self, compiled: &Compiled, first: i32, last: i32, rows: usize) -> Option<(i32, ArrayRef)> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !known.as_ref().is_some_and(|(days, _)| days.contains(&first) && days.contains(&last)) {
             // The next batch probably has a few days more.

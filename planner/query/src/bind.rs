@@ -254,8 +254,10 @@ impl Binder<'_> {
             }
             self.keep_first(
                 rel,
-                (Vec::new(), order),
-                (offset, limit.map(|limit| limit.saturating_add(offset))),
+                Vec::new(),
+                order,
+                offset,
+                limit.map(|limit| limit.saturating_add(offset)),
                 ties,
             )?;
         }
@@ -266,8 +268,10 @@ impl Binder<'_> {
     fn keep_first(
         &mut self,
         rel: &mut Rel,
-        (partition, order): (Vec<Expr>, &[OrderByExpr]),
-        (after, last): (i64, Option<i64>),
+        partition: Vec<Expr>,
+        order: &[OrderByExpr],
+        after: i64,
+        last: Option<i64>,
         ties: bool,
     ) -> Result<()> {
         let rank = self.fresh("");

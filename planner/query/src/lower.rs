@@ -94,12 +94,13 @@ impl Lowering<'_> {
     }
 
     fn add(&mut self, rows: &mut Rows, keyword: &'static str, settings: Value, at: Offset) -> Result<()> {
-        self.add_over((vec![rows.step], None), keyword, settings, at).map(|step| rows.step = step)
+        self.add_over(vec![rows.step], None, keyword, settings, at).map(|step| rows.step = step)
     }
 
     fn add_over(
         &mut self,
-        (inputs, right): (Vec<usize>, Option<usize>),
+        inputs: Vec<usize>,
+        right: Option<usize>,
         keyword: &'static str,
         settings: Value,
         offset: Offset,
@@ -254,6 +255,6 @@ impl Lowering<'_> {
             )?;
             steps.push(rows.step);
         }
-        Ok(Rows { step: self.add_over((steps, None), "select", names.into(), at)?, ..all })
+        Ok(Rows { step: self.add_over(steps, None, "select", names.into(), at)?, ..all })
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn check(flow: &[Vertex], catalog: &Catalog, diags: &mut Diagnostics)
                 all[v] = input;
                 continue;
             };
-            check_key(vertex, &input, (source, &keys), diags);
+            check_key(vertex, &input, source, &keys, diags);
             let before = &flow[vertex.inputs[0].from].schema;
             all[v].extend(
                 input
@@ -49,7 +49,8 @@ pub(super) fn check(flow: &[Vertex], catalog: &Catalog, diags: &mut Diagnostics)
 fn check_key(
     vertex: &Vertex,
     input: &BTreeMap<String, &String>,
-    (source, keys): (&Vertex, &[BTreeSet<String>]),
+    source: &Vertex,
+    keys: &[BTreeSet<String>],
     diags: &mut Diagnostics,
 ) {
     if let Some(Windowed::Other(table)) = vertex.windowed().filter(|_| vertex.is(TABLE) && !keys.is_empty()) {

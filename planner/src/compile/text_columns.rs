@@ -102,7 +102,7 @@ fn step(op: &Op, [input, schema]: [&SchemaRef; 2], right: &Columns, uses: &mut T
         grouping.key.iter().for_each(|name| uses.key(uses.columns.get(name).cloned()));
     }
     if let Some(lookup) = op.lookup() {
-        return join((&lookup.on, &lookup.select, &lookup.result), right, uses);
+        return join(&lookup.on, &lookup.select, &lookup.result, right, uses);
     }
     match (op, windowed) {
         (Op::Filter { expr }, _) => drop(uses.expression(expr)),
@@ -127,7 +127,7 @@ fn step(op: &Op, [input, schema]: [&SchemaRef; 2], right: &Columns, uses: &mut T
             op.setting::<Vec<String>>("orderBy").iter().flatten().for_each(|term| uses.order_term(term));
         }
         (_, Some(Windowed::Join(of))) => {
-            uses.columns = join((&of.on, &of.select, &of.result), right, uses);
+            uses.columns = join(&of.on, &of.select, &of.result, right, uses);
             of.filter.iter().for_each(|sql| drop(uses.expression(sql)));
             return uses.columns.clone();
         }
@@ -143,7 +143,9 @@ fn step(op: &Op, [input, schema]: [&SchemaRef; 2], right: &Columns, uses: &mut T
 type Pairs<'a> = &'a [(String, String)];
 
 fn join(
-    (on, select, result): (Pairs<'_>, Pairs<'_>, &LookupResult),
+    on: Pairs<'_>,
+    select: Pairs<'_>,
+    result: &LookupResult,
     right: &Columns,
     uses: &mut TextUses,
 ) -> Columns {

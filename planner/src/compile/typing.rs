@@ -69,7 +69,7 @@ pub(crate) fn build(
     for (name, def) in &graph.lookups {
         let at = def.connector.as_ref().map_or(&def.name.at, |c| &c.at);
         match catalog.lookups.get(name) {
-            Some(found) => graph.schemas.check(def.schema_ref.as_ref(), ("lookup", name), found, t.diags),
+            Some(found) => graph.schemas.check(def.schema_ref.as_ref(), "lookup", name, found, t.diags),
             None => t.failure(name, "lookup", at),
         }
         for warning in catalog.warnings.get(&Catalog::lookup_key(name)).into_iter().flatten() {
@@ -153,7 +153,8 @@ impl Typing<'_> {
 
     fn push(
         &mut self,
-        (id, at): (String, &At),
+        id: String,
+        at: &At,
         kind: Kind,
         inputs: Vec<Port>,
         schema: SchemaRef,
@@ -205,14 +206,14 @@ impl Typing<'_> {
         if let Some(found) = self.catalog.sources.get(&name) {
             self.notes.extend(found.notes.iter().map(|n| format!("{name}: {n}")));
             self.check_effect(i, &found.schema);
-            self.graph.schemas.check(def.schema_ref.as_ref(), ("source", &name), &found.schema, self.diags);
+            self.graph.schemas.check(def.schema_ref.as_ref(), "source", &name, &found.schema, self.diags);
             self.check_duplicates(&found.schema, "source", &name, &def.declared_at);
             self.check_depth(&rows.schema, def.connector.as_ref().map_or(&def.name.at, |c| &c.at));
         }
         self.ids.insert(name.clone());
         let parallelism = def.parallelism.unwrap_or(self.parallelism);
         let vertex =
-            self.push((name, &def.name.at), Kind::Source(i), Vec::new(), rows.schema.clone(), parallelism);
+            self.push(name, &def.name.at, Kind::Source(i), Vec::new(), rows.schema.clone(), parallelism);
         let event_times = vec![def.event_time.as_ref().map(|e| e.value.column.clone())];
         let (vertex, rows, time) = self.event_time(def, vertex, rows);
         self.at.insert(From::Source(i), Typed { vertex, rows, event_times, time, ordered: false });
@@ -287,7 +288,7 @@ impl Typing<'_> {
                     let id = self.unique(format!("{}.as-{user}.{}", origin.name, op.keyword()));
                     let parallelism = if ordered { 1 } else { self.parallelism };
                     let from = std::mem::replace(port, Port::of(0));
-                    port.from = self.push((id, at), Kind::Op(op), vec![from], schema.clone(), parallelism);
+                    port.from = self.push(id, at, Kind::Op(op), vec![from], schema.clone(), parallelism);
                 }
             }
         }
@@ -320,7 +321,7 @@ impl Typing<'_> {
         let rows = self.without_hidden(rows, &mut ports, &def.name);
         let rows = if self.graph.dlq_sink == Some(i) { Rows::of(dlq_sink::schema()) } else { rows };
         let reference = def.schema_ref.as_ref().filter(|_| rows.is_complete());
-        self.graph.schemas.check(reference, ("sink", &def.name.value), &rows.schema, self.diags);
+        self.graph.schemas.check(reference, "sink", &def.name.value, &rows.schema, self.diags);
         if let Some(when) = &def.when {
             rows.condition(when, self.diags);
             for port in &mut ports {
@@ -373,7 +374,7 @@ impl Typing<'_> {
         let id = if taken { format!("{}.sink", def.name.value) } else { def.name.value.clone() };
         let id = self.unique(id);
         let parallelism = if ordered { 1 } else { def.parallelism.unwrap_or(self.parallelism) };
-        self.push((id, &def.name.at), Kind::Sink(i), ports, rows.schema.clone(), parallelism);
+        self.push(id, &def.name.at, Kind::Sink(i), ports, rows.schema.clone(), parallelism);
     }
 
     /// Type-checks the generated conditions of an `otherwise` sink against each input. Errors are reported at

@@ -42,7 +42,7 @@ impl PlanDiff {
                     name: step.id.clone(),
                     what: format!("{} of the new step {}", operation(&step.op).state_name(), step.id),
                     verdict: StateVerdict::Migrate,
-                    reason: if replaces_step((node, step), old, new) { REPLACES } else { STARTS_EMPTY }
+                    reason: if replaces_step(node, step, old, new) { REPLACES } else { STARTS_EMPTY }
                         .to_owned(),
                 });
                 continue;
@@ -83,7 +83,7 @@ pub(crate) fn compare_inputs(state: &mut StateChange, old: &Plan, new: &Plan) {
 }
 
 /// Whether a new step takes over the watermark of a removed one, as after a rename.
-fn replaces_step((node, step): (&Node, &Step), old: &Plan, new: &Plan) -> bool {
+fn replaces_step(node: &Node, step: &Step, old: &Plan, new: &Plan) -> bool {
     let sources = Upstream::of(new, node, Port::Main).sources;
     (old.mode, new.mode) == (Mode::Streaming, Mode::Streaming)
         && Windowed::of(&step.op).is_some_and(|step| step.by_watermark())

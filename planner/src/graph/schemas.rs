@@ -116,7 +116,8 @@ impl Bound {
     pub(crate) fn check(
         &self,
         reference: Option<&Reference>,
-        (role, owner): (&str, &str),
+        role: &str,
+        owner: &str,
         rows: &Schema,
         diags: &mut Diagnostics,
     ) {

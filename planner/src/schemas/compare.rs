@@ -43,10 +43,10 @@ pub fn changes(old: &[Column], new: &[Column]) -> Vec<Change> {
 pub fn conflicts(old: &[Column], new: &[Column], compatibility: Compatibility) -> Vec<String> {
     let mut all = Vec::new();
     if matches!(compatibility, Compatibility::Backward | Compatibility::Full) {
-        all.extend(unreadable(("new", new), ("old", old)));
+        all.extend(unreadable("new", new, "old", old));
     }
     if matches!(compatibility, Compatibility::Forward | Compatibility::Full) {
-        all.extend(unreadable(("old", old), ("new", new)));
+        all.extend(unreadable("old", old, "new", new));
     }
     all
 }
@@ -56,7 +56,7 @@ fn by_name(columns: &[Column]) -> BTreeMap<&str, &Column> {
 }
 
 /// Why a reader of one version cannot read rows of the other. Each comes with its word, `old` or `new`.
-fn unreadable((reader, wanted): (&str, &[Column]), (writer, given): (&str, &[Column])) -> Vec<String> {
+fn unreadable(reader: &str, wanted: &[Column], writer: &str, given: &[Column]) -> Vec<String> {
     let (given, mut all) = (by_name(given), Vec::new());
     for Column { name, type_name, optional } in wanted {
         let found = given.get(name.as_str());

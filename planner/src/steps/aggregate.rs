@@ -171,7 +171,7 @@ impl Operation for Aggregate {
     }
 
     fn state_after_edit(&self, before: &Step, after: Option<&Step>) -> (StateVerdict, String) {
-        Edit::judge((before, after), Holds::Results(self.grouping.emit), |edit, after, new: Self| {
+        Edit::judge(before, after, Holds::Results(self.grouping.emit), |edit, after, new: Self| {
             edit.grouping(&self.grouping, &new.grouping);
             edit.columns(&before.input, &after.input, |name| {
                 group_columns(&new.grouping).any(|held| held == name)

@@ -166,7 +166,7 @@ impl Definition for Written {
             cx.right.filter(|(right, _)| right.is_complete() && cx.rows.is_complete())?;
         let before = cx.diags.errors();
         let (on, select) = (self.keys(&right.schema, cx), self.selected(&right.schema, cx));
-        let times = self.times((right, right_time), cx);
+        let times = self.times(right, right_time, cx);
         if cx.diags.errors() > before {
             return None;
         }
@@ -303,7 +303,7 @@ impl Written {
     }
 
     /// `None` for whole inputs, and after a mistake.
-    fn times(&self, (rows, right): (&Rows, &Timeline), cx: &mut Context<'_>) -> Option<JoinTimes> {
+    fn times(&self, rows: &Rows, right: &Timeline, cx: &mut Context<'_>) -> Option<JoinTimes> {
         if cx.follows_changes {
             if self.condition.is_some() {
                 refuse_on_changes(
@@ -331,8 +331,8 @@ impl Written {
             return ends.map(|(left, right)| JoinTimes { left, right, condition: TimeCondition::Window });
         };
         if let Some((ours, theirs)) = &self.event_time {
-            let left = own_time(ours, (cx.rows, &cx.time.clone()), cx)?;
-            return Some(JoinTimes { left, right: own_time(theirs, (rows, right), cx)?, condition });
+            let left = own_time(ours, cx.rows, &cx.time.clone(), cx)?;
+            return Some(JoinTimes { left, right: own_time(theirs, rows, right, cx)?, condition });
         }
         let mut time = |side: &str, of: &Timeline, at: &At| -> Option<TimeColumn> {
             if let Err(NoTime { why, help }) = &of.columns {
@@ -440,7 +440,7 @@ impl Operation for Join {
             Some(TimeCondition::AsOf { .. }) => Holds::Versions,
             _ => Holds::Results(Emit::Final),
         };
-        Edit::judge((before, after), holds, |edit, after, new: Self| {
+        Edit::judge(before, after, holds, |edit, after, new: Self| {
             let kind =
                 |join: &Self| join.times.as_ref().map(|times| std::mem::discriminant(&times.condition));
             let times = |join: &Self| join.times.clone().map(|times| (times.left, times.right));

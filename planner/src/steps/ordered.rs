@@ -182,7 +182,8 @@ impl Operation for Ordered {
     fn state_after_edit(&self, before: &Step, after: Option<&Step>) -> (StateVerdict, String) {
         let is_stream = self.grouping.window.is_some();
         Edit::judge(
-            (before, after),
+            before,
+            after,
             Holds::Results(if is_stream { Emit::Updates } else { Emit::Final }),
             |edit, after, new: Self| {
                 edit.grouping(&self.grouping, &new.grouping);

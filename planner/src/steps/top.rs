@@ -187,7 +187,7 @@ impl Operation for Top {
     }
 
     fn state_after_edit(&self, before: &Step, after: Option<&Step>) -> (StateVerdict, String) {
-        Edit::judge((before, after), Holds::Results(self.grouping.emit), |edit, after, new: Self| {
+        Edit::judge(before, after, Holds::Results(self.grouping.emit), |edit, after, new: Self| {
             edit.grouping(&self.grouping, &new.grouping);
             edit.drops_if(self.order_by != new.order_by, "`orderBy` changes");
             edit.columns(&before.input, &after.input, |_| true);

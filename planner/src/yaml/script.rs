@@ -20,14 +20,16 @@ pub(crate) fn wrapped(Document { name, text }: &Document) -> String {
 /// The job of a [`wrapped`] script, and any other document as it is.
 pub(super) fn unwrapped(root: Node, diags: &mut Diagnostics) -> Option<Node> {
     match (root.get("name").and_then(Node::scalar), root.get("script").and_then(Node::text), root.entries()) {
-        (Some(name), Some(text), [first, _]) => job((root.at.file, first.at.line + 1, 3), name, text, diags),
+        (Some(name), Some(text), [first, _]) => job(root.at.file, first.at.line + 1, 3, name, text, diags),
         _ => Some(root),
     }
 }
 
 /// Takes the place where the text starts. `None` after a mistake.
 pub(super) fn job(
-    (file, line, column): (usize, usize, usize),
+    file: usize,
+    line: usize,
+    column: usize,
     name: &str,
     text: &str,
     diags: &mut Diagnostics,

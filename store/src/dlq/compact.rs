@@ -177,7 +177,7 @@ impl DeadLetterReader {
         let parts = compacted.files.iter().map(|f| paths::parts_of(&f.key).unwrap_or(1)).sum();
         let intent = Intent {
             remove: compacted.files.iter().map(|f| f.key.clone()).collect(),
-            staged: paths::dlq_staged(&newest.pipeline, newest.incarnation, TASK, (0, &random), &newest.life),
+            staged: paths::dlq_staged(&newest.pipeline, newest.incarnation, TASK, 0, &random, &newest.life),
             publish: paths::dlq_compacted(&newest.key, parts, &random),
         };
         let mut encoder = Encoder::with_parts(schema(), &newest.life, &compacted.parts)?;

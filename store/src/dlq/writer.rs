@@ -103,7 +103,7 @@ impl Writer {
         let sequence = FILES.fetch_add(1, Ordering::Relaxed);
         let random = uuid::Uuid::new_v4().simple().to_string();
         let DeadLetterContext { pipeline, incarnation, task, life, .. } = &self.context;
-        (paths::dlq_staged(pipeline, *incarnation, *task, (sequence, &random), life), sequence)
+        (paths::dlq_staged(pipeline, *incarnation, *task, sequence, &random, life), sequence)
     }
 
     /// Rewrites files whose epoch column names another epoch, as external readers use it.

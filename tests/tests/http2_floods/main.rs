@@ -160,7 +160,8 @@ impl<'a> Target<'a> {
     fn new(
         what: &'static str,
         cluster: &Cluster,
-        (process, port): (&'a Process, &str),
+        process: &'a Process,
+        port: &str,
         path: &'static str,
         name: Option<&'static str>,
     ) -> Self {
@@ -221,16 +222,10 @@ fn floods_cost_a_process_little_and_others_nothing() {
     let exchange = "/arrow.flight.protocol.FlightService/DoExchange";
     let put = "/arrow.flight.protocol.FlightService/DoPut";
     let targets = [
-        Target::new("REST", &cluster, (router, "HTTP_PORT"), "/v1/pipelines", None),
-        Target::new(
-            "gRPC",
-            &cluster,
-            (router, "GRPC_PORT"),
-            "/conveyor.v1.Control/Attach",
-            Some("sidecar-2"),
-        ),
-        Target::new("Flight", &cluster, (sidecar, "GRPC_PORT"), put, None),
-        Target::new("Flight between sidecars", &cluster, (sidecar, "GRPC_PORT"), exchange, Some("sidecar-2")),
+        Target::new("REST", &cluster, router, "HTTP_PORT", "/v1/pipelines", None),
+        Target::new("gRPC", &cluster, router, "GRPC_PORT", "/conveyor.v1.Control/Attach", Some("sidecar-2")),
+        Target::new("Flight", &cluster, sidecar, "GRPC_PORT", put, None),
+        Target::new("Flight between sidecars", &cluster, sidecar, "GRPC_PORT", exchange, Some("sidecar-2")),
     ];
     let mut wrong = Vec::new();
     for process in [router, sidecar] {

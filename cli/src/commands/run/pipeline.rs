@@ -93,7 +93,7 @@ impl PipelineRun {
             && let Some(epoch) = last_epoch(node, &plan).await?
         {
             let roles = Roles::of(&plan, resources.registry);
-            self.current.lock().windows = Windows::new((&plan, &roles), &done, &epoch, had_finished);
+            self.current.lock().windows = Windows::new(&plan, &roles, &done, &epoch, had_finished);
         }
         Ok(done)
     }

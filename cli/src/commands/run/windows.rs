@@ -34,7 +34,8 @@ pub(super) async fn last_epoch(node: &Node, plan: &Plan) -> Result<Option<Manife
 impl Windows {
     /// For a run that has committed `epoch`. `had_finished` says that an earlier one had read its input to the end.
     pub(super) fn new(
-        (plan, roles): (&Plan, &Roles),
+        plan: &Plan,
+        roles: &Roles,
         run: &Summary,
         epoch: &Manifest,
         had_finished: bool,

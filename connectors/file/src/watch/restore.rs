@@ -59,7 +59,7 @@ impl Restored {
             if all.followed || !saved.is_some_and(|saved| saved.kept) || file_and_range(split).1.is_some() {
                 all.changed.push(split.clone());
             }
-            all.add(split, &stored, (true, None), context);
+            all.add(split, &stored, true, None, context);
         }
         // What was skipped is looked at as if it had just arrived.
         for (split, state) in positions.iter().filter(|(split, state)| {
@@ -72,7 +72,7 @@ impl Restored {
                     let stored =
                         Stored::deserialize(&state.position.0).map_err(|e| unreadable(split).because(e))?;
                     let split: Arc<str> = split.as_str().into();
-                    all.add(&split, &stored, (state.done, state.event_time_max_us), context);
+                    all.add(&split, &stored, state.done, state.event_time_max_us, context);
                     all.changed.push(split.clone());
                     reader_of(&split, 0, parallelism)
                 }
@@ -95,7 +95,8 @@ impl Restored {
         &mut self,
         split: &Arc<str>,
         stored: &Stored,
-        (done, event_time_us): (bool, Option<i64>),
+        done: bool,
+        event_time_us: Option<i64>,
         context: &SourceContext,
     ) {
         let (id, range) = file_and_range(split);

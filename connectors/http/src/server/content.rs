@@ -108,7 +108,8 @@ impl Config {
     /// Fails with `BadInput` for a problem with the whole body.
     pub(super) fn rows(
         &self,
-        (format, document): (Format, Bytes),
+        format: Format,
+        document: Bytes,
         headers: &HeaderMap,
         body: Bytes,
         columns: &Columns,

@@ -226,7 +226,7 @@ impl Service {
         }
         let id = DeliveryId::of(&self.config);
         let (key, checksum) = (id.key(headers, Some(&document)), id.checksum(&body));
-        let rows = self.config.rows((format, document), headers, body, &self.columns)?;
+        let rows = self.config.rows(format, document, headers, body, &self.columns)?;
         let mut receipt = json!({"rows": rows.rows.num_rows(), "rejected": rows.rejected.len()});
         if let Some(first) = rows.rejected.first() {
             if self.config.bad_records == BadRecords::Refuse {

@@ -177,7 +177,8 @@ impl Publisher {
     async fn attempt(
         &mut self,
         name: &TableName,
-        (epoch, more): (Epoch, bool),
+        epoch: Epoch,
+        more: bool,
         staged: &[&StagedRef],
         work: &mut Work,
     ) -> Result<Option<Table>> {
@@ -332,7 +333,7 @@ impl Committer for Publisher {
         for (at, (name, staged)) in by_table.iter().enumerate() {
             let mut work = Work::default();
             let committed = loop {
-                match self.attempt(name, (epoch, at + 1 < by_table.len()), staged, &mut work).await {
+                match self.attempt(name, epoch, at + 1 < by_table.len(), staged, &mut work).await {
                     Ok(table) => break table,
                     Err(error) => self.retry.pause(error).await?,
                 }

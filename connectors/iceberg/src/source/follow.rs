@@ -216,7 +216,7 @@ impl Follower {
         let mut unread: u64 = tasks.iter().map(|task| task.data.file.rows as u64).sum();
         for task in &tasks {
             unread -= task.data.file.rows as u64;
-            self.read_file(table, task, (id, if task.data.file.path == first { start } else { 0 }), unread)
+            self.read_file(table, task, id, if task.data.file.path == first { start } else { 0 }, unread)
                 .await?;
         }
         (self.position.read, self.position.reading) = (Some(id), None);
@@ -228,7 +228,8 @@ impl Follower {
         &mut self,
         table: &Table,
         task: &Task,
-        (snapshot, from): (i64, u64),
+        snapshot: i64,
+        from: u64,
         later: u64,
     ) -> Result<()> {
         let (file, deleted) = (&task.data.file, task.deleted(table).await?);

@@ -182,7 +182,8 @@ pub(crate) fn read(file: &[u8], manifest: &Manifest, table: &Metadata) -> Option
 pub(crate) fn write(
     path: String,
     entries: &[Entry],
-    (snapshot, sequence): (i64, i64),
+    snapshot: i64,
+    sequence: i64,
     table: &Metadata,
 ) -> Option<(Vec<u8>, Manifest)> {
     let (spec, has_deletes) = (entries.first()?.file.spec, entries[0].file.content != Content::Data);

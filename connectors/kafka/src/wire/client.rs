@@ -254,14 +254,14 @@ impl Client {
         request: &(impl VersionedEncode + Sync),
     ) -> Result<A> {
         let channel = if api.0 == ApiKey::Fetch { Channel::Fetch } else { Channel::Other };
-        self.request_with((address, channel), api, |version, out| request.encode_versioned(version, out))
-            .await
+        self.request_with(address, channel, api, |version, out| request.encode_versioned(version, out)).await
     }
 
     /// Sends the request that `write` encodes for the given version, without retrying.
     pub(super) async fn request_with<A: VersionedDecode>(
         &self,
-        (address, channel): (&str, Channel),
+        address: &str,
+        channel: Channel,
         (key, oldest, newest): Api,
         write: impl FnOnce(i16, &mut BytesMut) -> krafka::Result<()> + Send,
     ) -> Result<A> {

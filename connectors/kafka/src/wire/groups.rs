@@ -28,7 +28,7 @@ impl Client {
             Ok(())
         };
         let answer: OffsetFetchResponse = self
-            .request_with((coordinator.as_str(), Channel::Other), (ApiKey::OffsetFetch, 2, 5), write)
+            .request_with(coordinator.as_str(), Channel::Other, (ApiKey::OffsetFetch, 2, 5), write)
             .await?;
         self.check_routed(answer.error_code, format_args!("read the offsets of the group `{group}`"))?;
         let mut found = Vec::new();

@@ -206,7 +206,7 @@ impl Producer {
             request.encode_versioned(agreed, out)
         };
         let answer: InitProducerIdResponse =
-            self.client.request_with((coordinator.as_str(), Channel::Other), api, write).await?;
+            self.client.request_with(coordinator.as_str(), Channel::Other, api, write).await?;
         let (old, new) = (self.identity, ProducerId { id: answer.producer_id, epoch: answer.producer_epoch });
         // Before version 3 a fenced producer gets a new epoch too. Only the gap shows that another one came in between.
         let gap = old != ProducerId::NONE && new != ProducerId { epoch: old.epoch.saturating_add(1), ..old };
@@ -305,7 +305,7 @@ impl Producer {
             Ok(())
         };
         let answer: ProduceResponse =
-            self.client.request_with((address.as_str(), channel), PRODUCE, write).await?;
+            self.client.request_with(address.as_str(), channel, PRODUCE, write).await?;
         self.client.throttle(answer.throttle_time_ms);
         let all = answer
             .responses

@@ -69,7 +69,8 @@ pub(super) fn is_checked(settings: &Settings, context: &SinkContext) -> bool {
 /// The changes that a newer one of their key may have followed. Only a delete makes room for another insert.
 pub(super) async fn overtaken(
     connection: &Connection,
-    (settings, context): (&Settings, &SinkContext),
+    settings: &Settings,
+    context: &SinkContext,
     rows: &RecordBatch,
     changes: &[Change],
 ) -> Result<Refused> {

@@ -207,7 +207,7 @@ impl Writer {
         } else if is_replayed {
             let changes = Change::all(&self.settings, rows, None, &trial.target.key)?;
             refused.extend(
-                replay_order::overtaken(&connection, (&self.settings, &self.context), rows, &changes).await?,
+                replay_order::overtaken(&connection, &self.settings, &self.context, rows, &changes).await?,
             );
         }
         refused.sort_by_key(|(row, _)| *row);

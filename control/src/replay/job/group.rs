@@ -39,7 +39,8 @@ impl Group {
     pub(super) fn add(
         &mut self,
         letters: &RecordBatch,
-        (wanted, repair): (&LetterChoice<'_>, &Repair),
+        wanted: &LetterChoice<'_>,
+        repair: &Repair,
         decoder: &FieldDecoder,
     ) -> Result<()> {
         let (edited, all) = (wanted.corrected(letters.clone())?, letters.num_rows());
@@ -74,7 +75,7 @@ impl Group {
         let mut preview = self.shown.clone();
         (preview.step, preview.selected) = (operator.to_owned(), (self.rows + self.refused.rows) as u64);
         if let Some(first) = &self.refused.first {
-            add_failures(&mut preview, operator, (codes::CORRECTION_UNFIT, first), self.refused.rows);
+            add_failures(&mut preview, operator, codes::CORRECTION_UNFIT, first, self.refused.rows);
         }
         preview
     }

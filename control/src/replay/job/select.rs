@@ -44,7 +44,8 @@ impl Replay<'_> {
         reader: &DeadLetterReader,
         era: &Era,
         condition: &Condition,
-        (wanted, repair): (&LetterChoice<'_>, &Repair),
+        wanted: &LetterChoice<'_>,
+        repair: &Repair,
     ) -> Result<Groups> {
         let (of, limit) = (&self.plan.pipeline, i64::from(self.plan.dlq.max_retries));
         // In this order, a replay that ends concurrently appears in one of the two.
@@ -71,7 +72,7 @@ impl Replay<'_> {
                     && attempts.iter().any(|tried| *tried > limit)
                     && !self.has_changed_since(&file, raw).await?;
                 let repeats =
-                    self.already_corrected((reader, era), repair, (&file, &batch), &mut records).await?;
+                    self.already_corrected(reader, era, repair, &file, &batch, &mut records).await?;
                 let mut open = |row: usize| -> Result<bool> {
                     if !wanted.names(&ids[row]) || !replayed.is_open(&ids[row], attempts[row])? {
                         return Ok(false);
@@ -101,8 +102,8 @@ impl Replay<'_> {
                 let picked = self.without_results(&file.operator, filtered(&batch, &mask)?)?;
                 skipped.results += mask.true_count() - picked.num_rows();
                 for (input, picked) in self.by_input(&file.operator, picked)? {
-                    let group = self.group_of(&mut groups, (&input, raw), era, wanted)?;
-                    group.add(&picked, (wanted, repair), &decoder)?;
+                    let group = self.group_of(&mut groups, &input, raw, era, wanted)?;
+                    group.add(&picked, wanted, repair, &decoder)?;
                 }
             }
         }
@@ -146,7 +147,8 @@ impl Replay<'_> {
     fn group_of<'g>(
         &self,
         groups: &'g mut Groups,
-        (operator, raw): (&str, bool),
+        operator: &str,
+        raw: bool,
         era: &Era,
         wanted: &LetterChoice<'_>,
     ) -> Result<&'g mut Group> {
@@ -159,9 +161,11 @@ impl Replay<'_> {
     /// Which dead letters have failed after a replay with the same correction, and must not get it twice. `records` is a cache.
     async fn already_corrected(
         &self,
-        (reader, era): (&DeadLetterReader, &Era),
+        reader: &DeadLetterReader,
+        era: &Era,
         repair: &Repair,
-        (file, letters): (&DeadLetterFile, &RecordBatch),
+        file: &DeadLetterFile,
+        letters: &RecordBatch,
         records: &mut Option<CorrectedRecords>,
     ) -> Result<Vec<bool>> {
         let (of, indices) =

@@ -149,7 +149,8 @@ impl Aggregate {
     fn add(
         &self,
         touched: &mut Touched,
-        (rows, weight): (&RecordBatch, i64),
+        rows: &RecordBatch,
+        weight: i64,
         operands: &[Operands],
         store: &mut Store,
     ) -> Result<()> {
@@ -312,7 +313,7 @@ impl Follow for Aggregate {
             arguments::each_part(
                 self.compiled.aggregates.calls(),
                 &store.take(id)?,
-                &mut |rows, operands| self.add(&mut touched, (rows, id.slot), operands, store),
+                &mut |rows, operands| self.add(&mut touched, rows, id.slot, operands, store),
             )?;
         }
         let (mut first, count) = (0, touched.table.len());

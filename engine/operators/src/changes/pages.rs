@@ -86,7 +86,8 @@ impl Bag<'_> {
     fn write(
         self,
         update: &mut Update<'_>,
-        (page, existed): (i64, bool),
+        page: i64,
+        existed: bool,
         is_inner: bool,
         entries: &[Entry],
     ) -> Result<()> {
@@ -153,7 +154,7 @@ impl Bag<'_> {
                 entries =
                     self.write_parts(&mut update, None, std::mem::replace(&mut is_inner, true), &entries)?;
             }
-            self.write(&mut update, (0, existed), is_inner, &entries)?;
+            self.write(&mut update, 0, existed, is_inner, &entries)?;
         }
         Ok(update.growth)
     }
@@ -209,10 +210,10 @@ impl Bag<'_> {
             let existed = child.is_some();
             update.last_number += i64::from(!existed);
             let page = child.take().unwrap_or_else(|| Entry::new(&part[0].bytes, update.last_number));
-            self.write(update, (page.count, existed), is_inner, part)?;
+            self.write(update, page.count, existed, is_inner, part)?;
             pages.push(page);
         }
-        child.map_or(Ok(()), |empty| self.write(update, (empty.count, true), is_inner, &[])).map(|()| pages)
+        child.map_or(Ok(()), |empty| self.write(update, empty.count, true, is_inner, &[])).map(|()| pages)
     }
 }
 

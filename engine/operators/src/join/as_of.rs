@@ -131,7 +131,7 @@ impl Search<'_> {
             if (event_times[at], chunk.nanos(at)) >= (reach.reversed().earliest(time), nanos)
                 && chunk.times[at] >= *horizon
                 && self.best[index]
-                    .is_none_or(|(of, best)| shape.is_newer((&chunk, at), (&self.versions[of], best)))
+                    .is_none_or(|(of, best)| shape.is_newer(&chunk, at, &self.versions[of], best))
             {
                 if picks.last() != Some(&(0, at)) {
                     picks.push((0, at));

@@ -85,7 +85,8 @@ impl Join {
     fn add(
         &self,
         side: usize,
-        (rows, weight): (&RecordBatch, i64),
+        rows: &RecordBatch,
+        weight: i64,
         store: &mut Store,
         out: &mut Emitter,
     ) -> Result<()> {
@@ -204,7 +205,7 @@ impl Follow for Join {
         let (retracted, added): (Vec<_>, Vec<_>) =
             store.held(LEFT, range).into_iter().partition(|id| id.slot < 0);
         for (side, chunks) in [(LEFT, retracted), (RIGHT, store.held(RIGHT, range)), (LEFT, added)] {
-            chunks.into_iter().try_for_each(|id| self.add(side, (&store.take(id)?, id.slot), store, out))?;
+            chunks.into_iter().try_for_each(|id| self.add(side, &store.take(id)?, id.slot, store, out))?;
         }
         Ok(())
     }

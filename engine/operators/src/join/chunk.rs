@@ -102,7 +102,7 @@ impl Shape {
     }
 
     /// Whether an as-of join prefers the first row to the second.
-    pub(super) fn is_newer(&self, (a, a_row): (&Chunk, usize), (b, b_row): (&Chunk, usize)) -> bool {
+    pub(super) fn is_newer(&self, a: &Chunk, a_row: usize, b: &Chunk, b_row: usize) -> bool {
         let by_identity = || {
             let (a, b) = (Identities::new(self.identities(a)), Identities::new(self.identities(b)));
             a.get(a_row).cmp(&b.get(b_row))

@@ -212,7 +212,7 @@ impl<'s> Writer<'s> {
         self.newest.retain(|(other, at)| other.chunk.hashes[*at] == hash);
         if let Some(index) = self.newest.iter().position(|(other, at)| other.key(*at) == source.key(row)) {
             let (other, at) = &self.newest[index];
-            if !shape.is_newer((&source.chunk, row), (&other.chunk, *at)) {
+            if !shape.is_newer(&source.chunk, row, &other.chunk, *at) {
                 return false;
             }
             if index + 1 == self.newest.len()

@@ -110,10 +110,11 @@ impl<'a> Sorted<'a> {
             values.push(match &call.function {
                 Function::Rank(rank) => self.ranks(at, *rank, partitions),
                 Function::Pick { row, values, ignores_nulls } => {
-                    self.picks(at, (*row, *ignores_nulls), values, partitions)?
+                    self.picks(at, *row, *ignores_nulls, values, partitions)?
                 }
                 Function::Aggregate(of, extended) => self.aggregates(
-                    (at, of),
+                    at,
+                    of,
                     Sliding::new(of, extended.as_ref(), self.rows)?,
                     partitions,
                     &mut failures,
@@ -195,7 +196,8 @@ impl<'a> Sorted<'a> {
     fn picks(
         &self,
         at: usize,
-        (pick, ignores_nulls): (Pick, bool),
+        pick: Pick,
+        ignores_nulls: bool,
         values: &[Expr; 2],
         partitions: &mut [Partition],
     ) -> Result<ArrayRef> {
@@ -248,7 +250,8 @@ impl<'a> Sorted<'a> {
 
     fn aggregates(
         &self,
-        (at, of): (usize, &AggregateCall),
+        at: usize,
+        of: &AggregateCall,
         mut sliding: Sliding,
         partitions: &mut [Partition],
         failures: &mut Failures,

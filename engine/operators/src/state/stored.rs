@@ -152,7 +152,8 @@ impl Sorted for StatePart {
 /// `enough` says so. Returns whether it fills an object.
 fn gather<S: Sorted>(
     from: &mut S,
-    (log, object_bytes): (&mut Vec<u8>, usize),
+    log: &mut Vec<u8>,
+    object_bytes: usize,
     keep: &mut RecordFilter<'_>,
     enough: impl Fn(&S) -> bool,
 ) -> Result<bool> {
@@ -249,7 +250,7 @@ impl Changes {
         let Self { layout, keep, records, object_bytes, .. } = self;
         let mut stays = |_: &[u8], value: Option<&[u8]>| value.is_none_or(|v| keep(v));
         let (mut log, batch) = (Vec::new(), if layout.encoder.is_some() { *object_bytes } else { BATCH });
-        gather(records, (&mut log, batch), &mut stays, |_| false)?;
+        gather(records, &mut log, batch, &mut stays, |_| false)?;
         let (part, compression, mut length) =
             (layout.part(&self.facts, &log)?, layout.compression(&log), log.len());
         if layout.encoder.is_some() {
@@ -259,7 +260,7 @@ impl Changes {
             records.current().filter(|_| length < *object_bytes)?;
             log.clear();
             let gathered =
-                gather(records, (&mut log, BATCH.min(*object_bytes - length)), &mut stays, |_| false);
+                gather(records, &mut log, BATCH.min(*object_bytes - length), &mut stays, |_| false);
             length += log.len();
             Some(gathered.and_then(|_| layout.rows(&log)))
         });
@@ -343,7 +344,7 @@ impl Compaction {
     pub fn resume(&mut self) -> Result<Next> {
         let Self { compactor: Compactor { layout, keep, object_bytes }, all, inputs, log, size } = self;
         let mut stays = |_: &[u8], value: Option<&[u8]>| value.map_or(!*all, |v| keep(v));
-        let full = gather(inputs, (log, *object_bytes), &mut stays, |inputs| {
+        let full = gather(inputs, log, *object_bytes, &mut stays, |inputs| {
             inputs.places().iter().any(Input::needs_object)
         })?;
         if let Some(number) = inputs.places().iter().position(Input::needs_object).filter(|_| !full) {

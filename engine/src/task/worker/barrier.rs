@@ -78,7 +78,7 @@ impl Worker {
         }
         // Processing continues while the state is serialized and uploaded; the ack follows the upload.
         let uploader = self.uploader.get_or_insert_with(|| {
-            StateUploader::start(&self.shared, (self.id, self.name.clone()), std::mem::take(&mut self.runs))
+            StateUploader::start(&self.shared, self.id, self.name.clone(), std::mem::take(&mut self.runs))
         });
         if uploader.send((share, states)).is_err() {
             tracing::debug!("the control work has ended before a task");

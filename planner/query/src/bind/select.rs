@@ -94,7 +94,7 @@ impl Binder<'_> {
                 refused("ORDER BY a column that SELECT DISTINCT lacks", error.offset, "select it too")
             })?;
         } else if !distinct_on.is_empty() {
-            self.keep_first(&mut rel, (distinct_on, &order), (0, Some(1)), false)?;
+            self.keep_first(&mut rel, distinct_on, &order, 0, Some(1), false)?;
         }
         Ok(Selected { rel, items, order })
     }

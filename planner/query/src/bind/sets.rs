@@ -26,7 +26,7 @@ impl Binder<'_> {
             SetExpr::Values(values) => self.values(values, outer),
             SetExpr::SetOperation { left, op, set_quantifier, right } => {
                 let both = [self.set(left, outer)?, self.set(right, outer)?];
-                self.combine(both, (*op, *set_quantifier), self.start_of(right))
+                self.combine(both, *op, *set_quantifier, self.start_of(right))
             }
             _ => Err(refused("a statement inside a query", None, "write a SELECT")),
         }
@@ -51,7 +51,8 @@ impl Binder<'_> {
     fn combine(
         &mut self,
         both: [Named; 2],
-        (op, quantifier): (SetOperator, Quantifier),
+        op: SetOperator,
+        quantifier: Quantifier,
         at: Offset,
     ) -> Result<Named> {
         let by_name =

@@ -70,7 +70,7 @@ impl Lowering<'_> {
         let (before, taken) =
             (left.names.clone(), if only_filters { ids(&rest) } else { needed | &ids(&rest) });
         let (select, pair) =
-            self.take(&mut left, (&right.names, &self.schema(&right)), &(&taken & &join.right.columns()));
+            self.take(&mut left, &right.names, &self.schema(&right), &(&taken & &join.right.columns()));
         if !rest.is_empty() {
             settings["where"] =
                 self.typed_over(&left.names, &pair, &chain(&rest, &BinaryOperator::And))?.0.into();
@@ -78,7 +78,7 @@ impl Lowering<'_> {
         (settings["on"], settings["select"]) = (pairs(ours, theirs), select);
         (settings["with"], settings["type"]) =
             ("query".into(), format!("{:?}", join.kind).to_lowercase().into());
-        left.step = self.add_over((vec![left.step], Some(right.step)), "join", settings, join.at)?;
+        left.step = self.add_over(vec![left.step], Some(right.step), "join", settings, join.at)?;
         Ok(if only_filters { Rows { names: before, ..left } } else { left })
     }
 
@@ -117,7 +117,8 @@ impl Lowering<'_> {
     fn take(
         &self,
         left: &mut Rows,
-        (names, schema): (&BTreeMap<Id, String>, &SchemaRef),
+        names: &BTreeMap<Id, String>,
+        schema: &SchemaRef,
         wanted: &Ids,
     ) -> (Value, SchemaRef) {
         let (mut taken, mut fields, mut renamed) =
@@ -164,7 +165,7 @@ impl Lowering<'_> {
             _ => return Err(misplaced_lookup(*at)),
         };
         let on = pairs(self.columns(&mut rows, &ours)?, theirs);
-        let (select, _) = self.take(&mut rows, (&names, schema), &(needed | &ids(&rest)));
+        let (select, _) = self.take(&mut rows, &names, schema, &(needed | &ids(&rest)));
         self.add(
             &mut rows,
             "lookup",

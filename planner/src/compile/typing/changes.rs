@@ -110,7 +110,8 @@ impl Typing<'_> {
                 output(&op, &rows.schema, &self.catalog.lookups).expect("the rows have no `_change`");
             let id = self.unique(format!("{name}.{}", op.keyword()));
             let vertex = self.push(
-                (id, &def.name.at),
+                id,
+                &def.name.at,
                 Kind::Op(op),
                 std::mem::take(ports),
                 rows.schema.clone(),

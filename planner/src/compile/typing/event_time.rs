@@ -50,7 +50,7 @@ impl Typing<'_> {
         self.hidden.insert(column.clone());
         let (id, parallelism) =
             (self.unique(format!("{}.event-time", def.name.value)), self.flow[vertex].parallelism);
-        let vertex = self.push((id, at), Kind::Op(op), vec![Port::of(vertex)], schema.clone(), parallelism);
+        let vertex = self.push(id, at, Kind::Op(op), vec![Port::of(vertex)], schema.clone(), parallelism);
         (vertex, Rows::of(schema), known)
     }
 
@@ -69,7 +69,7 @@ impl Typing<'_> {
                 (self.unique(format!("{}.columns", sink.value)), self.flow[port.from].parallelism);
             let from = vec![port.clone()];
             *port =
-                Port::of(self.push((id, &sink.at), Kind::Op(op.clone()), from, schema.clone(), parallelism));
+                Port::of(self.push(id, &sink.at, Kind::Op(op.clone()), from, schema.clone(), parallelism));
         }
         rows.with(schema)
     }

@@ -96,7 +96,8 @@ impl Steps for Planning<'_, '_> {
         if !matches!(rows.ports[..], [Port { when: None, .. }]) {
             let id = self.typing.unique(format!("{}.from", self.id));
             rows.ports = vec![Port::of(self.typing.push(
-                (id, at),
+                id,
+                at,
                 Kind::Pass,
                 rows.ports,
                 rows.rows.schema.clone(),

@@ -45,7 +45,7 @@ impl Typing<'_> {
             let help = "declare them next to the connector, as in `schema: {id: int64}`".to_owned();
             self.diags.error_help(codes::NO_COLUMNS, at, format!("the step `{id}` returns no columns"), help);
         }
-        schemas.check(reference, ("step", id), &described.output, self.diags);
+        schemas.check(reference, "step", id, &described.output, self.diags);
         self.check_duplicates(&described.output, "step", id, at);
         let mut config = described.config.clone();
         // `later_runs::store_code` takes it out again.

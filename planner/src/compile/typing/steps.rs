@@ -124,7 +124,7 @@ impl Typing<'_> {
             wanted
         };
         let kind = op.map_or(Kind::Pass, Kind::Op);
-        let vertex = self.push((id, &step.at), kind, ports, after.schema.clone(), parallelism);
+        let vertex = self.push(id, &step.at, kind, ports, after.schema.clone(), parallelism);
         self.flow[vertex].asked = step.parallelism.clone();
         self.flow[vertex].capacity = step.capacity;
         self.flow[vertex].on_events = on_events;

@@ -52,7 +52,8 @@ pub(crate) struct Edit {
 impl Edit {
     /// The verdict on replacing `before` by `after`. `compare` gets the latter, with its settings, if it is of the same kind.
     pub(crate) fn judge<T: DeserializeOwned>(
-        (before, after): (&Step, Option<&Step>),
+        before: &Step,
+        after: Option<&Step>,
         holds: Holds,
         compare: impl FnOnce(&mut Self, &Step, T),
     ) -> (StateVerdict, String) {

@@ -163,7 +163,7 @@ impl WrittenGrouping {
     /// The event time that assigns rows to the step's own window.
     fn time(&self, window: &Located<Window>, cx: &mut Context<'_>) -> Option<TimeColumn> {
         let time = match (&self.event_time, &cx.time.columns) {
-            (Some(column), _) => own_time(column, (cx.rows, &cx.time.clone()), cx)?,
+            (Some(column), _) => own_time(column, cx.rows, &cx.time.clone(), cx)?,
             (None, _) if !cx.rows.is_complete() => return None,
             (None, Ok(all)) => all.first()?.clone(),
             (None, Err(NoTime { why, help })) => {
@@ -223,7 +223,8 @@ pub(crate) fn key_columns(
 /// The column that a step's `eventTime` names.
 pub(crate) fn own_time(
     column: &Located<String>,
-    (rows, time): (&Rows, &Timeline),
+    rows: &Rows,
+    time: &Timeline,
     cx: &mut Context<'_>,
 ) -> Option<TimeColumn> {
     let (of, name) = (rows.column(column, cx.diags)?, &column.value);

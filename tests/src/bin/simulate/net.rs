@@ -329,7 +329,7 @@ impl Network for Simulated {
                 let life = net.machines.entry(here).or_default().life;
                 let side = Side { line: net.next_line, end: 0 };
                 net.next_line += 1;
-                net.lines.insert(side.line, Line::new((here, life), to));
+                net.lines.insert(side.line, Line::new(here, life, to));
                 Ok::<_, io::Error>((Stream::new(side), side))
             })?;
             let mut pause = AGAIN;

@@ -196,7 +196,7 @@ impl FlatWriter {
             (Bounds::of(self.physical, self.plain.chunks_exact(width(self.physical))), 0)
         };
         let levels = std::mem::take(&mut self.levels);
-        self.pages.add((rows, nulls), &levels, (&self.plain, self.uses_dictionary), bounds, text_bytes)?;
+        self.pages.add(rows, nulls, &levels, (&self.plain, self.uses_dictionary), bounds, text_bytes)?;
         self.codes.clear();
         self.plain.clear();
         self.plain.shrink_to(2 * PAGE_BYTES);

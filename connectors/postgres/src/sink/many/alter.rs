@@ -27,7 +27,8 @@ pub(super) type ForeignKeys = Vec<(TableName, String)>;
 pub(super) async fn follow(
     connection: &Connection,
     settings: &Settings,
-    (now, name): (&Original, &TableName),
+    now: &Original,
+    name: &TableName,
     record: &mut Record,
 ) -> Result<ForeignKeys> {
     let before = record.original();

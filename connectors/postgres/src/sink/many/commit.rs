@@ -186,7 +186,7 @@ impl<'a> Commit<'a> {
             || is_first && (now.layout.partitioned || !now.definition.types.is_empty());
         if settings.create && (is_new || is_announced) {
             self.foreign_keys
-                .extend(alter::follow(connection, settings, (now, &records.table), &mut record).await?);
+                .extend(alter::follow(connection, settings, now, &records.table, &mut record).await?);
         }
         if is_new {
             record.definition.clone_from(&now.text);

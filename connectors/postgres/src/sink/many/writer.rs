@@ -124,7 +124,7 @@ impl Writer {
         if replay_order::is_checked(&self.settings, &self.context) {
             let changes = piece::changes(&self.settings, pieces)?;
             refused.extend(
-                replay_order::overtaken(&connection, (&self.settings, &self.context), rows, &changes).await?,
+                replay_order::overtaken(&connection, &self.settings, &self.context, rows, &changes).await?,
             );
         }
         self.connection = Some(connection);

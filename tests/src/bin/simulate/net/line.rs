@@ -60,7 +60,7 @@ pub(super) struct End {
 }
 
 impl Line {
-    pub(super) fn new((from, life): (Host, u64), to: Host) -> Self {
+    pub(super) fn new(from: Host, life: u64, to: Host) -> Self {
         let end = |host, life| End {
             host,
             life,

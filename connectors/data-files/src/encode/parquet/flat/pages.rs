@@ -49,7 +49,8 @@ impl Pages {
     /// Adds a page of encoded values.
     pub(super) fn add(
         &mut self,
-        (entries, nulls): (usize, Option<NullBuffer>),
+        entries: usize,
+        nulls: Option<NullBuffer>,
         Levels { repetition, definition }: &Levels,
         (values, are_codes): (&[u8], bool),
         bounds: Option<Bounds>,

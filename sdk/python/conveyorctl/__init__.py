@@ -15,7 +15,7 @@ from ._process import binary
 from ._results import Node, Progress, Result
 from ._run import Run, RunOptions, run, start
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 __all__ = [
     "Cluster",

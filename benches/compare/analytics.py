@@ -13,7 +13,7 @@ import textwrap
 import tomllib
 from typing import NamedTuple
 
-from harness import ENGINES, build, fresh, machine, measure, peers, ratio, say, span, table, target_dir
+from harness import ENGINES, build, fresh, machine, measure, measure_peer, peers, ratio, say, span, table, target_dir
 
 Sample = dict[str, float]
 
@@ -62,7 +62,7 @@ def samples(job: Job, folder: pathlib.Path, program: pathlib.Path, pairs: int) -
         out, expected = fresh("conveyor"), fresh("duckdb")
         (out / "job.yaml").write_text(manifest(job, folder, out))
         ours.append(measure([program, "run", "-q", out / "job.yaml", "--data-dir", out / "data"]))
-        theirs.append(measure([*duckdb, "run", job.sql, job.format, job.partition, expected, *(folder / file for file in job.inputs)]))
+        theirs.append(measure_peer("duckdb", [*duckdb, "run", job.sql, job.format, job.partition, expected, *(folder / file for file in job.inputs)]))
         say(f"{job.title}: {ours[-1]['cpu']:.2f} and {theirs[-1]['cpu']:.2f} CPU s")
         if turn == 0:
             subprocess.run([*duckdb, "compare", job.format, expected, out / "rows"], check=True)

@@ -9,7 +9,7 @@ import argparse
 import pathlib
 import subprocess
 
-from harness import ENGINES, fresh, machine, measure, peers, say, target_dir
+from harness import ENGINES, fresh, machine, measure_peer, peers, say, target_dir
 from run import Conveyor, in_turn  # type: ignore[attr-defined]  # mypy finds the run.py of another benchmark
 
 
@@ -21,7 +21,7 @@ def compare(arguments: argparse.Namespace, conveyor: Conveyor, groups: int) -> s
         folder.mkdir(parents=True, exist_ok=True)
         subprocess.run([*duckdb, "make", orders, str(arguments.bytes), str(groups)], check=True)
     engines = {
-        "duckdb": lambda: measure([*duckdb, "group", orders, arguments.key, fresh("duckdb/rows")]),
+        "duckdb": lambda: measure_peer("duckdb", [*duckdb, "group", orders, arguments.key, fresh("duckdb/rows")]),
         "conveyor": lambda: conveyor.run("groups", folder, "conveyor", form=arguments.format, interval=arguments.interval,
                                          orders=orders, key=arguments.key),
     }

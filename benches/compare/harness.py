@@ -54,7 +54,7 @@ def build(package, binary):
         if not path.is_file():
             raise SystemExit(f"{path} does not exist: build it, or unset CONVEYOR_PROGRAMS")
         return path
-    out = subprocess.run(["cargo", "build", "--release", "-p", "conveyor-cli", "-p", "conveyor-benches", "--bins",
+    out = subprocess.run(["cargo", "build", "--release", "-p", "conveyor-cli", "-p", "conveyor-benches", "--features", "programs", "--bins",
                           "--message-format", "json-render-diagnostics"], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
     for line in out.splitlines():
         message = json.loads(line)
@@ -97,6 +97,19 @@ def measure(command, cores=None, ok=(0,)):
     if child.returncode not in ok:
         raise SystemExit(f"{command} ended with {child.returncode}:\n{said.decode(errors='replace')}")
     return {"cpu": usage.ru_utime + usage.ru_stime, "wall": wall, "rss": usage.ru_maxrss / 1024}
+
+
+@functools.cache
+def python_start(python: pathlib.Path, module: str) -> dict[str, float]:
+    """The least CPU and wall seconds that Python takes to start and import a module."""
+    samples = [measure([python, "-c", f"import {module}"]) for _ in range(5)]
+    return {key: min(sample[key] for sample in samples) for key in ("cpu", "wall")}
+
+
+def measure_peer(module: str, command: list) -> dict[str, float]:
+    """`measure` for an engine that runs in Python. Starting Python and importing the engine are not its work, so they are subtracted."""
+    start = python_start(command[0], module)
+    return {key: value - start.get(key, 0) for key, value in measure(command).items()}
 
 
 def free_port():

@@ -15,7 +15,7 @@ import subprocess
 import time
 from typing import NamedTuple
 
-from harness import (ENGINES, ROOT, build, data, free_port, fresh, machine, measure, metric, peers, ratio, say, span, table,
+from harness import (ENGINES, ROOT, build, data, free_port, fresh, machine, measure, measure_peer, metric, peers, ratio, say, span, table,
                      target_dir)
 
 
@@ -92,8 +92,7 @@ def one(engine: str, work: Work, events: pathlib.Path, conveyor: Conveyor) -> di
     else:
         out = fresh(engine) / "rows"
         out.mkdir()
-        sample = measure([peers(), ENGINES / f"{engine}_engine.py", work.pipeline, work.form, events,
-                          events.with_name("users.csv"), out])
+        sample = measure_peer(engine, [peers(), ENGINES / f"{engine}_engine.py", work.pipeline, work.form, events, events.with_name("users.csv"), out])
     return {**sample, "size": sum(file.stat().st_size for file in rows_of(engine).glob(f"*.{work.form}")) / 1e6}
 
 

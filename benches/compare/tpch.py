@@ -16,7 +16,7 @@ import sys
 import time
 from pathlib import Path
 
-from harness import ROOT, build, free_port, fresh, machine, measure, peers, ratio, say, span, table, target_dir
+from harness import ROOT, build, free_port, fresh, machine, measure, measure_peer, peers, ratio, say, span, table, target_dir
 
 NAMES = ["first", "second"]
 DUCKDB = "import duckdb, sys; duckdb.execute(open(sys.argv[1]).read())"
@@ -83,13 +83,11 @@ def main() -> None:
     data, rows, ratios = target_dir() / "compare" / f"tpch-tables-{given.scale}", [], []
     if not data.exists():
         subprocess.run([python.with_name("tpchgen-cli"), "parquet", "-s", given.scale, "--output-dir", data], check=True, stdout=sys.stderr)
-    # Starting Python is not DuckDB's work.
-    idle = min((measure([python, "-c", "import duckdb"]) for _ in range(5)), key=lambda sample: sample["cpu"])
     for query in (given.folder / f"q{number}.sql" for number in given.queries):
         ours, theirs = [], []
         for _ in range(given.pairs):
             paths = [script(query, data, engine) for engine in ("conveyor", "duckdb")]
-            theirs.append({key: value - idle[key] * (key != "rss") for key, value in measure([python, "-c", DUCKDB, paths[1]]).items()})
+            theirs.append(measure_peer("duckdb", [python, "-c", DUCKDB, paths[1]]))
             ours.append(measure([program, "run", paths[0], "--data-dir", paths[0].parent / "data"]))
         if given.cluster:
             say(f"{query.stem}: {on_cluster(program, script(query, data, 'conveyor'), ours[0]['wall'])} kills")

@@ -87,6 +87,7 @@ nav:
       - sql.md
       - changes.md
       - concepts/guarantees.md
+      - concepts/deletion.md
       - concepts/event-time.md
       - schemas.md
       - glossary.md

@@ -10,6 +10,7 @@ use conveyor_model::dead_letter::DeadLetterQueue;
 use conveyor_model::log::{Command, Log, Outcome, Phase, PipelineState};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::{NodeOutput, Plan};
+use conveyor_model::relational::is_script;
 use conveyor_model::runs::Roles;
 use conveyor_model::secret::Secrets;
 use conveyor_model::{Clock as _, Error, Kind, PipelineId, Positions, Result, RowRef};
@@ -169,10 +170,10 @@ impl Node {
         for (id, state, plan) in plans {
             let (Some(_), Ok(plan)) = (state.committed, plan) else { continue };
             // A finished job infers its types again from the files that exist then, unless its output or its state
-            // records the column types.
+            // records the column types. A script replaces both.
             match state.phase == Phase::Finished
-                && !writes_types(&plan, registry)
-                && !Roles::of(&plan, registry).keeps_input()
+                && (is_script(&plan)
+                    || !writes_types(&plan, registry) && !Roles::of(&plan, registry).keeps_input())
             {
                 true => known.ended.insert(id, plan),
                 false => known.plans.insert(id, plan),

@@ -123,7 +123,7 @@ impl TypedSink for KafkaSink {
                         .help("set `key`"));
                 }
                 Some(found) => {
-                    target.check_retention(&found)?;
+                    target.check_keeps_result(&found)?;
                     Producer::probe_topic(client, name).await?;
                     format!(
                         "may write `{name}` (partitions: {}, largest record: {} bytes)",

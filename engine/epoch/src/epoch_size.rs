@@ -20,11 +20,13 @@ pub(crate) struct EpochSize {
     fixed_us: Option<u64>,
     /// How many times in a row the limit was one row.
     minimal: u32,
-    /// An epoch that took longer than the aim. Smaller ones are compared with it.
+    /// An epoch that took about as long as the aim, or longer. Smaller ones are compared with it.
     slow: Option<Sample>,
-    /// The time of a smaller epoch that had under half of its rows per second, or 0. Most of that time does not depend on
-    /// the rows: a commit to 20 tables takes as long for 20 rows as for 20,000, although one row is fast.
-    wasteful_us: u64,
+    /// A fixed cost that showed when a smaller epoch had under half of its rows per second, or 0. `fixed_us` misses such a
+    /// cost: a commit to 20 tables takes as long for 20 rows as for 20,000, although one row is fast.
+    overhead_us: u64,
+    /// The size at which a smaller epoch was last tried for comparison.
+    probed_rows: u64,
 }
 
 /// The rows of an epoch, and the time that it took to publish.
@@ -45,7 +47,15 @@ impl EpochSize {
     /// Aims at half an interval, because a drain has two epochs to publish.
     pub(crate) fn new(interval: Duration) -> Self {
         let aim_us = (interval / 2).max(LEAST_AIM).as_micros() as u64;
-        Self { aim_us, rows: FIRST_EPOCH_ROWS, fixed_us: None, minimal: 0, slow: None, wasteful_us: 0 }
+        Self {
+            aim_us,
+            rows: FIRST_EPOCH_ROWS,
+            fixed_us: None,
+            minimal: 0,
+            slow: None,
+            overhead_us: 0,
+            probed_rows: 0,
+        }
     }
 
     /// Records that an epoch took `us` to publish whose busiest source task had read `rows`. Returns the limit.
@@ -62,12 +72,19 @@ impl EpochSize {
         let better = self.compare_with_slow(epoch);
         // Where small epochs are slow too, smaller ones would only lower the throughput.
         let aim_us =
-            self.fixed_us.map_or(0, |fixed_us| self.aim_us.max(2 * fixed_us)).max(2 * self.wasteful_us);
+            self.fixed_us.map_or(0, |fixed_us| self.aim_us.max(2 * fixed_us)).max(2 * self.overhead_us);
         let fit = epoch.rows_in(aim_us);
         // The next epoch is already being read under the current limit, so the new one applies to the epoch after it.
         let next = self.rows.clamp(rows, GROWTH * rows);
+        let has_settled =
+            rows >= FIRST_EPOCH_ROWS && fit.abs_diff(rows) < rows / 4 && self.rows < GROWTH * rows;
         self.rows = match better.filter(|slow| slow.us <= aim_us) {
             Some(slow) => self.rows.max(slow.rows_in(aim_us)),
+            // A fixed cost near the aim keeps the size constant, and only an epoch of another size shows that.
+            None if has_settled && rows.abs_diff(self.probed_rows) > rows / 2 => {
+                (self.slow, self.probed_rows) = (Some(epoch), rows);
+                rows * 2 / 5
+            }
             None if us <= aim_us => self.rows.max(fit.min(GROWTH * next)),
             // So few rows do not show whether the time is spent for each row or for each table.
             None if rows < FIRST_EPOCH_ROWS && FIRST_EPOCH_ROWS <= self.rows => FIRST_EPOCH_ROWS,
@@ -79,18 +96,18 @@ impl EpochSize {
 
     /// Returns the earlier slow epoch if it had over twice the throughput because it was larger.
     fn compare_with_slow(&mut self, epoch: Sample) -> Option<Sample> {
-        self.wasteful_us = self.wasteful_us.min(epoch.us);
+        self.overhead_us = self.overhead_us.min(epoch.us);
         if epoch.us <= self.aim_us / 2 {
             return None;
         }
         match self.slow {
             Some(slow) if slow.rows_in(epoch.us) > 2 * epoch.rows => {
                 if epoch.us <= slow.us + slow.us / 2 {
-                    self.wasteful_us = epoch.us;
+                    self.overhead_us = epoch.us;
                     return Some(slow);
                 }
                 // The target has become slower.
-                (self.slow, self.wasteful_us) = (Some(epoch), 0);
+                (self.slow, self.overhead_us) = (Some(epoch), 0);
             }
             slow if epoch.us > self.aim_us
                 && slow.is_none_or(|slow| slow.rows_in(epoch.us) <= epoch.rows) =>
@@ -151,16 +168,17 @@ mod tests {
 
     #[test]
     fn a_cost_for_each_table_is_not_taken_for_a_cost_for_each_row() {
-        for tables in [6, 12, 20, 200] {
+        for tables in (4..30).chain([60, 200]) {
             let us = |rows: u64| 200_000 * rows.min(tables) + 10 * rows;
             for quiet in [&[][..], &[1, 1], &[1, 8, 20, 3]] {
                 let mut size = size();
                 quiet.iter().for_each(|rows| _ = size.published(*rows, us(*rows)));
                 let mut read = [size.rows; 2];
-                for _ in 0..40 {
+                for _ in 0..80 {
                     read = [read[1], size.published(read[0], us(read[0]))];
                 }
-                assert!(size.rows > 50_000, "{tables} tables after {quiet:?}: {size:?}");
+                // The rows themselves then take about a third of the time, or more.
+                assert!(size.rows > 9000 * tables, "{tables} tables after {quiet:?}: {size:?}");
             }
         }
     }

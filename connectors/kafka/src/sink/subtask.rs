@@ -108,7 +108,7 @@ impl Subtask {
             })
             .await?;
             // Consumers that follow the topic get every change, so this is no reason to stop.
-            if let Some(error) = target.check_retention(&packer).err().filter(|_| this.number == 0) {
+            if let Some(error) = target.check_keeps_result(&packer).err().filter(|_| this.number == 0) {
                 tracing::warn!("{}: {}", error.message(), error.help_text().unwrap_or_default());
             }
             this.adopt(packer).await?;

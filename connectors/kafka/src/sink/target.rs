@@ -79,7 +79,7 @@ impl Target {
     }
 
     /// Fails if the topic of a result deletes old records.
-    pub(super) fn check_retention(&self, found: &Packer) -> Result<()> {
+    pub(super) fn check_keeps_result(&self, found: &Packer) -> Result<()> {
         if !(self.is_result && found.rules.expires) {
             return Ok(());
         }

@@ -52,9 +52,8 @@ impl Replay<'_> {
         let claimed = reader.claimed(of, "", era).await?;
         let replayed = reader.replayed(of, era).await?;
         let one_of_several = (!reader.kept_eras().is_empty()).then_some((era, &replayed));
-        let corrections =
-            wanted.corrections.as_ref().map(|all| all.within(of, one_of_several)).transpose()?;
-        let wanted = &LetterChoice { corrections, ..*wanted };
+        let corrections = wanted.corrections.as_ref().map(|all| all.within(of, one_of_several));
+        let wanted = &LetterChoice { corrections: corrections.transpose()?, ..*wanted };
         let (mut groups, mut skipped, kept) = (Groups::new(), Skipped::default(), reader.kept_sources(era));
         let mut files = reader.files(None).await?;
         skipped.reread = one_of_several.is_none()

@@ -158,9 +158,9 @@ impl Follow for Table {
                     let why = "a column of the step's `key` is null or cannot be read, so the change identifies no row";
                     failed.add_row(row, || RowError::new(codes::CHANGE_UNCLEAR, why));
                 }
-                Effect::Write => drop(changes.insert(keys.get(row), (row, true))),
+                Effect::Write => _ = changes.insert(keys.get(row), (row, true)),
                 _ if matches!(op, Op::Delete | Op::Rejected) => {
-                    drop(changes.insert(keys.get(row), (row, false)))
+                    _ = changes.insert(keys.get(row), (row, false))
                 }
                 Effect::Truncate if !self.has_one_log && store.state.fact(SPLIT_HASH) == Some(SEVERAL) => {
                     let help = "delete rows instead of truncating the table, or send its changes through one partition; then start again with `--reset`";

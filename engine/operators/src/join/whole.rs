@@ -148,7 +148,7 @@ impl HashJoin {
             ),
         };
         for part in self.parts(&right).iter().filter(|_| others.iter().all(|chunks| !chunks.is_empty())) {
-            let mut table = Table::new(self, RIGHT, part, range)?;
+            let table = Table::new(self, RIGHT, part, range)?;
             // For each key's row, how many of the others in a row have it.
             let mut found = vec![0; table.rows.len()];
             for (chunks, number) in others.iter().zip(0..) {

@@ -1037,6 +1037,9 @@ spec:
                           dropUnknown:
                             type: boolean
                             nullable: true
+                          requireEachPath:
+                            type: boolean
+                            nullable: true
                           forgetAfter:
                             type: string
                             nullable: true
@@ -5567,6 +5570,8 @@ spec:
                               - error
                               - append
                               - replace
+                              - replacePartitions
+                              - replaceAll
                             nullable: true
                           bytesPerSecond:
                             x-kubernetes-preserve-unknown-fields: true
@@ -7845,6 +7850,10 @@ spec:
                             nullable: true
                           dropUnknown:
                             description: "Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters. Default: false."
+                            type: boolean
+                            nullable: true
+                          requireEachPath:
+                            description: "In a job, fails unless `path` and each of `paths` match a file. Scripts set it. Default: false."
                             type: boolean
                             nullable: true
                           forgetAfter:
@@ -11107,6 +11116,10 @@ spec:
                       nullable: true
                     dropUnknown:
                       description: "Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters. Default: false."
+                      type: boolean
+                      nullable: true
+                    requireEachPath:
+                      description: "In a job, fails unless `path` and each of `paths` match a file. Scripts set it. Default: false."
                       type: boolean
                       nullable: true
                     forgetAfter:
@@ -17795,12 +17808,14 @@ spec:
                       type: boolean
                       nullable: true
                     existing:
-                      description: "What to do with existing output. For a single file: fail, append to it, or replace it. For a folder: after `--reset`, `replace` deletes this pipeline's old files once the new ones are written. With `replace`, each run of a job replaces its report. Default: error."
+                      description: "What to do with existing output. For a single file: fail, append to it, or replace it. For a folder: after `--reset`, `replace` deletes this pipeline's old files once the new ones are written. With `replace`, each run of a job replaces its report. For a job with `partitionBy`, `replacePartitions` replaces only the partitions that get rows, and `replaceAll` every file in the folder. Default: error."
                       type: string
                       enum:
                         - error
                         - append
                         - replace
+                        - replacePartitions
+                        - replaceAll
                       nullable: true
                     bytesPerSecond:
                       description: "Rate limit for each subtask."
@@ -18568,7 +18583,7 @@ spec:
                           type: boolean
                           nullable: true
                         expire:
-                          description: "Expires old snapshots, and deletes the files that only they list."
+                          description: "Expires old snapshots, and deletes the files that only they list. By default only with `keepSnapshots`, or if the table has `history.expire.max-snapshot-age-ms`, as those do that the sink creates."
                           type: boolean
                           nullable: true
                         keepSnapshots:

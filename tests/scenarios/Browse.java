@@ -32,6 +32,7 @@ final class Browse {
             result.getObject(1);
             rows++;
         }
+        result.close();
         System.out.println(name + "=" + rows);
     }
 }

@@ -218,12 +218,13 @@ def test_expiry_keeps_a_file_that_was_removed_and_added_again(lake, job):
 
 
 @pytest.mark.parametrize(("properties", "maintenance", "snapshots"), [
-    ({}, {}, 2),
-    ({}, {"expire": True}, 1),
-    ({"history.expire.max-snapshot-age-ms": "86400000"}, {}, 1),
-    (None, {}, 1),
+    ({}, {}, 4),
+    ({}, {"expire": True}, 2),
+    ({"history.expire.max-snapshot-age-ms": "86400000"}, {}, 2),
+    (None, {}, 2),
 ], ids=["a team's table", "by a setting", "by a property", "created by the sink"])
 def test_snapshots_expire_only_where_that_was_asked_for(properties, maintenance, snapshots, lake, job):
+    """Each run makes two snapshots. Those of the first run are made a week old."""
     if properties is not None:
         lake.create(pa.schema({"n": pa.int64()}), properties=properties)
     job.add(numbered(0, 1))

@@ -89,6 +89,18 @@ def test_replace_is_added_after_the_reset(job):
     assert job.numbers() == [2, 3]
 
 
+def test_an_emptied_file_counts_after_the_sink_returns_to_its_folder(job):
+    first = two_files(job)
+    job.define(sink=REPLACE).run()
+    first.write_text("")
+    job.fails("give the sink a new path", *RESET)
+    for _ in range(2):
+        job.define(sink={"file": REPLACE["file"] | {"path": "new/"}}).run(*RESET)
+    for words in (), RESET:
+        job.define(sink=REPLACE).fails("reset-loses-rows", *words)
+    assert job.numbers() == [0, 1, 2, 3]
+
+
 def test_a_log_may_grow_but_not_be_rotated_away(job):
     log = job.folder / "in/app.ndjson"
     job.define({"file": {"path": "in/app.ndjson", "follow": True}}, REPLACE, mode="streaming", checkpoint={"interval": "200ms"})

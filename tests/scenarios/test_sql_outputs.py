@@ -39,7 +39,7 @@ def rows(folder, kind):
 def test_nightly_copies_leave_the_rows_that_duckdb_leaves(seed):
     dice, kind = random.Random(seed), ["csv", "parquet", "json"][seed % 3]
     for night in range(8):
-        today(*[(dice.randint(1, 3), dice.choice(["a", "b c"]), 10 * night + n) for n in range(dice.randint(1, 4))])
+        today(*[(dice.randint(1, 3), dice.choice(["a", "b+é c"]), 10 * night + n) for n in range(dice.randint(1, 4))])
         option = dice.choice([", OVERWRITE", *[", OVERWRITE_OR_IGNORE"] * 3])
         duckdb.sql(DAILY.format("theirs", kind, option))
         script = DAILY.format("ours", kind, option), dice.choice(["daily.sql", "daily.sql", "backfill.sql"])
@@ -50,6 +50,18 @@ def test_nightly_copies_leave_the_rows_that_duckdb_leaves(seed):
             run(*script, CONVEYOR_CRASH_AT=dice.choice(["file-publish-after-rename", "file-clean-after-delete", "file-ledger-before-write"]))
         succeeds(*script)
         assert rows("ours", kind) == rows("theirs", kind), (night, script)
+
+
+def test_partitions_are_recognized_by_their_times_and_in_a_renamed_folder():
+    sql = "COPY (SELECT day::timestamp AS day, shop, v FROM 'today.csv') TO 'lake' (FORMAT parquet, PARTITION_BY (day, shop), OVERWRITE_OR_IGNORE)"
+    today((1, "a", 1))
+    duckdb.sql(sql)
+    for v in 2, 2.5:
+        today((1, "a", v))
+        succeeds(sql)
+    os.rename("lake", "moved")
+    succeeds(sql.replace("lake", "moved"))
+    assert [v for *_, v in rows("moved", "parquet")] == [2.5]
 
 
 def test_only_overwrite_deletes_other_files_and_collected_partitions():

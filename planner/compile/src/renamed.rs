@@ -107,6 +107,7 @@ async fn find(
         // Under the same two names, the sink finds the ledger and refuses the target.
         others
             .retain(|(other, theirs)| other != id || plan.sinks().all(|(_, ours)| ours.name != theirs.name));
+        others.retain(|(_, theirs)| !overwrites(sink, theirs));
         let appends = connector.write_mode(&sink.config, sink.delivery) != WriteMode::Upsert;
         let is_one_object = product.is_some_and(|product| product.only);
         for (other, theirs) in others {
@@ -127,6 +128,14 @@ async fn find(
     }
     found.dedup();
     found
+}
+
+/// Whether a file sink replaces what another one has written for the same rows.
+fn overwrites(ours: &SinkPlan, theirs: &SinkPlan) -> bool {
+    matches!(
+        [ours, theirs].map(|sink| sink.config["existing"].as_str()),
+        [Some("replaceAll"), _] | [Some("replacePartitions"), Some("replacePartitions" | "replaceAll")]
+    )
 }
 
 async fn other_sinks(targets: &Targets<'_>, plan: &Plan, sink: (&Node, &SinkPlan)) -> Vec<String> {

@@ -46,6 +46,7 @@ pub(super) fn job(
         let TableName::Files(paths, given) = table else { continue };
         let mut settings = given.clone();
         (settings["path"], settings["paths"]) = (json!(paths[0]), json!(paths.get(1).map(|_| &paths[1..])));
+        settings["requireEachPath"] = json!((paths.len() > 1).then_some(true));
         sources.push(Node::of(&json!({"name": source_name(paths, given), "file": settings}), &at(*offset)));
     }
     if sources.is_empty()

@@ -119,6 +119,7 @@ class SourceFile(TypedDict, total=False):
     follow: bool
     onReplace: Literal["error", "read"]
     dropUnknown: bool
+    requireEachPath: bool
     forgetAfter: str
     readBefore: str
     endpoint: str
@@ -533,7 +534,7 @@ class SinkFile(TypedDict, total=False):
     delimiter: str
     quote: str
     spreadsheet: bool
-    existing: Literal["error", "append", "replace"]
+    existing: Literal["error", "append", "replace", "replacePartitions", "replaceAll"]
     bytesPerSecond: int | str
     endpoint: str
     region: str

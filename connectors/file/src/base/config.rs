@@ -252,6 +252,9 @@ pub struct SourceConfig {
     /// Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters.
     #[setting(default = false, only = Source, operational)]
     pub(crate) drop_unknown: bool,
+    /// In a job, fails unless `path` and each of `paths` match a file. Scripts set it.
+    #[setting(default = false, only = Source, operational)]
+    pub(crate) require_each_path: bool,
     /// How long a deleted file is remembered. If it returns later, it is read again.
     ///
     /// In milliseconds.

@@ -4,8 +4,10 @@
 //! DuckDB writes `data_0.parquet` in each partition, so a `COPY` overwrites what any earlier `COPY` wrote there, and nothing
 //! else. Our file names are unique, so the same files are deleted instead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use arrow::compute::kernels::cast_utils::string_to_timestamp_nanos;
+use arrow::datatypes::DataType;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Delivery;
 use conveyor_model::{Epoch, Error, Result};
@@ -13,6 +15,7 @@ use conveyor_model::{Epoch, Error, Result};
 use super::FileCommitter;
 use super::published::ledgers;
 use crate::base::listing::RESERVED;
+use crate::base::store::unescape;
 use crate::codes;
 use crate::write::config::{Existing, split_file};
 use crate::write::layout::Layout;
@@ -48,28 +51,31 @@ impl FileCommitter {
             return Ok(files);
         }
         self.target.put_new(&self.layout.by_partition(), Vec::new()).await?;
-        let (own, tags) =
-            (BTreeSet::from_iter(self.earlier_files(forgotten).await?), self.overwriting_tags().await?);
+        let (own, tags) = (
+            BTreeSet::from_iter(self.earlier_files(forgotten).await?),
+            self.overwriting_tags(forgotten).await?,
+        );
         let extension = self.plan.extension.replace("ndjson", "json");
         files.retain(|path| {
             let name = split_file(path).1;
             own.contains(path)
                 || name.strip_prefix("data_0.") == Some(&extension)
                 || name.ends_with(&self.plan.extension)
-                    && Layout::tag_of(name).is_some_and(|tag| tags.contains(tag))
+                    && Layout::origin(name).is_some_and(|(tag, epoch)| tags.get(tag) >= Some(&epoch))
         });
         Ok(files)
     }
 
-    /// The tags of this sink, and of the sinks of other pipelines that overwrite this folder.
-    async fn overwriting_tags(&self) -> Result<BTreeSet<String>> {
-        let mut tags = BTreeSet::from([Layout::tag(&self.context.pipeline, &self.context.name)]);
+    /// The tags of the sinks that overwrite this folder, each with the last epoch whose files may be replaced.
+    async fn overwriting_tags(&self, forgotten: Epoch) -> Result<BTreeMap<String, Epoch>> {
+        let mut tags = BTreeMap::from([(Layout::tag(&self.context.pipeline, &self.context.name), forgotten)]);
         for ledger in ledgers(&self.target).await? {
             if let Some((pipeline, sink)) = Layout::writer(&ledger)
-                && pipeline != self.context.pipeline
                 && self.target.exists(&Layout::overwrites(&ledger)).await?
             {
-                tags.insert(Layout::tag(&pipeline, &sink));
+                // Another sink of this pipeline may have published files of this run already.
+                let until = if pipeline == self.context.pipeline { forgotten } else { Epoch(u64::MAX) };
+                tags.insert(Layout::tag(&pipeline, &sink), until);
             }
         }
         Ok(tags)
@@ -80,8 +86,21 @@ impl FileCommitter {
         let published = self.named(None).await?;
         let new = published.iter().filter(|(epoch, _)| self.is_ours(*epoch)).map(|(_, file)| &file.path);
         let new = new.chain(staged.iter().map(|object| &object.publish));
-        let partitions: BTreeSet<&str> = new.map(|path| split_file(path).0).collect();
-        files.retain(|path| partitions.contains(split_file(path).0));
+        let partitions = BTreeSet::from_iter(new.map(|path| self.partition_of(path)));
+        files.retain(|path| partitions.contains(&self.partition_of(path)));
         Ok(())
+    }
+
+    /// The folders of a file in a form that does not depend on the writer. DuckDB escapes more characters, and has no `T` in times.
+    fn partition_of(&self, path: &str) -> Vec<String> {
+        let folders = split_file(path).0.split('/').map(unescape).enumerate();
+        Vec::from_iter(folders.map(|(depth, folder)| {
+            let kind =
+                self.plan.partition_columns.get(depth).map(|at| self.context.schema.field(*at).data_type());
+            match folder.split_once('=').filter(|_| matches!(kind, Some(DataType::Timestamp(..)))) {
+                Some((name, time)) if let Ok(ns) = string_to_timestamp_nanos(time) => format!("{name}={ns}"),
+                _ => folder,
+            }
+        }))
     }
 }

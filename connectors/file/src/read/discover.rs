@@ -73,11 +73,16 @@ async fn files(config: &SourceConfig, secrets: &dyn Secrets, mode: Mode) -> Resu
     let mut files: Vec<SourceFile> = Vec::new();
     for pattern in config.patterns()? {
         let location = locate(&pattern, &config.store, secrets)?;
-        files.extend(match location.store.local && mode == Mode::Streaming {
+        let listed = match location.store.local && mode == Mode::Streaming {
             // The source reports what cannot be listed.
             true => listing::list_local(&location).await?.0,
             false => listing::list(&location).await?,
-        });
+        };
+        if listed.is_empty() && config.require_each_path && mode == Mode::Job {
+            return Err(Error::bad_input(codes::FILE_NOT_FOUND, format!("no file matches {pattern}"))
+                .help("check this path, or remove it from the list"));
+        }
+        files.extend(listed);
     }
     files.sort_by(|a, b| a.url.cmp(&b.url));
     files.dedup_by(|a, b| a.url == b.url);

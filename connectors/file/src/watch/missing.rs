@@ -1,6 +1,6 @@
 //! Finds the files that were read and that a start without records would not read again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use conveyor_model::Result;
@@ -38,10 +38,15 @@ pub(crate) async fn find(
     scanner.recognize(others.map(|(found, _)| found).collect()).await?;
 
     let is_stream = context.mode == Mode::Streaming;
+    let emptied = BTreeSet::from_iter(
+        listed.come.iter().filter(|found| found.entry.size == 0).map(|found| found.url()),
+    );
     let is_readable = |record: &Record| match record.presence {
         Presence::Here => true,
-        // Other content under the same name is a correction, unless names are reused for new rows.
-        Presence::Displaced => config.on_replace == OnReplace::Error && !(config.follow && is_stream),
+        // Other content under the same name corrects a job's input, unless names are reused for new rows.
+        Presence::Displaced => {
+            !is_stream && config.on_replace == OnReplace::Error && !emptied.contains(&record.url)
+        }
         // The job was given other input, and the file still exists.
         Presence::Excluded => !is_stream,
         Presence::Gone(_) => false,
@@ -59,7 +64,9 @@ fn describe(records: &Records, is_readable: impl Fn(&Record) -> bool) -> Option<
     missing.retain(|(id, record)| copies.get(url_of(id)) != Some(&content(record)));
     let first = &missing.first()?.1.url;
     Some(match missing.len() {
-        1 => format!("{first} was read, and is gone"),
-        count => format!("{count} files that were read are gone, such as {first}"),
+        1 => format!("{first} was read, and is gone, overwritten or outside `path`"),
+        count => {
+            format!("{count} files that were read are gone, overwritten or outside `path`, such as {first}")
+        }
     })
 }

@@ -10,7 +10,7 @@ use conveyor_model::plan::Mode;
 use conveyor_model::{Error, Result};
 
 use super::Found;
-use super::record::{Metadata, Presence, Record};
+use super::record::{Metadata, Part, Presence, Record};
 use super::scan::Scanner;
 use crate::base::config::{FileFormat, OnReplace, SourceConfig};
 use crate::base::folder;
@@ -87,13 +87,25 @@ impl Scanner {
         error.map_or(Ok(()), Err)
     }
 
-    /// Only updates the records of files that were renamed, moved, touched or compressed.
+    /// Only updates the records of files that were renamed, moved, touched, compressed or appended to.
     pub(super) async fn recognize(&mut self, mut come: Vec<&Found>) -> Result<()> {
         for by_node in [true, false] {
             come.retain(|found| !self.match_metadata(&found.file(), by_node));
         }
         for found in come {
-            self.match_content(&found.file(), found.entry.is_copy(), true).await?;
+            let file = found.file();
+            if let Verdict::Known = self.match_content(&file, found.entry.is_copy(), true).await? {
+                continue;
+            }
+            for (id, record) in self.candidates(&file, false) {
+                if let [read] = &record.parts[..]
+                    && record.presence != Presence::Here
+                    && extends(&file, read, &self.config).await
+                {
+                    self.shared.records.lock().attach(&id, &file);
+                    break;
+                }
+            }
         }
         Ok(())
     }
@@ -261,6 +273,11 @@ async fn has_grown(record: &Record, file: &Arc<SourceFile>, config: &SourceConfi
     let is_related = file.node != 0 && record.metadata.node == file.node
         || twins(&file.url).contains(&fnv1a(&*record.url));
     let Some(read) = record.whole().filter(|read| is_related && read.next > 0) else { return false };
+    extends(file, &read, config).await
+}
+
+/// Whether a text file has what was read of a part, and more.
+async fn extends(file: &Arc<SourceFile>, read: &Part, config: &SourceConfig) -> bool {
     let Ok(FileFormat::Text(_, how)) = sniff::format_of(file, config).await else { return false };
     let found = prefix(file, how, config.limits(), read.next).await;
     found.is_ok_and(|found| found.more && Some(found.content) == read.content)

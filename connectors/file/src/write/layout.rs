@@ -86,9 +86,11 @@ impl Layout {
         format!("{:08x}", fnv1a(format!("{pipeline}/{sink}")) >> 32)
     }
 
-    /// The [`Layout::tag`] in the name of a published file.
-    pub(crate) fn tag_of(file_name: &str) -> Option<&str> {
-        file_name.strip_prefix("part-")?.split('.').next()?.split('-').nth(4)
+    /// The [`Layout::tag`] and the epoch in the name of a published file.
+    pub(crate) fn origin(file_name: &str) -> Option<(&str, Epoch)> {
+        let mut fields = file_name.strip_prefix("part-")?.split('.').next()?.split('-');
+        let epoch = Epoch(fields.next()?.parse().ok()?);
+        Some((fields.nth(3)?, epoch))
     }
 
     /// Marker that the sink with this ledger folder has written with `replacePartitions` or `replaceAll`.

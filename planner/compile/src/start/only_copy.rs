@@ -34,13 +34,13 @@ pub(super) async fn check(
     if !has_earlier_output || is_script(plan) && old.is_none_or(is_script) {
         return Ok(None);
     }
-    let (recorded, mut missing) = (checks.store.missing_input(&plan.pipeline).await?, BTreeMap::new());
-    if !starts_over && recorded.is_empty() {
-        return Ok(None);
-    }
+    let recorded = checks.store.missing_input(&plan.pipeline).await?;
+    let mut missing = recorded.clone();
     for (node, sink) in plan.sinks() {
-        // Every start protects the rows of such a source.
-        if one_time_source(plan, node, checks.targets.registry).is_some() {
+        let is_edited = old.is_none_or(|old| old.sinks().all(|(_, before)| before != sink));
+        let may_delete = starts_over || is_edited && recorded.contains_key(&node.name);
+        // Every start protects the rows of a source that cannot be read again at all.
+        if !may_delete || one_time_source(plan, node, checks.targets.registry).is_some() {
             continue;
         }
         let asked =
@@ -57,15 +57,17 @@ pub(super) async fn check(
             }
         };
         let mut why = recorded.get(&node.name).filter(|_| held.rows > held.new).cloned();
-        if why.is_none() && starts_over && held.rows > 0 {
+        if why.is_none() && starts_over {
             let found = missing_input(checks, state, old, plan, node).await;
             why = found.unwrap_or_else(|error| Some(format!("the sources cannot be checked: {error}")));
         }
-        match why {
-            Some(why) if !held.replaced => drop(missing.insert(node.name.clone(), why)),
-            Some(why) if !accept.state_loss => return Err(refusal(&held.place, why).at(&sink.name)),
-            _ => {}
-        }
+        let Some(why) = why else { continue };
+        match (held.replaced && held.rows > 0, accept.state_loss) {
+            // The rows stay, here or in an earlier target to which the sink may return.
+            (false, _) => missing.insert(node.name.clone(), why),
+            (true, true) => missing.remove(&node.name),
+            (true, false) => return Err(refusal(&held.place, why).at(&sink.name)),
+        };
     }
     Ok(Some(missing).filter(|missing| *missing != recorded))
 }

@@ -1,4 +1,4 @@
-"""Makes the archives in `tests/released/0.2.0` and `level-3`: what a release leaves when it is killed halfway.
+"""Makes the archives in `tests/released/0.2.0`, `level-3` and `level-4`: what a release leaves when it is killed halfway.
 
 Arguments: that release's conveyorctl; `cluster`, which includes a backup, or `run`; and the archive's path without `.tar.xz`.
 `tests/released/cluster` has the same pipelines and rows in fewer files, left by 0.1.0.
@@ -11,6 +11,7 @@ import sys
 import time
 from collections.abc import Iterable
 
+import fourth
 import third
 from small import PLACE, Cluster, Embedded, kill
 
@@ -52,8 +53,13 @@ PIPELINES = {
 PARTS = "out/_conveyor/*.one.out/parts/*"
 
 
-def add_third_level() -> None:
-    for name, (source, steps, _) in third.STREAMS.items():
+def streams(archive: str) -> dict[str, tuple[str, str, int]]:
+    """The streams that the archives of level 3 and later have too."""
+    return (third.STREAMS if "level-" in archive else {}) | (fourth.STREAMS if "level-4" in archive else {})
+
+
+def add_streams(archive: str) -> None:
+    for name, (source, steps, _) in streams(archive).items():
         PIPELINES[name] = ("streaming", source, steps, f"out/{name}", "ndjson")
 
 
@@ -81,19 +87,18 @@ def saved(name: str) -> str:
 
 def main() -> None:
     program, what, to = sys.argv[1:]
-    is_third = "level-3" in to
-    if is_third:
-        add_third_level()
+    has_streams = "level-" in to
+    add_streams(to)
     with Embedded(program) if what == "run" else Cluster(program) as cluster:
         (PLACE / "in").mkdir()
         for i in range(EARLY):
             file(f"{i:03}", [i])
-        for i in range(0 if is_third else NAMED):
+        for i in range(0 if has_streams else NAMED):
             file(f"{EARLY - 1:03}_{i:03}", [])
         for name, (mode, source, steps, output, form) in PIPELINES.items():
             text = PIPELINE.format(name=name, mode=mode, source=source, steps=steps, output=output, format=form)
             (PLACE / f"{name}.yaml").write_text(text)
-        if is_third:
+        if has_streams:
             third.prepare(cluster)
             third.run_instances(cluster)
         if isinstance(cluster, Embedded):
@@ -102,7 +107,7 @@ def main() -> None:
             cluster.run("apply", *(f"{name}.yaml" for name in PIPELINES))
         come = [range(first, first + 10) for first in range(EARLY, 2 * ROWS, 10)]
         # The job is slow, and tests wait for the rest of it.
-        cluster.until("a part of the single file", lambda: lines(PARTS) > (ROWS // 2 if is_third else ROWS * 5 // 4))
+        cluster.until("a part of the single file", lambda: lines(PARTS) > (ROWS // 2 if has_streams else ROWS * 5 // 4))
         for ids in come[:2]:
             cluster.until("the rows so far", lambda: lines("out/folder/*.ndjson") == ids[0] * 9 // 10)
             file(f"{ids[0]:03}", ids)
@@ -116,8 +121,8 @@ def main() -> None:
         kill(cluster.routers)
         if not lines(PARTS) or (PLACE / "out/one.csv").exists():
             sys.exit("the single file is not half made: try again")
-        if is_third:
-            if not all(".state" in saved(name) for name in third.STREAMS if name != "log") or not lines("out/log/*.ndjson"):
+        if has_streams:
+            if not all(".state" in saved(name) for name in streams(to) if name != "log") or not lines("out/log/*.ndjson"):
                 sys.exit("a pipeline has no state yet: try again")
         elif '"sketch"' not in saved("folder") or not re.search(r'"dedupe-\w+#', saved("keys")):
             sys.exit("there is no summary of files, or no state in parts: try again")

@@ -10,7 +10,7 @@ import re
 import sys
 
 import third
-from leave import PIPELINES, ROWS, add_third_level
+from leave import PIPELINES, ROWS, add_streams, streams
 from small import PLACE, Cluster, Embedded
 
 
@@ -23,8 +23,8 @@ def rows(output: str) -> collections.Counter[int]:
 
 
 def expected(name: str) -> set[int]:
-    if name in third.STREAMS:
-        return set(range(third.STREAMS[name][2]))
+    if stream := streams("level-4").get(name):
+        return set(range(stream[2]))
     return set(range(ROWS)) if name == "keys" else {i for i in range(2 * ROWS) if i % 10 != 3}
 
 
@@ -36,8 +36,7 @@ def main() -> None:
     program, left, what = sys.argv[1:]
     but = [f"router-{n}" for n in (1, 2)] if what == "backup" else []
     kind = Embedded if what == "run" else Cluster
-    if "level-3" in left:
-        add_third_level()
+    add_streams(left)
     with kind(program, pathlib.Path(__file__).parent / left, but) as cluster:
         if len(rows("out/folder")) in (0, len(expected("folder"))):
             sys.exit("it was not left halfway")
@@ -59,7 +58,7 @@ def main() -> None:
             found = rows(output)
             if set(found) != expected(name) or set(found.values()) != {1}:
                 sys.exit(f"{name}: {sorted(found.items())}")
-        if "level-3" in left:
+        if "level-" in left:
             third.run_instances(cluster)
             if rows("out/nightly") != collections.Counter(range(2 * ROWS)):
                 sys.exit(f"instances: {sorted(rows('out/nightly').items())}")

@@ -8,7 +8,6 @@ import urllib.error
 import urllib.request
 import uuid
 
-import psycopg
 import pytest
 from rigs import PASSWORD, PROGRAM, Pipeline, Server
 
@@ -45,7 +44,7 @@ class ClickHouse:
 
     def __init__(self, server):
         self.server, self.port, self.database, name = server, server.port, "default", f"d{uuid.uuid4().hex}"
-        self(f"CREATE DATABASE {name}")
+        self(f"CREATE DATABASE IF NOT EXISTS {name}")
         self.database = name
 
     def __call__(self, sql):
@@ -73,6 +72,9 @@ def ch(server):
 
 @pytest.fixture
 def pg(server):
+    # The tests that need no server run without it.
+    import psycopg
+
     url, name = f"postgres://postgres@127.0.0.1:{server('postgres').port}/", f"d{uuid.uuid4().hex}"
     with psycopg.connect(url + "postgres", autocommit=True) as first:
         first.execute(f"CREATE DATABASE {name}")

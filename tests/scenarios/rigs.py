@@ -45,14 +45,15 @@ def until(holds: Callable[[], Any], seconds: float = 120) -> None:
 class Server:
     """One of `tests/services`. It owns the ports after its own, too."""
 
-    def __init__(self, name: str, *settings: str) -> None:
-        self.name, self.port, self.folder = name, reserved_port(), tempfile.TemporaryDirectory()
+    def __init__(self, name: str, *settings: str, port: int = 0, data: Path | None = None) -> None:
+        self.name, self.port, self.folder = name, port or reserved_port(), tempfile.TemporaryDirectory()
+        self.data = data or Path(self.folder.name)
         self.settings = [setting.replace("NEXT_PORT", str(self.port + 1)) for setting in settings]
         self.start()
 
     def start(self) -> None:
         with tempfile.TemporaryFile() as log:
-            self.process = subprocess.Popen([SERVICES, "run", self.name, self.folder.name, str(self.port), *self.settings], stdout=log, stderr=log)
+            self.process = subprocess.Popen([SERVICES, "run", self.name, self.data, str(self.port), *self.settings], stdout=log, stderr=log)
             assert subprocess.call([SERVICES, "ready", self.name, str(self.port)]) == 0, os.pread(log.fileno(), 8000, 0)
 
     def kill(self) -> None:
@@ -143,7 +144,7 @@ class Pipeline:
     def __init__(self, folder: Path) -> None:
         self.folder, self.spec, self.started = folder, Json(), list[subprocess.Popen[bytes]]()
         self.lookups = dict[str, Json]()
-        (folder / "in").mkdir(parents=True)
+        (folder / "in").mkdir(parents=True, exist_ok=True)
 
     def define(self, source: Json | None = None, sink: Json | None = None, **spec: Any) -> Pipeline:
         source = {"name": "in", **(source or {"file": {"path": "in/*.ndjson"}})}

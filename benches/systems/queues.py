@@ -3,7 +3,7 @@
 
     python3 benches/systems/queues.py CONVEYORCTL BARE_QUEUE [--nats 1000000] [--rabbitmq 200000] [--rounds 3]
 
-BARE_QUEUE is the program `bare-queue` of `conveyor-benches`. Needs `tests/scenarios/requirements.txt`.
+BARE_QUEUE is the program `bare-queue` of `conveyor-benches` with the feature `programs`. Needs `tests/scenarios/requirements.txt`.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ const OPERATOR: &str = "conveyor-operator";
 
 /// Path of the built `conveyorctl`.
 ///
-/// `--workspace --tests` makes cargo unify features as `cargo test --workspace` does, so that nothing is compiled twice;
+/// `--workspace` with any test program makes cargo unify features as `cargo test --workspace` does, so that nothing is compiled twice;
 /// the crash points come from this crate's dependency on the command line. The file is copied aside, because another build
 /// may replace cargo's own while a test runs it.
 ///
@@ -70,7 +70,7 @@ fn build() -> Result<BTreeMap<&'static str, PathBuf>> {
     lock.lock().context("cannot lock the build lock")?;
     let mut command = cargo();
     command.args(["build", "--workspace", "--bins", "--message-format", "json-render-diagnostics"]);
-    command.arg(if cfg!(debug_assertions) { "--tests" } else { "--release" });
+    command.arg(if cfg!(debug_assertions) { "--test=credits" } else { "--release" });
     let output = command.stdin(Stdio::null()).output().context("cannot run cargo build")?;
     if !output.status.success() {
         bail!("the programs do not build:\n{}", String::from_utf8_lossy(&output.stderr));
@@ -78,8 +78,7 @@ fn build() -> Result<BTreeMap<&'static str, PathBuf>> {
     let messages: Vec<Value> = String::from_utf8_lossy(&output.stdout)
         .lines()
         .filter_map(|line| serde_json::from_str(line).ok())
-        // `--tests` makes a second executable of each name, with the unit tests of `main.rs`.
-        .filter(|m: &Value| m["reason"] == "compiler-artifact" && m["profile"]["test"] == false)
+        .filter(|m: &Value| m["reason"] == "compiler-artifact")
         .collect();
     let mut all = BTreeMap::new();
     for name in [CONVEYORCTL, OWN_CONNECTOR, OPERATOR] {

@@ -268,7 +268,7 @@ impl Drop for Checkout {
 /// A fake `cargo` that builds nothing, since the tests have already built the binary.
 const CARGO: &str = r#"#!/bin/sh
 case "$*" in
-  "run --no-default-features -- "*) shift 3; exec conveyorctl "$@" ;;
+  "run --no-default-features --features dev -- "*) shift 5; exec conveyorctl "$@" ;;
   "run --bin conveyorctl -- "*) shift 4; exec conveyorctl "$@" ;;
   "run -p conveyor-own-connector -- "*) shift 4; exec own-connector "$@" ;;
   "test -p conveyor-own-connector") exit 0 ;;

@@ -145,16 +145,17 @@ fn every_crate_depends_on_lower_layers_only() {
 
 #[test]
 fn the_tests_reuse_the_dependencies_of_the_first_build() {
-    let third_party = |selection: &[&str]| -> BTreeSet<String> {
+    let crates = |selection: &[&str]| -> BTreeSet<String> {
         let tree = ["tree", "--offline", "--prefix", "none", "--format", "{p} {f}"];
         let printed = succeed(cargo().args(tree).args(selection)).expect("cargo tree").stdout;
         let lines = String::from_utf8_lossy(&printed).replace(" (*)", "");
-        // Only tests switch on the crash points of `fail`.
-        let ours = |line: &&str| line.starts_with("conveyor-") || line.starts_with("fail ");
-        lines.lines().filter(|line| !ours(line)).map(str::to_owned).collect()
+        // These two select the connectors that the first build leaves out.
+        let selects =
+            |line: &&str| line.starts_with("conveyor-cli ") || line.starts_with("conveyor-connectors ");
+        lines.lines().filter(|line| !selects(line)).map(str::to_owned).collect()
     };
-    let first = third_party(&["--no-default-features", "--edges", "normal,build"]);
-    let all = third_party(&["--workspace"]);
+    let first = crates(&["--no-default-features", "--features", "dev", "--edges", "normal,build"]);
+    let all = crates(&["--workspace"]);
     let again: Vec<_> = first.difference(&all).collect();
     assert!(again.is_empty(), "compiled twice; add the features of the tests to tests/unify: {again:#?}");
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::Result;
 use conveyor_tests::{binary, oracle};
 
-const SCRIPTED: &str = env!("CARGO_BIN_EXE_scripted");
+const SCRIPTED: &str = env!("CARGO_BIN_EXE_trials");
 
 fn check<const N: usize>(script: &str, arguments: [&str; N]) -> Result<()> {
     println!("{}", oracle::judge(&format!("windows/{script}"), &arguments.map(Path::new))?);
@@ -18,7 +18,7 @@ fn check<const N: usize>(script: &str, arguments: [&str; N]) -> Result<()> {
 #[test]
 fn laws_hold_for_random_pipelines_rows_and_schedules() -> Result<()> {
     let (seeds, first) = (std::env::var("WINDOWS_SEEDS"), std::env::var("WINDOWS_FIRST"));
-    check("window_laws.py", [SCRIPTED, seeds.as_deref().unwrap_or("300"), first.as_deref().unwrap_or("0")])
+    check("window_laws.py", [SCRIPTED, seeds.as_deref().unwrap_or("sample"), first.as_deref().unwrap_or("0")])
 }
 
 #[test]

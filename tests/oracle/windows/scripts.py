@@ -1,4 +1,4 @@
-"""Writes manifests, and sends scripts to the program in `tests/src/bin/scripted`."""
+"""Writes manifests, and sends scripts to the program in `tests/src/bin/trials/scripted.rs`."""
 
 import json
 import subprocess
@@ -34,7 +34,7 @@ class Engine:
         self.start()
 
     def start(self) -> None:
-        self.process = subprocess.Popen([self.program], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.process = subprocess.Popen([self.program, "scripted"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def ask(self, kind: str, **request: Any) -> dict[str, Any]:
         assert self.process.stdin and self.process.stdout

@@ -1,4 +1,4 @@
-"""Property tests of `aggregate`, `top` and `join` against DuckDB: `window_laws.py SCRIPTED SEEDS FIRST`.
+"""Property tests of `aggregate`, `top` and `join` against DuckDB: `window_laws.py SCRIPTED SEEDS|sample FIRST`.
 
 1. The output and the dead letters are SQL's answer, whatever the batches, parallelism, kills, combining and memory budget.
 2. The counts of tumbling windows and the dead letters add up to the rows read.
@@ -203,7 +203,9 @@ CASES = [one_aggregate] * 5 + [one_join] * 5 + [one_top] * 3 + [after_windows, a
     windows_roll_up, local_days_leave_no_gap,
 ]
 
-# Each of these must occur in 300 seeds, or the generator has stopped testing it.
+# The seeds of the ordinary run.
+SAMPLE = [*range(40), 43, 44, 60, 69, 174]
+# Each of these must occur in them and in any 300 seeds, or the generator has stopped testing it.
 REQUIRED = {
     "tumbling", "hopping", "session", "zone", "updates", "top", "ties", "GROUP BY", "SELECT DISTINCT", "count rows", "count", "distinct",
     "sum", "avg", "min", "max", "bool_and", "bool_or", "first_value", "last_value", "expression", "inner asOf join", "left asOf join",
@@ -214,10 +216,11 @@ REQUIRED = {
 
 
 def main() -> None:
-    engine, seeds, first = Engine(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3])
+    engine, count, first = Engine(sys.argv[1]), sys.argv[2], int(sys.argv[3])
+    seeds = SAMPLE if count == "sample" else list(range(first, first + int(count)))
     features: Counter[str] = Counter()
     failed = []
-    for seed in range(first, first + seeds):
+    for seed in seeds:
         trial, case = Trial(engine), many_rows if seed % 100 == 99 else CASES[seed % len(CASES)]
         try:
             case(trial, Random(seed))
@@ -225,10 +228,10 @@ def main() -> None:
             failed.append(seed)
             print(f"seed {seed}, {case.__name__}: {violation}\n{trial.description}\n", flush=True)
         features.update(trial.features)
-    print(f"{seeds} seeds exercised:", ", ".join(f"{name} {count}" for name, count in sorted(features.items())))
+    print(f"{len(seeds)} seeds exercised:", ", ".join(f"{name} {count}" for name, count in sorted(features.items())))
     if failed:
         sys.exit(f"failed seeds: {failed}; repeat one with WINDOWS_FIRST={failed[0]} WINDOWS_SEEDS=1")
-    if seeds >= 300 and (unused := REQUIRED - set(features)):
+    if (count == "sample" or len(seeds) >= 300) and (unused := REQUIRED - set(features)):
         sys.exit(f"no seed exercised {sorted(unused)}")
 
 

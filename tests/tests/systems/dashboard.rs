@@ -2,7 +2,6 @@
 
 use std::net::TcpListener;
 use std::process::Command;
-use std::sync::OnceLock;
 
 use conveyor_tests::binary;
 use conveyor_tests::cluster::{Cluster, Options};
@@ -11,11 +10,9 @@ use conveyor_tests::workspace::root;
 
 /// Runs the Playwright tests whose paths contain `name`.
 fn playwright(name: &str, settings: &[(&str, String)]) -> anyhow::Result<()> {
-    static INSTALLED: OnceLock<()> = OnceLock::new();
     let folder = root().join("dashboard");
-    INSTALLED.get_or_init(|| {
-        succeed(&mut Command::new(folder.join("e2e/install"))).unwrap_or_else(|e| panic!("{e:#}"));
-    });
+    // Each of these tests may run in a process of its own.
+    succeed(Command::new("flock").arg(&folder).arg(folder.join("e2e/install")))?;
     let output = succeed(
         Command::new("npm")
             .args(["test", "--", &format!("e2e/{name}"), &format!("--output=.test-results/{name}")])

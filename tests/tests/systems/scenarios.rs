@@ -1,28 +1,25 @@
-//! ClickHouse, the queues, repairs, SQL and the gRPC API: the cases in `tests/scenarios`, and the SDK's conformance suite for each broker.
+//! ClickHouse, the queues, repairs, changes and the gRPC API: the cases in `tests/scenarios`, and the SDK's conformance suite for each broker.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use conveyor_connectors::conformance::check_queue;
-use conveyor_tests::{binary, python, workspace};
+use conveyor_tests::{python, workspace};
 use serde_json::{Value, json};
 
+fn requirements() -> String {
+    include_str!("../../scenarios/requirements.txt").trim().replace('\n', " ")
+}
+
 fn python() -> Command {
-    let requirements = include_str!("../../scenarios/requirements.txt").trim().replace('\n', " ");
-    let mut command = Command::new(python::with(&requirements).expect("Python"));
+    let mut command = Command::new(python::with(&requirements()).expect("Python"));
     command.arg("-B").current_dir(workspace::root().join("tests/scenarios"));
     command
 }
 
 fn pytest(selection: &[&str]) {
-    let mut command = python();
-    command.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]).args(selection);
-    let output = command
-        .env("CONVEYORCTL", binary::conveyorctl().expect("the program"))
-        .output()
-        .expect("pytest runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+    python::scenarios(&requirements(), selection).unwrap_or_else(|error| panic!("{error}"));
 }
 
 #[test]
@@ -43,6 +40,8 @@ fn clickhouse_examples_and_grpc() {
     pytest(&[
         "--ignore=test_kills.py",
         "--ignore=test_queues.py",
+        "--ignore=test_level_4.py",
+        "--ignore=test_resets.py",
         "--ignore-glob=test_repair*",
         "--ignore-glob=test_sql*",
         "--ignore-glob=test_iceberg*",
@@ -55,13 +54,14 @@ fn repairs() {
 }
 
 #[test]
-fn queries() {
-    pytest(&["test_sql.py"]);
+fn data_of_level_4() {
+    pytest(&["test_level_4.py"]);
 }
 
 #[test]
-fn results_that_follow_changes() {
-    pytest(&["test_sql_changes.py"]);
+fn results_that_follow_changes_and_resets() {
+    // They share their servers.
+    pytest(&["test_sql_changes.py", "test_resets.py"]);
 }
 
 #[test]

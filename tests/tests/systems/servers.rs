@@ -10,7 +10,7 @@ use conveyor_tests::servers::service::{Kind, PASSWORD, Service};
 
 /// Runs a Python program that has Kafka's client.
 fn kafka(program: &str, service: &Service) -> String {
-    let python = python::with("confluent-kafka==2.16.1").expect("Kafka's client can be installed");
+    let python = python::with("confluent-kafka==2.16.2").expect("Kafka's client can be installed");
     let output =
         succeed(Command::new(python).args(["-c", program, &service.url()])).expect("the program succeeds");
     String::from_utf8_lossy(&output.stdout).trim().to_owned()

@@ -1,3 +1,1 @@
 //! Nothing runs here: the crate is its list of features.
-
-fn main() {}

@@ -1,9 +1,10 @@
-//! The long runs of tests that are started by hand, in one program so that it is linked once.
+//! The long runs of tests that are started by hand, and the engine that oracles drive, in one program so that it is linked once.
 
 mod day;
 mod fault_matrix;
 mod kill_matrix;
 mod partitions;
+mod scripted;
 mod upgrade;
 
 use std::process::ExitCode;
@@ -14,8 +15,9 @@ fn main() -> anyhow::Result<ExitCode> {
         Some("fault-matrix") => fault_matrix::run()?,
         Some("kill-matrix") => kill_matrix::run()?,
         Some("partitions") => partitions::run()?,
+        Some("scripted") => scripted::run()?,
         Some("upgrade") => upgrade::run()?,
-        _ => anyhow::bail!("name one of day, fault-matrix, kill-matrix, partitions, upgrade"),
+        _ => anyhow::bail!("name one of day, fault-matrix, kill-matrix, partitions, scripted, upgrade"),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -20,7 +20,7 @@ enum Request {
     Job(job::Job),
 }
 
-fn main() -> Result<()> {
+pub(crate) fn run() -> Result<()> {
     for line in std::io::stdin().lines() {
         let answer = answer(serde_json::from_str(&line?)?).map_err(|error| format!("{error:#}"));
         println!("{}", json!(answer));

@@ -13,7 +13,7 @@ use conveyor_store::{DeadLetterStore, EnvSecrets, Store};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::heap::peak_during;
+use super::heap::peak_during;
 
 /// Batches and queues are small, so that they do not hide a small budget.
 const BATCH_ROWS: usize = 64;

@@ -52,6 +52,14 @@ fn a_run_a_cluster_and_a_backup_of_the_third_release_go_on() {
 }
 
 #[test]
+fn a_run_a_cluster_and_a_backup_of_the_fourth_release_go_on() {
+    for (archive, what) in [("run", "run"), ("cluster", "cluster"), ("cluster", "backup")] {
+        let archive = format!("level-4/{archive}.tar.xz");
+        assert_eq!(script("reopen.py", &[&archive, what]), "every row is there once\n");
+    }
+}
+
+#[test]
 fn what_the_releases_took_and_told_is_taken_and_told() {
     assert!(script("surface.py", &["check"]).ends_with(" lines hold\n"));
 }

@@ -11,8 +11,8 @@ const ENOUGH: &str = "200";
 /// Where the search begins for the bugs that the first seeds miss.
 const LATE: [(&str, &str); 3] =
     [("resent-twice", "43"), ("abort-forgets", "11"), ("outage-skips-publishing", "62")];
-/// Seeds of the ordinary run: over twice as many as any planted bug needs. `CONTRIBUTING.md` has the command for more.
-const SEEDS: u64 = 120;
+/// Seeds of the ordinary run. `tests/suites --full` runs over twice as many as any planted bug needs.
+const SEEDS: u64 = 20;
 
 fn simulate(arguments: &[&str]) -> Result<Output> {
     // Its time is simulated, so it can yield to the tests beside it, which have real deadlines.

@@ -192,7 +192,7 @@ fn readers_of_today_and_of_2023_filter_sort_and_join_what_is_written() {
     let mut run = binary::command().expect("conveyorctl builds");
     succeed(run.current_dir(folder.path()).args(["run", "readers.yaml"])).expect("it runs");
     for tools in [
-        "pyarrow==26.0.1 duckdb==2.0.0 pandas==3.1.1 polars==2.1.0",
+        "pyarrow==26.0.1 duckdb==2.0.0 pandas==3.1.2 polars==2.1.0",
         "pyarrow==14.0.2 duckdb==0.9.2 pandas==2.1.4 polars==0.20.2 numpy==1.26.4",
     ] {
         let mut read = Command::new(python::with(tools).expect("Python"));

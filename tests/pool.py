@@ -45,7 +45,7 @@ def build(*programs: str) -> list[Test]:
 
 
 def recorded() -> dict[str, tuple[float, float]]:
-    """The wall and CPU seconds of each test."""
+    """The wall and CPU seconds of each test. The CPU time is `nan` if it was not measured."""
     rows = (line.split("\t") for line in TIMES.read_text().splitlines()[1:])
     return {name: (float(seconds), float(cpu)) for name, seconds, cpu in rows}
 

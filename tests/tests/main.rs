@@ -1,11 +1,8 @@
 //! The tests of the whole system, in one program: cargo runs programs one after the other, and a test that
 //! waits for leases or elections would leave the machine idle. `Cargo.toml` lists the few that must run alone.
 
-mod activity;
 mod again;
-mod answers;
 mod applies;
-mod bad_input;
 mod beside;
 mod branches;
 mod day;
@@ -13,9 +10,6 @@ mod dead_letters;
 mod dry_run;
 mod edits;
 mod event_time;
-mod examples;
-mod extra_stages;
-mod flight_clients;
 mod flights;
 mod folders;
 mod handover;
@@ -25,7 +19,6 @@ mod later_runs;
 mod laws;
 mod layering;
 mod leader;
-mod limits;
 mod lineage;
 mod lives;
 mod namespaces;
@@ -37,18 +30,14 @@ mod otherwise;
 mod own_connector;
 mod params;
 mod pipeline_tests;
-mod pods;
 mod public_types;
 mod random_steps;
 mod repair;
-mod replay;
 mod replay_history;
 #[allow(dead_code, reason = "two test programs each use a part")]
 mod rig;
 mod rotation;
-mod rows;
 mod schemas;
-mod sidecar_services;
 mod sql;
 mod startup;
 mod stray;

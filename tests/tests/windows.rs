@@ -32,11 +32,6 @@ fn an_epoch_writes_only_what_has_changed() -> Result<()> {
 }
 
 #[test]
-fn state_of_ten_times_the_budget_spills() -> Result<()> {
-    check("state_bounds.py", [SCRIPTED, "budget"])
-}
-
-#[test]
 fn edits_keep_migrate_or_drop_state_as_the_plan_says() -> Result<()> {
     check("state_edits.py", [&binary::conveyorctl()?.to_string_lossy()])
 }

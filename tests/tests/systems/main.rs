@@ -42,6 +42,7 @@ mod sdks;
 mod servers;
 mod sidecar_services;
 mod simulation;
+mod spills;
 mod stock;
 mod store_faults;
 mod telemetry;

@@ -7,6 +7,7 @@ import os
 import subprocess
 import tempfile
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
@@ -67,11 +68,11 @@ def run_one(test: Test) -> Outcome:
     return outcome
 
 
-def run(tests: list[Test]) -> list[Outcome]:
+def run(tests: list[Test], one_test: Callable[[Test], Outcome] = run_one) -> list[Outcome]:
     """Most tests wait for servers, leases and checkpoints, so two run for each core."""
     times, workers = recorded(), int(os.environ.get("RUST_TEST_THREADS", 2 * (os.cpu_count() or 1)))
     with ThreadPoolExecutor(workers) as pool:
-        outcomes = list(pool.map(run_one, sorted(tests, key=lambda test: -times.get(test.name, (float("inf"), 0))[0])))
+        outcomes = list(pool.map(one_test, sorted(tests, key=lambda test: -times.get(test.name, (float("inf"), 0))[0])))
     failed = [one for one in outcomes if one.failure is not None]
     if failed:
         print("failures:", *(one.name for one in failed), sep="\n    ")

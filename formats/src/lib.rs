@@ -204,6 +204,11 @@ pub trait TextDecoder: Send {
         false
     }
 
+    /// The columns that are read or tested, and that the file's header lacks.
+    fn absent_columns(&self) -> Vec<&str> {
+        Vec::new()
+    }
+
     /// Learns the column layout from the file's first bytes. Required before decoding from anywhere but the
     /// start of the file. Returns `false` if it needs more bytes.
     ///

@@ -286,6 +286,12 @@ impl TextDecoder for Decoder {
         end.map(|end| end + 1)
     }
 
+    fn absent_columns(&self) -> Vec<&str> {
+        let absent =
+            self.records.slots.iter().zip(&self.record.column_of).filter(|(_, column)| column.is_none());
+        absent.map(|(slot, _)| self.full.field(slot.index).name().as_str()).collect()
+    }
+
     fn learns(&self) -> bool {
         self.record.csv.header
     }

@@ -261,7 +261,7 @@ pub struct RunArgs {
     /// Continues with a changed manifest even though the reported state is lost.
     #[arg(long)]
     pub accept_state_loss: bool,
-    /// Discards positions and state and starts from the beginning. Published output is kept.
+    /// Discards positions and state and starts from the beginning. Earlier output is kept or replaced, as the manifest says.
     #[arg(long)]
     pub reset: bool,
     /// For a data directory restored from a backup: resumes from the newest checkpoint in the store. No other

@@ -66,7 +66,11 @@ pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registr
     let telemetry = telemetry(&args.command);
     let done = match args.command {
         Command::New(args) => new::run(global, &args).map_err(Failure::from),
-        Command::Run(args) => run::run(global, &args, &more.frames, registry).await,
+        Command::Run(args) => {
+            return run::run(global, &args, &more.frames, registry)
+                .await
+                .map_or_else(|failure| report_run(global, failure), |()| exit::OK);
+        }
         Command::Validate(args) => validate::run(global, &args, registry).await,
         Command::Test(args) => test::run(global, args, registry).await,
         Command::Plan(args) => return plan::run(global, &args, registry).await,
@@ -163,6 +167,13 @@ const LOSS_FLAGS: &str = "if this is a new pipeline, give it another name and it
 /// Adds the relevant flags to an error in which a router asks for consent.
 fn with_flags(error: Error) -> Error {
     if error.code() == codes::STATE_WOULD_BE_LOST { error.help(LOSS_FLAGS) } else { error }
+}
+
+fn report_run(global: &Global, failure: Failure) -> u8 {
+    match failure {
+        Failure::Error(error) => exit::report_in_lines(&error),
+        other => report(global, other),
+    }
 }
 
 /// Shows what went wrong and returns the exit code.

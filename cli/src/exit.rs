@@ -23,3 +23,20 @@ pub fn report(error: &Error) -> u8 {
     }
     error.kind().exit_code()
 }
+
+/// Like [`report`], in the form of the planner's errors: the place, the cause and the help each have a line.
+pub(crate) fn report_in_lines(error: &Error) -> u8 {
+    if events::is_on() {
+        return report(error);
+    }
+    let place = Some(error.untold_place().to_string()).filter(|place| !place.is_empty());
+    let lines = [
+        (" -->", place),
+        ("  = cause:", error.cause_text()),
+        ("  = help:", error.help_text().map(str::to_owned)),
+    ];
+    let lines =
+        String::from_iter(lines.into_iter().filter_map(|(label, text)| Some(format!("\n{label} {}", text?))));
+    talk(format_args!("error[{}]: {}{lines}", error.code(), error.message().trim_end()));
+    error.kind().exit_code()
+}

@@ -2,9 +2,11 @@
 
 use conveyor_api::windows::StepWindows;
 use conveyor_engine::{COUNTED_EXACTLY, NodeSnapshot, NodeSummary, Summary};
-use conveyor_epoch::{failed_results, script};
+use conveyor_epoch::{failed_results, rebuild};
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{Node, NodeOutput, Plan};
+use conveyor_model::rebuild::is_rebuild;
+use conveyor_model::relational::is_script;
 use conveyor_model::source::SetAside;
 use conveyor_model::{Error, PipelineId, RowCounters};
 use serde_json::json;
@@ -22,7 +24,7 @@ pub fn text(plan: &Plan, summary: &Summary) -> String {
     };
     let sum = |of: fn(&NodeSummary) -> u64| of_kind(summary, "source").map(of).sum::<u64>();
     let read = sum(|n| n.counters.rows_in);
-    if summary.finished && read == 0 && sum(|n| n.totals.rows_in) > 0 {
+    if summary.finished && !is_rebuild(plan) && read == 0 && sum(|n| n.totals.rows_in) > 0 {
         return finished_before(pipeline, summary);
     }
     let seconds = summary.elapsed.as_secs_f64();
@@ -30,7 +32,8 @@ pub fn text(plan: &Plan, summary: &Summary) -> String {
         format!("pipeline {pipeline} {how} in {seconds:.2} s, {} epochs committed\n", summary.epochs);
     for kind in ["source", "stage", "sink"] {
         for node in of_kind(summary, kind) {
-            out.push_str(&node_line(node, &node.counters));
+            let name = files_of(plan, node).unwrap_or_else(|| node.name.clone());
+            out.push_str(&node_line(node, &name, &node.counters));
         }
     }
     for node in summary.nodes.iter().filter(|node| node.counters.unmatched > 0) {
@@ -39,16 +42,30 @@ pub fn text(plan: &Plan, summary: &Summary) -> String {
     for node in &summary.nodes {
         notices(&node.counters).for_each(|notice| out.push_str(&format!("  {}: {notice}\n", node.name)));
     }
-    let dead: u64 = summary.dead_letters_by_code.values().sum();
-    out.push_str(&format!("  dead letters {dead}"));
-    if dead > 0 {
-        let codes: Vec<_> =
-            summary.dead_letters_by_code.iter().map(|(code, n)| format!("{code} {n}")).collect();
-        out.push_str(&format!(" ({}): `{}` lists them", codes.join(", "), show_command(pipeline)));
-    }
+    out.push_str(&format!("  {}", dead_letters(pipeline, summary)));
     let rate = if seconds > 0.0 { read as f64 / seconds } else { 0.0 };
     out.push_str(&format!("\n  {} rows/s read", human(rate)));
     out
+}
+
+/// The paths that a script has for a source or sink, whose name is generated.
+fn files_of(plan: &Plan, node: &NodeSummary) -> Option<String> {
+    let node = plan.nodes.iter().find(|planned| planned.name == node.name).filter(|_| is_script(plan))?;
+    let config = node.source().map(|source| &source.config).or(node.sink().map(|sink| &sink.config))?;
+    // The query string of a URL may contain a token.
+    let path = config["path"].as_str()?;
+    Some(path.split('?').next().filter(|_| path.contains("://")).unwrap_or(path).to_owned())
+}
+
+/// The number of a run's dead letters, with their codes.
+pub(crate) fn dead_letters(pipeline: &PipelineId, summary: &Summary) -> String {
+    let codes = Vec::from_iter(summary.dead_letters_by_code.iter().map(|(code, n)| format!("{code} {n}")));
+    match summary.dead_letters_by_code.values().sum::<u64>() {
+        0 => "dead letters 0".to_owned(),
+        dead => {
+            format!("dead letters {dead} ({}): `{}` lists them", codes.join(", "), show_command(pipeline))
+        }
+    }
 }
 
 /// The command that lists a pipeline's dead letters. Those of a replay belong to the pipeline that it replays.
@@ -90,7 +107,7 @@ pub fn destinations(plan: &Plan, registry: &Registry) -> String {
         let place = registry.sinks.get(sink.connector.as_str())?.destination(&sink.config)?;
         Some(format!("\n  {} writes to {place}", node.name))
     };
-    plan.nodes.iter().filter_map(line).collect()
+    plan.nodes.iter().filter(|_| !is_script(plan)).filter_map(line).collect()
 }
 
 /// Describes the rows that no sink accepted, and the conditions involved.
@@ -149,14 +166,16 @@ pub fn too_many_failed(summary: &Summary, max_ratio: f64) -> Option<Error> {
     ))
 }
 
-/// [`too_many_failed`], or the same for a script or for the results of a step.
+/// [`too_many_failed`], or the same for a rebuild or for the results of a step.
 pub(crate) fn ratio_error(plan: &Plan, summary: &Summary) -> Option<Error> {
     if !summary.finished {
         return None;
     }
     let node = |name: &str| summary.nodes.iter().find(|n| n.name == name);
-    script::failure(plan, |name| node(name).map(|n| n.totals).unwrap_or_default())
-        .or_else(|| too_many_failed(summary, plan.dlq.max_ratio))
+    if is_rebuild(plan) {
+        return rebuild::failure(plan, |name| node(name).map(|n| n.totals).unwrap_or_default());
+    }
+    too_many_failed(summary, plan.dlq.max_ratio)
         .or_else(|| failed_results::check(plan, |name| node(name).map(|n| n.counters).unwrap_or_default()))
 }
 
@@ -165,7 +184,7 @@ fn finished_before(pipeline: &PipelineId, summary: &Summary) -> String {
         format!("pipeline {pipeline} had finished before, and its sources hold nothing new. In all:");
     for node in &summary.nodes {
         out.push('\n');
-        out.push_str(node_line(node, &node.totals).trim_end());
+        out.push_str(node_line(node, &node.name, &node.totals).trim_end());
     }
     out.push_str("\n  --reset runs it again from the start");
     out
@@ -175,9 +194,8 @@ fn of_kind<'a>(summary: &'a Summary, kind: &'a str) -> impl Iterator<Item = &'a 
     summary.nodes.iter().filter(move |n| n.kind == kind)
 }
 
-fn node_line(node: &NodeSummary, c: &RowCounters) -> String {
-    let mut line =
-        format!("  {:<6} {:<24} in {:>10}  out {:>10}", node.kind, node.name, c.rows_in, c.rows_out);
+fn node_line(node: &NodeSummary, name: &str, c: &RowCounters) -> String {
+    let mut line = format!("  {:<6} {:<24} in {:>10}  out {:>10}", node.kind, name, c.rows_in, c.rows_out);
     if c.expanded > 0 {
         line.push_str(&format!("  added {:>10}", c.expanded));
     }

@@ -10,7 +10,7 @@ use conveyor_model::dead_letter::DeadLetterQueue;
 use conveyor_model::log::{Command, Log, Outcome, Phase, PipelineState};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::{NodeOutput, Plan};
-use conveyor_model::relational::is_script;
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::runs::Roles;
 use conveyor_model::secret::Secrets;
 use conveyor_model::{Clock as _, Error, Kind, PipelineId, Positions, Result, RowRef};
@@ -157,7 +157,8 @@ impl Node {
     /// The state that the next run resumes from. Problems with the directory are reported when it is opened.
     pub async fn continued(data: &impl DataDirectory, registry: &Registry) -> Known {
         let mut positions = BTreeMap::new();
-        let plans = Self::plans(data).await.ok().flatten().unwrap_or_default();
+        let mut plans = Self::plans(data).await.ok().flatten().unwrap_or_default();
+        plans.retain(|(.., plan)| !plan.as_ref().is_ok_and(is_rebuild));
         if let Ok(Some(node)) = Self::view(data).await {
             for (id, state, _) in &plans {
                 let Some(committed) = &state.committed else { continue };
@@ -170,10 +171,10 @@ impl Node {
         for (id, state, plan) in plans {
             let (Some(_), Ok(plan)) = (state.committed, plan) else { continue };
             // A finished job infers its types again from the files that exist then, unless its output or its state
-            // records the column types. A script replaces both.
+            // records the column types.
             match state.phase == Phase::Finished
-                && (is_script(&plan)
-                    || !writes_types(&plan, registry) && !Roles::of(&plan, registry).keeps_input())
+                && !writes_types(&plan, registry)
+                && !Roles::of(&plan, registry).keeps_input()
             {
                 true => known.ended.insert(id, plan),
                 false => known.plans.insert(id, plan),

@@ -648,13 +648,40 @@ spec:
                     - exactly_once
                     - at_least_once
                   nullable: true
+                edition:
+                  description: "Selects the defaults of other settings; 1 if omitted. Use 2 for new pipelines."
+                  type: integer
+                  nullable: true
                 laterRuns:
-                  description: "Whether a job's joins and reports also cover the input of earlier runs. By default they do, and the job stops where that is in doubt. `lenient` also lets updates leave outdated rows in a sink."
+                  description: "`rebuild` reads all input in each run of a job, and replaces the output. The others read each row once, and differ in how joins and reports cover earlier runs. `lenient` also lets updates leave outdated rows in a sink."
                   type: string
                   enum:
+                    - rebuild
+                    - incremental
                     - combined
                     - lenient
                     - separate
+                  nullable: true
+                onReset:
+                  description: "What `--reset` does with the rows that an incremental job has added to files and tables. The default is `replace` in edition 2."
+                  type: string
+                  enum:
+                    - replace
+                    - keep
+                  nullable: true
+                onRedelivery:
+                  description: "What an incremental job does if an overwritten input would be added to a sink with `existing: replace`. The default is `error` in edition 2."
+                  type: string
+                  enum:
+                    - error
+                    - append
+                  nullable: true
+                inferTypes:
+                  description: "With `target`, a CSV column that is copied to an existing table is read with the type that it has there. That is the default in edition 2."
+                  type: string
+                  enum:
+                    - target
+                    - data
                   nullable: true
                 params:
                   description: "Parameters, used as `${params.NAME}`."
@@ -1039,6 +1066,14 @@ spec:
                             nullable: true
                           requireEachPath:
                             type: boolean
+                            nullable: true
+                          requireColumns:
+                            type: boolean
+                            nullable: true
+                          optionalColumns:
+                            type: array
+                            items:
+                              type: string
                             nullable: true
                           forgetAfter:
                             type: string
@@ -5431,6 +5466,12 @@ spec:
                               - upsert
                               - changes
                             nullable: true
+                          existing:
+                            type: string
+                            enum:
+                              - replace
+                              - replacePartitions
+                            nullable: true
                           key:
                             type: array
                             items:
@@ -5571,6 +5612,7 @@ spec:
                               - append
                               - replace
                               - replacePartitions
+                              - overwriteOrIgnore
                               - replaceAll
                             nullable: true
                           bytesPerSecond:
@@ -6195,6 +6237,12 @@ spec:
                               - append
                               - upsert
                               - changes
+                            nullable: true
+                          existing:
+                            type: string
+                            enum:
+                              - replace
+                              - replacePartitions
                             nullable: true
                           key:
                             type: array
@@ -6943,6 +6991,11 @@ spec:
                               - append
                               - upsert
                               - changes
+                            nullable: true
+                          existing:
+                            type: string
+                            enum:
+                              - replace
                             nullable: true
                           key:
                             type: array
@@ -7838,7 +7891,7 @@ spec:
                                 nullable: true
                             nullable: true
                           follow:
-                            description: "Streaming: reads text that is appended to files, like `tail -F`. Default: false."
+                            description: "Reads text that is appended to files, like `tail -F`. Each run of a job reads the complete lines that they have gained. Default: false."
                             type: boolean
                             nullable: true
                           onReplace:
@@ -7855,6 +7908,16 @@ spec:
                           requireEachPath:
                             description: "In a job, fails unless `path` and each of `paths` match a file. Scripts set it. Default: false."
                             type: boolean
+                            nullable: true
+                          requireColumns:
+                            description: "Stops at a CSV file that lacks a column which the pipeline uses, instead of reading nulls. It is the default in edition 2 and in scripts. Default: false."
+                            type: boolean
+                            nullable: true
+                          optionalColumns:
+                            description: "With `requireColumns`: the columns that a file may lack."
+                            type: array
+                            items:
+                              type: string
                             nullable: true
                           forgetAfter:
                             description: "How long a deleted file is remembered. If it returns later, it is read again. Default: 30d."
@@ -10407,6 +10470,12 @@ spec:
                       description: "The pipeline stops if more than this fraction of rows fails within a minute; 0.05 by default. A row counts once, even if it fails in several branches; 1.0 never stops."
                       type: number
                       nullable: true
+                    strictSources:
+                      description: "A rebuild fails if a row of these sources fails on its way into a join, an aggregate or a window."
+                      type: array
+                      items:
+                        type: string
+                      nullable: true
                     wholeRows:
                       description: "Also read columns that no step or sink uses, so that dead letters contain them; `false` by default."
                       type: boolean
@@ -11104,7 +11173,7 @@ spec:
                           nullable: true
                       nullable: true
                     follow:
-                      description: "Streaming: reads text that is appended to files, like `tail -F`. Default: false."
+                      description: "Reads text that is appended to files, like `tail -F`. Each run of a job reads the complete lines that they have gained. Default: false."
                       type: boolean
                       nullable: true
                     onReplace:
@@ -11121,6 +11190,16 @@ spec:
                     requireEachPath:
                       description: "In a job, fails unless `path` and each of `paths` match a file. Scripts set it. Default: false."
                       type: boolean
+                      nullable: true
+                    requireColumns:
+                      description: "Stops at a CSV file that lacks a column which the pipeline uses, instead of reading nulls. It is the default in edition 2 and in scripts. Default: false."
+                      type: boolean
+                      nullable: true
+                    optionalColumns:
+                      description: "With `requireColumns`: the columns that a file may lack."
+                      type: array
+                      items:
+                        type: string
                       nullable: true
                     forgetAfter:
                       description: "How long a deleted file is remembered. If it returns later, it is read again. Default: 30d."
@@ -17645,6 +17724,13 @@ spec:
                         - upsert
                         - changes
                       nullable: true
+                    existing:
+                      description: "Makes the job a rebuild that replaces all rows of the table, or of the partitions that get rows, also those of other writers."
+                      type: string
+                      enum:
+                        - replace
+                        - replacePartitions
+                      nullable: true
                     key:
                       description: "The sorting key of a created table, and the key of `upsert` and `changes`. For `upsert`, by default the table's sorting key."
                       type: array
@@ -17808,13 +17894,14 @@ spec:
                       type: boolean
                       nullable: true
                     existing:
-                      description: "What to do with existing output. For a single file: fail, append to it, or replace it. For a folder: after `--reset`, `replace` deletes this pipeline's old files once the new ones are written. With `replace`, each run of a job replaces its report. For a job with `partitionBy`, `replacePartitions` replaces only the partitions that get rows, and `replaceAll` every file in the folder. Default: error."
+                      description: "What to do with existing output. In a rebuild, `replace` also replaces the data files of others in a folder, and `replacePartitions` only the partitions that get rows; `replaceAll` and `overwriteOrIgnore` are the options of `COPY`. In an incremental job, a single file is refused, appended to or replaced at the first run, and `replace` also replaces a report, and the job's files after `--reset`. Default: error."
                       type: string
                       enum:
                         - error
                         - append
                         - replace
                         - replacePartitions
+                        - overwriteOrIgnore
                         - replaceAll
                       nullable: true
                     bytesPerSecond:
@@ -18540,6 +18627,13 @@ spec:
                         - append
                         - upsert
                         - changes
+                      nullable: true
+                    existing:
+                      description: "Makes the job a rebuild that replaces all rows of the table, or of the partitions that get rows, also those of other writers."
+                      type: string
+                      enum:
+                        - replace
+                        - replacePartitions
                       nullable: true
                     key:
                       description: "The columns that identify a row in `upsert` and `changes`. By default the table's identifier fields."
@@ -19406,6 +19500,12 @@ spec:
                         - append
                         - upsert
                         - changes
+                      nullable: true
+                    existing:
+                      description: "Makes the job a rebuild that replaces all rows of the table in one transaction, also those of other writers."
+                      type: string
+                      enum:
+                        - replace
                       nullable: true
                     key:
                       description: "The columns of a unique index. By default the table's primary key. They become the primary key of a created table."

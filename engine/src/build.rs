@@ -1,5 +1,7 @@
 //! Builds a plan's tasks: opens sources and sinks, builds operator chains, and connects them with channels.
 
+mod source;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -9,22 +11,23 @@ use conveyor_model::credit::{FIRST_WINDOW, MIN_COST, Window};
 use conveyor_model::dead_letter::DeadLetterContext;
 use conveyor_model::edge::{ChannelId, ChannelSpec, Exchange, Inlet, Outlet};
 use conveyor_model::plan::{
-    Edge, EventTime, Node, NodeInput, NodeOutput, PARTIAL, Partition, Plan, Port, Retry, SourcePlan,
+    Edge, EventTime, Node, NodeInput, NodeOutput, PARTIAL, Partition, Plan, Port, Retry,
 };
-use conveyor_model::source::{Source, SourceContext};
+use conveyor_model::rebuild::Corrections;
 use conveyor_model::step::Step;
 use conveyor_model::{Error, Result, TaskId, level};
 
 use crate::batch_size::BatchSizer;
 use crate::chain::Chain;
 use crate::config::EngineComponents;
+use crate::corrections::RowCorrector;
 use crate::dead_letter_rows::carries_dead_letters;
 use crate::edge::combine::Combining;
 use crate::edge::fan_out::{FanOut, OutChannel, OutEdge};
 use crate::edge::inlet_set::InletSet;
 use crate::edge::labels::Labels;
 use crate::edge::local::channel;
-use crate::event_time::{Downstream, EventTimes, first_time};
+use crate::event_time::{Downstream, EventTimes};
 use crate::lookups::LookupTables;
 use crate::member::Portion;
 use crate::metrics::{ChannelMetrics, Metrics, StageMeter};
@@ -58,6 +61,7 @@ pub(crate) struct Builder<'a> {
     pub(crate) metrics: &'a Metrics,
     pub(crate) lookups: &'a LookupTables,
     pub(crate) restored: &'a StartState,
+    pub(crate) corrections: Option<Arc<dyn Corrections>>,
 }
 
 /// The ends of a channel that are in this process.
@@ -231,6 +235,7 @@ impl Builder<'_> {
                     events: source.event_time.clone().map(|settings| self.event_times(settings, node, id)),
                     time_reader: TimeReader::new(self.plan(), node)?,
                     dropped: DroppedValues::new(self.plan(), source, &self.components.registry),
+                    corrector: self.record_corrector(node, source, id),
                     retry: source.retry,
                     positions: VecDeque::new(),
                     draining: false,
@@ -274,6 +279,7 @@ impl Builder<'_> {
     fn limits_epochs(&self) -> bool {
         let mut sinks = self.plan().sinks().map(|(_, sink)| sink);
         self.part.level >= level::THIRD
+            && !conveyor_model::rebuild::is_rebuild(self.plan())
             && sinks.any(|sink| {
                 publish::connector(&self.components.registry, sink)
                     .is_ok_and(|connector| connector.writes_at_commit_with(&sink.config, sink.delivery))
@@ -346,6 +352,10 @@ impl Builder<'_> {
             self.restored.continuation.adapt(&mut operators, node, self.part, registry, &context)?;
         let mut chain = Chain::new(operators);
         chain.set_markers(markers, id.subtask);
+        chain.corrector = self
+            .corrections
+            .clone()
+            .map(|corrections| RowCorrector { corrections, plan: self.shared.plan.clone() });
         let before = usize::from(node.input != NodeInput::Edges) + node.steps.len() - steps.len();
         chain.measure(steps, &self.metrics.meters(id)[before..]);
         let state = self.components.state.as_ref();
@@ -411,8 +421,15 @@ impl Builder<'_> {
         let mut backoff = Backoff::new(sink.retry).told(waits.place());
         let mut opened = loop {
             let clock = self.shared.clock.clone();
-            let context =
-                publish::context(&**connector, self.plan(), node, sink, self.part, id.subtask, clock);
+            let context = publish::context(
+                &self.components.registry,
+                self.plan(),
+                node,
+                sink,
+                self.part,
+                id.subtask,
+                clock,
+            );
             let staging = Rows {
                 store: self.components.state.clone(),
                 pipeline: self.plan().pipeline.clone(),
@@ -431,58 +448,6 @@ impl Builder<'_> {
         let info = StepInfo { id: node.name.as_str().into(), name: sink.name.as_str().into() };
         let (progress, retry) = (self.shared.progress.clone(), sink.retry);
         Ok(Output::Sink(SinkOutput { sink: opened, info, progress, retry, waiting, counted: 0, meter }))
-    }
-
-    async fn source(&self, node: &Node, source: &SourcePlan, id: TaskId) -> Result<Box<dyn Source>> {
-        let connector = self.components.registry.sources.get(source.connector.as_str()).ok_or_else(|| {
-            Error::bad_input(
-                codes::CONNECTOR_MISSING,
-                format!("there is no source connector {}", source.connector),
-            )
-            .at(&source.name)
-        })?;
-        let waits = self.metrics.node(node.id).waits().clone();
-        let mut backoff = Backoff::new(source.retry).told(waits.place());
-        loop {
-            let context = SourceContext {
-                pipeline: self.plan().pipeline.clone(),
-                name: source.name.as_str().into(),
-                config: source.config.clone(),
-                full_schema: DroppedValues::new(self.plan(), source, &self.components.registry).schema,
-                projection: source.projection.clone(),
-                predicate: source.predicate.clone(),
-                mode: self.plan().mode,
-                ordered: source.event_time.is_some(),
-                subtask: id.subtask,
-                parallelism: node.parallelism,
-                batch_rows: self.shared.config.batch_rows,
-                restore: self.restored.positions(&node.name),
-                clock: self.shared.clock.clone(),
-            };
-            let opened = match self.part.level >= level::THIRD {
-                true => connector.open_with_records(context, self.restored.records(&node.name)).await,
-                false => connector.open(context).await,
-            };
-            match opened {
-                Ok(mut opened) => {
-                    if let Some(keys) = topology::applied_by(self.plan(), node.id, &self.components.registry)
-                    {
-                        opened.set_applied(keys);
-                    }
-                    opened.set_waiting(waits.place());
-                    if let Some(event_time) = &source.event_time {
-                        let reader = Arc::new(TimeReader::new(self.plan(), node)?);
-                        opened.set_first_event_time(first_time(
-                            event_time,
-                            reader,
-                            self.shared.clock.clone(),
-                        ));
-                    }
-                    return Ok(opened);
-                }
-                Err(error) => tokio::time::sleep(backoff.after(error.at(&source.name))?).await,
-            }
-        }
     }
 }
 

@@ -10,6 +10,7 @@ use conveyor_model::step::Step;
 use conveyor_model::step_status::StepStatus;
 use conveyor_model::{Batch, Error, Origin, Result, RowCounters, Watermark};
 
+use crate::corrections::RowCorrector;
 use crate::edge::combine::counted_rows;
 use crate::metrics::{OpenSpan, StageMeter};
 use crate::operator::{Emitter, Failed, Operator, StateCopy, StepInfo};
@@ -37,6 +38,8 @@ pub(crate) type Signal = fn(&mut dyn Operator, &mut Emitter) -> Result<()>;
 /// What a step has to do.
 enum Work {
     Rows(Port, Batch),
+    /// Rows that have failed in this step, with their corrections.
+    Corrected(Batch),
     Watermark,
     Signal(Signal),
     NextPart,
@@ -69,6 +72,7 @@ pub(crate) struct Chain {
     last_rows: usize,
     /// See [`Chain::set_markers`].
     markers: Vec<(&'static str, bool)>,
+    pub(crate) corrector: Option<RowCorrector>,
 }
 
 impl Chain {
@@ -90,6 +94,7 @@ impl Chain {
             divided: false,
             last_rows: 0,
             markers: Vec::new(),
+            corrector: None,
         }
     }
 
@@ -174,7 +179,12 @@ impl Chain {
                     bytes += if self.divided { cost(batch.rows()) } else { 0 };
                     flow.batches.push(batch);
                 }
-                Work::Rows(port, batch) => self.rows(at, port, batch, flow).await?,
+                Work::Rows(port, batch) => {
+                    let earlier = flow.failed.len();
+                    self.rows(at, port, batch, flow).await?;
+                    self.correct(at, earlier, flow)?;
+                }
+                Work::Corrected(batch) => self.rows(at, Port::Main, batch, flow).await?,
                 Work::Signal(signal) => self.call(at, flow, signal)?,
                 Work::NextPart => self.call(at, flow, |operator, out| operator.next_part(out))?,
                 Work::Watermark => {
@@ -224,6 +234,20 @@ impl Chain {
         self.divided = true;
         self.under_way.push((at, Work::Rows(port, whole.slice(half, rows - half))));
         self.under_way.push((at, Work::Rows(port, whole.slice(0, half))));
+        Ok(())
+    }
+
+    /// Queues the rows that have just failed in a step and have a correction. `flow` had `earlier` failures before.
+    fn correct(&mut self, at: usize, earlier: usize, flow: &mut Flow) -> Result<()> {
+        let link = &self.links[at];
+        let Some(corrector) =
+            self.corrector.as_ref().filter(|_| !link.holds_rows && !link.operator.has_more())
+        else {
+            return Ok(());
+        };
+        for (step, failed) in &mut flow.failed[earlier..] {
+            self.under_way.extend(corrector.take(&step.id, failed)?.map(|rows| (at, Work::Corrected(rows))));
+        }
         Ok(())
     }
 

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Node, NodeOutput, Plan, Port, SinkPlan};
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::relational::is_script;
 use conveyor_model::runs::{FULL_RESULT, Input, LaterRuns, Output, Role, Roles, WriteMode};
 use conveyor_model::step::Step;
@@ -125,7 +126,7 @@ enum Behaviour<'a> {
     KeepsInput,
     /// A step whose state stays as it is. A new row fails for this reason.
     RefusesRows(&'a str),
-    /// A step of an interrupted script that has sent its result. A new row fails.
+    /// A step that has sent its result, in the stored plan of a script of 0.3.0, which is no rebuild. A new row fails.
     EndedInScript,
 }
 
@@ -159,6 +160,15 @@ impl Continuation {
         };
         let nodes = plan.nodes.iter().filter(|node| node.steps.first().is_some_and(is_restored));
         all.past = nodes.filter_map(|node| Some((node.id, Past::of(manifest, node)?))).collect();
+        // A join that has begun to keep its input continues to, although a new one would close by the watermark.
+        let has_begun = |(node, past): (&NodeId, &Past)| {
+            is_join(plan.node(*node))
+                && past.inputs.contains(&Input::Kept)
+                && !all.roles.get(*node).keeps_input()
+        };
+        if all.setting.is_none() && all.past.iter().any(has_begun) {
+            all.roles = Roles::under(Some(LaterRuns::Combined), plan, registry);
+        }
         all.is_later = manifest.finished
             || manifest.tasks.iter().any(|task| task.ack.state.contains_key(Marker::LaterRun.key()));
         match all.past.iter().find(|(node, past)| past.lacks_input(all.roles.get(**node))) {
@@ -211,7 +221,9 @@ impl Continuation {
                 Behaviour::WritesFullResult(sink)
             }
             _ if !node.steps.first().is_some_and(Step::folds_rows) => Behaviour::Ordinary,
-            _ if is_script(plan) && self.past(node).released != Released::Nothing => Behaviour::EndedInScript,
+            _ if is_script(plan) && !is_rebuild(plan) && self.past(node).released != Released::Nothing => {
+                Behaviour::EndedInScript
+            }
             (_, Some(why)) => Behaviour::RefusesRows(why),
             (_, None) if role.keeps_input() => Behaviour::KeepsInput,
             (_, None) => Behaviour::Ordinary,

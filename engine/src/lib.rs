@@ -11,6 +11,7 @@ mod coalesce;
 mod codes;
 mod compact;
 mod config;
+mod corrections;
 mod dead_letter_rows;
 mod edge;
 mod error_ratio;

@@ -12,6 +12,7 @@ use conveyor_model::log::Committed;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Delivery, FORMAT, NEWEST, NodeInput, Plan, SinkPlan};
 use conveyor_model::progress::{self, Progress, Report};
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::{Epoch, Error, Incarnation, Life, Result, TaskId, level};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -188,6 +189,11 @@ impl Member {
             metrics: &self.metrics,
             lookups: &lookups,
             restored: &restored,
+            corrections: if is_rebuild(&part.plan) {
+                components.dlq.corrections(&part.plan.pipeline).await?
+            } else {
+                None
+            },
         };
         let tasks = builder.tasks().await?;
         let tasks = Tasks::spawn(tasks, &part.plan, &self.place.compute);
@@ -245,6 +251,9 @@ impl Member {
             publisher.check_unwritten(&starting, part.forgotten)?;
         }
         publisher.claim(&part.holder()).await?;
+        if is_rebuild(&part.plan) && part.committed.is_none() {
+            publisher.discard(None).await;
+        }
         Ok(publisher)
     }
 
@@ -298,7 +307,8 @@ impl Member {
 
     fn shared(&self, progress: watch::Receiver<Progress>) -> Shared {
         let plan = &self.part.plan;
-        let ratio = Arc::new(ErrorRatio::new(plan.dlq.max_ratio));
+        // A rebuild applies the limit to the whole run, before it publishes anything.
+        let ratio = Arc::new(ErrorRatio::new(if is_rebuild(plan) { 1.0 } else { plan.dlq.max_ratio }));
         self.metrics.count_failed_by(&ratio);
         Shared {
             plan: plan.clone(),

@@ -9,6 +9,7 @@ use conveyor_model::dead_letter::DeadLetterQueue;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::{Manifest, StagedRef};
 use conveyor_model::plan::{Node, Plan, Retry, SinkPlan};
+use conveyor_model::rebuild::{self, is_rebuild};
 use conveyor_model::sink::{Committer, SinkConnector, SinkContext};
 use conveyor_model::waits::Waits;
 use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, Result, TaskId, planted};
@@ -57,12 +58,7 @@ impl Target {
 
     /// Applies this sink's part of a committed epoch, with retries.
     async fn publish(&mut self, manifest: &Manifest) -> Result<()> {
-        let staged: Vec<StagedRef> = manifest
-            .tasks
-            .iter()
-            .filter(|t| t.node == self.node)
-            .flat_map(|t| t.ack.staged.iter().cloned())
-            .collect();
+        let staged = manifest.staged(&self.node);
         let mut backoff = self.backoff();
         let _busy: Vec<_> = self.meters.iter().map(StageMeter::busy).collect();
         if manifest.finished && Marker::FullResult.is_set(manifest, &self.node) {
@@ -90,7 +86,7 @@ pub(crate) fn connector<'a>(registry: &'a Registry, sink: &SinkPlan) -> Result<&
 
 /// What a subtask of a sink, or its committer, is opened with.
 pub(crate) fn context(
-    connector: &dyn SinkConnector,
+    registry: &Registry,
     plan: &Plan,
     node: &Node,
     sink: &SinkPlan,
@@ -98,10 +94,11 @@ pub(crate) fn context(
     subtask: u32,
     clock: Arc<dyn Clock>,
 ) -> SinkContext {
-    let (mut config, copied) = (sink.config.clone(), conveyor_model::replica::copied_source(plan, node));
+    let mut config = rebuild::sink_config(plan, sink, registry, part.holder());
+    let copied = conveyor_model::replica::copied_source(plan, node);
     let mut sources = plan.sources().map(|(_, source)| source);
     let source = copied.or(sources.next().filter(|_| sources.next().is_none()));
-    if let Some((replica, source)) = connector.replica().zip(source) {
+    if let Some((replica, source)) = connector(registry, sink).ok().and_then(|of| of.replica()).zip(source) {
         replica.add_source(&mut config, source, copied.is_some());
     }
     SinkContext {
@@ -138,7 +135,7 @@ impl Publisher {
             let waits = metrics.waits(&node.name);
             let mut backoff = Backoff::new(sink.retry).told(waits.place());
             let mut committer = loop {
-                let context = context(&**connector, plan, node, sink, part, 0, clock.clone());
+                let context = context(registry, plan, node, sink, part, 0, clock.clone());
                 let staging = Rows {
                     store: components.state.clone(),
                     pipeline: plan.pipeline.clone(),
@@ -200,19 +197,8 @@ impl Publisher {
             };
             target.ledger = ledger;
             if ledger > newest {
-                let ours = newest.map_or("none".to_owned(), |e| e.to_string());
-                let theirs = ledger.map_or("none".to_owned(), |e| e.to_string());
-                let error = Error::fenced(
-                    codes::LEDGER_AHEAD,
-                    format!("the target's ledger is at epoch {theirs}, but this pipeline is at {ours}"),
-                )
-                .at(&target.name)
-                .help(format!(
-                    "this data directory is older than the target (it was restored from a backup or emptied, or \
-                     the target belongs to another one): use the right data directory. If only the log is old, and \
-                     the store is not, `run --restored` resumes from the store. To write all rows again, {}",
-                    target.committer.start_over()
-                ));
+                let error =
+                    conveyor_epoch::reset::ledger_ahead(&target.committer.start_over()).at(&target.name);
                 return Err(match target.committer.place() {
                     Some(place) => error.in_split(place),
                     None => error,
@@ -280,7 +266,9 @@ impl Publisher {
             }
             pass(failpoints::PUBLISH_DEAD_LETTERS_AFTER)?;
         }
-        if conveyor_epoch::script::failure_at(&self.plan, manifest).is_none() {
+        if conveyor_epoch::rebuild::failure_at(&self.plan, manifest).is_some() {
+            self.discard(Some(manifest)).await;
+        } else if manifest.finished || !is_rebuild(&self.plan) {
             // Concurrently, so that a slow or unavailable target does not delay the others.
             try_join_all(self.sinks.iter_mut().map(|target| target.publish(manifest))).await?;
         }
@@ -293,6 +281,16 @@ impl Publisher {
         pass(failpoints::PUBLISHED)
     }
 
+    /// Deletes the staged output of a rebuild that has `failed`, or that of earlier runs.
+    pub(crate) async fn discard(&mut self, failed: Option<&Manifest>) {
+        for target in &mut self.sinks {
+            let staged = failed.map(|manifest| manifest.staged(&target.node)).unwrap_or_default();
+            if let Err(error) = target.committer.discard(&staged).await {
+                tracing::warn!(%error, sink = %target.name, "output that will not be published could not be deleted");
+            }
+        }
+    }
+
     /// Deletes dead letters that were staged but never committed. Epochs are published in order, so once one
     /// of this incarnation is published no older incarnation's is pending; after the final epoch, none of our
     /// own is either.
@@ -302,6 +300,13 @@ impl Publisher {
             return;
         };
         self.swept = true;
+        if manifest.finished
+            && is_rebuild(&self.plan)
+            && self.since > Epoch(0)
+            && let Err(error) = dlq.remove_until(&manifest.pipeline, &self.life, self.since).await
+        {
+            tracing::warn!(%error, "dead letters of earlier runs could not be deleted; the next run will retry");
+        }
         let current = Incarnation(self.incarnation.0 + u64::from(manifest.finished));
         if let Err(error) = dlq.sweep(&manifest.pipeline, &self.life, current).await {
             tracing::warn!(%error, "staged dead letters of earlier runs could not be deleted; the next run will retry");

@@ -21,7 +21,7 @@ use conveyor_model::{Error, Incarnation, PipelineId, Result, TaskId};
 use crate::codes;
 
 /// Prefix of a staged-rows reference; the object reference follows as JSON.
-const MARK: &str = "staged-rows:";
+const MARK: &str = conveyor_model::manifest::STAGED_ROWS;
 
 /// Keeps the rows of one subtask of a sink.
 pub(crate) struct Rows {

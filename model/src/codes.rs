@@ -78,6 +78,8 @@ pub const FORMAT_TYPE: &str = "format-type";
 pub const FORMAT_UNKNOWN: &str = "format-unknown";
 /// The output format or registered schema cannot hold a value. (row)
 pub const FORMAT_VALUE: &str = "format-value";
+/// A later run could count rows twice. Set `laterRuns` to `rebuild`, `combined` or `separate`. (input)
+pub const INPUT_MAY_REPEAT: &str = "input-may-repeat";
 /// The text is not valid JSON, or not the required object. (row)
 pub const JSON_SYNTAX: &str = "json-syntax";
 /// The target has later epochs than the pipeline's state. Use the state that wrote them, or another target. (input, conflict)
@@ -198,6 +200,8 @@ pub const STATE_DAMAGED: &str = "state-damaged";
 pub const STATE_WOULD_BE_LOST: &str = "state-would-be-lost";
 /// The SQL has a syntax error. (input)
 pub const SYNTAX: &str = "syntax";
+/// The sink's target has rows that this run must not replace or add to. Follow the error's help. (input)
+pub const TARGET_EXISTS: &str = "target-exists";
 /// Another data directory has written to the target. Use that one, or another target. (conflict)
 pub const TARGET_TAKEN: &str = "target-taken";
 /// Threads cannot be started. Raise `ulimit -u` or `ulimit -v`, or lower `--parallelism`. (input, exhausted, failed)

@@ -134,6 +134,25 @@ pub trait DeadLetterQueue: Send + Sync {
     /// If the object store is unavailable; the next call retries.
     async fn sweep(&self, pipeline: &PipelineId, life: &Life, current: Incarnation) -> Result<()>;
 
+    /// Deletes this life's dead letters up to the epoch `until`, and those of its replays, because a rebuild has read their rows again.
+    ///
+    /// # Errors
+    /// If the object store is unavailable; the next call retries.
+    async fn remove_until(&self, _pipeline: &PipelineId, _life: &Life, _until: Epoch) -> Result<()> {
+        Ok(())
+    }
+
+    /// The corrections that a rebuild applies again; `None` if it has none.
+    ///
+    /// # Errors
+    /// If they cannot be read.
+    async fn corrections(
+        &self,
+        _pipeline: &PipelineId,
+    ) -> Result<Option<Arc<dyn crate::rebuild::Corrections>>> {
+        Ok(None)
+    }
+
     /// Compacts the files published by many epochs. Called once all epochs up to `newest`, which staged `of`,
     /// are published. `since` is the last epoch before the pipeline was reset, or 0.
     ///

@@ -15,6 +15,9 @@ use crate::{Epoch, Incarnation, PipelineId, Positions, Result, RowCounters, Task
 /// The manifest format version. Readers reject versions they do not know.
 pub const FORMAT: u32 = 1;
 
+/// Begins the keys of [`TaskAck::state`] whose objects hold a sink's staged rows.
+pub const STAGED_ROWS: &str = "staged-rows:";
+
 /// An object that holds rows of an epoch and is not yet visible to readers of the target.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -44,7 +47,7 @@ pub struct TaskAck {
     /// Uploaded state by step id; stateful steps only.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub state: BTreeMap<String, StateRef>,
-    /// Output staged since the last committed epoch; sinks only.
+    /// Output staged since the last committed epoch; sinks only. The manifest of a rebuild lists that of the whole run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub staged: Vec<StagedRef>,
     /// Dead letters staged since the last committed epoch.
@@ -125,6 +128,11 @@ pub struct Manifest {
 }
 
 impl Manifest {
+    /// What the subtasks of a sink's node have staged.
+    pub fn staged(&self, node: &str) -> Vec<StagedRef> {
+        self.tasks.iter().filter(|task| task.node == node).flat_map(|task| task.ack.staged.clone()).collect()
+    }
+
     /// Where all sources resume after this epoch.
     pub fn positions(&self) -> Positions {
         self.tasks.iter().flat_map(|task| task.ack.positions.clone()).collect()

@@ -76,6 +76,7 @@ pub struct Plan {
     #[serde(default, skip_serializing_if = "Wishes::are_none")]
     pub placement: Wishes,
     /// The versions of named schemas that it was checked against. Only a record: their columns are in the nodes.
+    /// Keys that begin with `#` are [options](crate::plan_options).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub schemas: BTreeMap<String, BTreeSet<u64>>,
 }

@@ -154,12 +154,19 @@ struct Content {
 struct Reach {
     report: bool,
     append: bool,
+    /// It or a later node groups rows.
+    groups: bool,
 }
 
 impl Roles {
     /// Streams, replays and jobs with separate runs have no roles.
     pub fn of(plan: &Plan, registry: &Registry) -> Self {
-        let is_separate = LaterRuns::of(plan) == Some(LaterRuns::Separate);
+        Self::under(LaterRuns::of(plan), plan, registry)
+    }
+
+    /// The roles that a plan would have with this setting.
+    pub fn under(setting: Option<LaterRuns>, plan: &Plan, registry: &Registry) -> Self {
+        let is_separate = setting == Some(LaterRuns::Separate);
         if plan.mode != Mode::Job || is_separate || plan.pipeline.is_replay() {
             return Self::default();
         }
@@ -168,7 +175,7 @@ impl Roles {
             let input = |port| merged(inputs(plan, node).filter(|edge| edge.port() == port), &outputs);
             let both = [input(Port::Main), input(Port::Right)];
             let write_mode = write_mode(plan, node, registry).unwrap_or_default();
-            let role = Role { write_mode, ..role(node, &both, reach) };
+            let role = Role { write_mode, ..role(node, &both, reach, setting) };
             let conflict = if both.iter().any(|input| input.has_full && input.has_new) {
                 Some("gets both a result over all input and the new rows of each run")
             } else {
@@ -204,7 +211,7 @@ impl Roles {
     }
 }
 
-fn role(node: &Node, inputs: &[Content; 2], reach: Reach) -> Role {
+fn role(node: &Node, inputs: &[Content; 2], reach: Reach, setting: Option<LaterRuns>) -> Role {
     let full_input = inputs.each_ref().map(|input| input.has_full);
     let mut role = Role {
         full_input,
@@ -215,6 +222,9 @@ fn role(node: &Node, inputs: &[Content; 2], reach: Reach) -> Role {
         ..Role::default()
     };
     if let Some(join) = join(node) {
+        if setting.is_none() && !role.full_output && closes_by_watermark(&join, reach) {
+            return role;
+        }
         // A run's rows with their own totals belong to that run.
         let is_of_one_run = role.is_self_join && role.grouped.contains(&true);
         role.keeps = full_input.map(|is_full| !is_full && !is_of_one_run);
@@ -225,6 +235,17 @@ fn role(node: &Node, inputs: &[Content; 2], reach: Reach) -> Role {
         (role.keeps[0], role.full_output) = (!full_input[0], true);
     }
     role
+}
+
+/// Whether a join has appended results that wait for the watermark: its rows without a match, or the windows after it. If it kept its
+/// input, they would wait for the end of the job.
+fn closes_by_watermark(join: &Join, reach: Reach) -> bool {
+    let is_bounded =
+        join.times.as_ref().is_some_and(|times| !matches!(times.condition, TimeCondition::AsOf { .. }));
+    is_bounded
+        && join.retention.by_watermark
+        && !reach.report
+        && (reach.groups || join.join_type != JoinType::Inner)
 }
 
 fn join(node: &Node) -> Option<Join> {
@@ -261,12 +282,15 @@ fn reaches(plan: &Plan, registry: &Registry) -> Vec<Reach> {
     let mut all = vec![Reach::default(); plan.nodes.len()];
     for (index, node) in plan.nodes.iter().enumerate().rev() {
         if let Some(mode) = write_mode(plan, node, registry) {
-            all[index] = Reach { report: mode != WriteMode::Append, append: mode == WriteMode::Append };
+            all[index] =
+                Reach { report: mode != WriteMode::Append, append: mode == WriteMode::Append, groups: false };
         }
+        all[index].groups |= has_final_groups(node);
         let own = all[index];
         for edge in inputs(plan, node) {
             all[edge.from.0 as usize].report |= own.report;
             all[edge.from.0 as usize].append |= own.append;
+            all[edge.from.0 as usize].groups |= own.groups;
         }
     }
     all

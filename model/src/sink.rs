@@ -1,18 +1,20 @@
 //! Traits for sinks. Rows are staged, and become visible only after their epoch commits.
 
+mod committer;
 mod staging;
 
 use std::sync::Arc;
 
-use arrow_schema::SchemaRef;
+use arrow_schema::{Field, SchemaRef};
 use async_trait::async_trait;
 
+pub use self::committer::{Committer, Holdings};
 pub use self::staging::{NoStaging, Staging};
 use crate::connector::{ConnectorSpec, Probe, released};
 use crate::dead_letter::RowError;
-use crate::life::Holder;
 use crate::manifest::StagedRef;
 use crate::plan::{Delivery, Mode, Retry};
+use crate::rebuild::Support;
 use crate::runs::WriteMode;
 use crate::service::ServiceRef;
 use crate::waits::Waiting;
@@ -61,100 +63,6 @@ pub trait Sink: Send {
     /// Says how often, and after which delays, a row that the target rejects for now is sent again before it is
     /// [`Refused`]. Called before the first write.
     fn set_row_retry(&mut self, _retry: Retry) {}
-}
-
-/// How many of a pipeline's published rows a target holds, according to its ledger.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Holdings {
-    /// Their location.
-    pub place: String,
-    /// Rows present, including those from before the last reset.
-    pub rows: u64,
-    /// Rows present that were published since the last reset.
-    pub new: u64,
-    /// Rows published since the last reset that have been removed externally.
-    pub gone: u64,
-    /// Whether a run after a reset replaces the existing rows instead of adding to them.
-    pub replaced: bool,
-}
-
-/// Applies committed epochs to the target. Each sink of a pipeline has one.
-#[async_trait]
-pub trait Committer: Send {
-    /// The newest epoch recorded as applied in the target's ledger.
-    ///
-    /// # Errors
-    /// `Corrupt` if the ledger cannot be read, `Unavailable` if the target is unreachable.
-    async fn ledger(&mut self) -> Result<Option<Epoch>>;
-
-    /// The ledger's location, for display.
-    fn place(&self) -> Option<String> {
-        None
-    }
-
-    /// What a user whose log no longer matches the ledger has to do. Continues "To write all rows again, ".
-    fn start_over(&self) -> String {
-        "give the sink a new target, or move this one away together with its ledger".to_owned()
-    }
-
-    /// Counts the pipeline's rows in the target; `None` if unknown. Read-only.
-    ///
-    /// # Errors
-    /// As for [`Committer::ledger`].
-    async fn holdings(&mut self) -> Result<Option<Holdings>> {
-        Ok(None)
-    }
-
-    /// The life id of the pipeline that has claimed the target; `None` if unclaimed or unknown. Read-only.
-    ///
-    /// # Errors
-    /// As for [`Committer::ledger`].
-    async fn owner(&mut self) -> Result<Option<String>> {
-        Ok(None)
-    }
-
-    /// Claims the target for a start of a pipeline. Called at every start, after [`Committer::ledger`] and
-    /// before any write or delete; must be idempotent. A target with a ledger records its first owner next to
-    /// it and rejects pipelines of other logs: those with another life id, and copies whose starts have
-    /// diverged. If this is never called, the committer does not check ownership.
-    ///
-    /// # Errors
-    /// `Fenced` with code `target-taken` if the target belongs to another log.
-    async fn claim(&mut self, _by: &Holder) -> Result<()> {
-        Ok(())
-    }
-
-    /// Sets the newest [format version](crate::level) that the ledger may use. Called before the first commit.
-    /// If it is never called, use the first release's format.
-    fn set_level(&mut self, _newest: u32) {}
-
-    /// Like [`Source::set_waiting`](crate::source::Source::set_waiting); called before the first commit.
-    fn set_waiting(&mut self, _waiting: Waiting) {}
-
-    /// Makes the next commit, a job's last, remove all output that earlier incarnations than this one have staged.
-    /// Only for sinks with [`WriteMode::Replace`].
-    fn replace_before(&mut self, _incarnation: Incarnation) {}
-
-    /// The other sinks of a pipeline with this name that have a ledger at this target; empty if unknown. Read-only.
-    async fn other_sinks(&mut self) -> Vec<String> {
-        Vec::new()
-    }
-
-    /// Checks that the ledger, as [`Self::ledger`] has last read it, has an epoch that was published there.
-    ///
-    /// # Errors
-    /// If the target has lost it, as in a failover. The error must say how to continue without it.
-    fn check_has(&self, _epoch: Epoch) -> Result<()> {
-        Ok(())
-    }
-
-    /// Publishes the staged objects of a committed epoch and records the epoch in the target's ledger,
-    /// atomically for the target's readers. Idempotent: an epoch at or below the ledger's is a no-op. `last`
-    /// marks the pipeline's final epoch.
-    ///
-    /// # Errors
-    /// `Fenced` if the ledger belongs to a newer incarnation. The engine retries other errors.
-    async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], last: bool) -> Result<()>;
 }
 
 /// The output that a sink creates, derived from its settings alone.
@@ -307,6 +215,20 @@ pub trait SinkConnector: Send + Sync {
     /// What it does with the rows of a job's earlier runs.
     fn write_mode(&self, _config: &serde_json::Value, _delivery: Delivery) -> WriteMode {
         WriteMode::Append
+    }
+
+    /// How it takes part in a [rebuild](crate::rebuild).
+    fn rebuild_support(&self, _config: &serde_json::Value) -> Support {
+        Support::Never
+    }
+
+    /// The columns of an existing table, whose types inferred ones may follow. Empty if there is no table, or if its columns follow
+    /// the rows.
+    ///
+    /// # Errors
+    /// If the target cannot be asked.
+    async fn target_columns(&self, _config: &serde_json::Value) -> Result<Vec<Field>> {
+        Ok(Vec::new())
     }
 
     /// Whether a single subtask must receive all rows, in the order in which each source subtask read them,

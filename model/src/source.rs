@@ -291,6 +291,19 @@ pub struct SourceContext {
 }
 
 impl SourceContext {
+    /// Removes the predicate, for a caller that evaluates it. The columns that only it needs are added to the projection.
+    pub fn take_predicate(&mut self) -> Predicate {
+        let predicate = std::mem::take(&mut self.predicate);
+        for column in predicate.all.iter().map(|condition| condition.column().to_owned()) {
+            if !self.projection.contains(&column) {
+                self.projection.push(column);
+            }
+        }
+        predicate
+    }
+}
+
+impl SourceContext {
     /// Whether a split is assigned to this subtask. Depends only on the split id and the number of subtasks,
     /// so a new split (a partition or table) gets exactly one reader without coordination.
     pub fn takes(&self, split: &str) -> bool {

@@ -16,6 +16,8 @@ pub(crate) const BAD_PARAM: &str = "bad-param";
 pub(crate) const BAD_PATTERN: &str = "bad-pattern";
 /// The window's settings are invalid, or the step does not support them. (input)
 pub(crate) const BAD_WINDOW: &str = "bad-window";
+/// A source cannot be read again, or a sink cannot replace its rows. Make the job incremental. (input)
+pub(crate) const CANNOT_REBUILD: &str = "cannot-rebuild";
 /// `kubectl` would read this YAML differently than Conveyor does. (warning)
 pub(crate) const CHANGED_BY_KUBECTL: &str = "changed-by-kubectl";
 /// A lookup's column replaces one of the rows. Use `select` or `result: prefix`. (warning)

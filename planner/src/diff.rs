@@ -230,8 +230,13 @@ fn own_fields(plan: &Plan) -> Json {
     if !plan.placement.are_none() {
         own["placement"] = json!(plan.placement);
     }
-    if !plan.schemas.is_empty() {
-        own["schemas"] = json!(plan.schemas);
+    for (name, versions) in &plan.schemas {
+        match conveyor_model::plan_options::PlanOption::setting(name)
+            .map(|text| text.split_once(": ").unwrap_or((text, "set")))
+        {
+            Some((setting, value)) => own[setting] = value.into(),
+            None => own["schemas"][name] = json!(versions),
+        }
     }
     own
 }

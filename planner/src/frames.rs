@@ -6,6 +6,7 @@ use serde_json::json;
 
 use crate::codes;
 use crate::diagnostic::{Located, did_you_mean};
+use crate::graph::Graph;
 use crate::manifest::defs::{ConnectorDef, SourceDef};
 use crate::manifest::tables::GIVEN_CONNECTOR;
 use crate::objects::Objects;
@@ -31,6 +32,8 @@ impl Objects {
         if graph.sinks.iter().all(|sink| outputs.iter().any(|(name, _)| *name == sink.def.name.value)) {
             (graph.dlq.path, graph.dlq.store) = (None, None);
         }
+        graph.frame_sinks = outputs.iter().map(|(name, _)| name.clone()).collect();
+        rebuild_if_replacing(graph);
         let sources =
             graph.sources[..graph.first_effect].iter_mut().map(|def| (&def.name, &mut def.connector));
         let lookups = graph.lookups.values_mut().map(|def| (&def.name, &mut def.connector));
@@ -40,6 +43,20 @@ impl Objects {
         let written = replace(sinks.collect(), outputs, codes::UNKNOWN_SINK, "sink");
         // A part may be missing because of a mistake that compiling reports.
         if graph.broken { Ok(()) } else { read.and(written) }
+    }
+}
+
+/// A run with frames keeps no progress, so it can run again only as a rebuild.
+fn rebuild_if_replacing(graph: &mut Graph) {
+    const EXISTING: &str = "existing";
+    let own = graph.sinks.iter_mut().filter(|sink| !graph.frame_sinks.contains(&sink.def.name.value));
+    let own = Vec::from_iter(own.filter_map(|sink| sink.def.connector.as_mut()));
+    let replaces = !own.is_empty()
+        && own.iter().all(|sink| sink.name == GIVEN_CONNECTOR && sink.config[EXISTING] == "replace");
+    if replaces && graph.mode == Mode::Job && graph.later_runs.is_empty() && !graph.settings.prefers_rebuild {
+        graph.later_runs = crate::rebuild::REBUILD.to_owned();
+        // The user has not asked for a rebuild, so the setting does not extend to the files of others in a folder.
+        own.into_iter().for_each(|sink| sink.config[EXISTING] = "error".into());
     }
 }
 

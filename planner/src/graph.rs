@@ -20,6 +20,7 @@ use crate::diagnostic::{At, Diagnostics, Located, did_you_mean};
 use crate::graph::schemas::{Bound, bind};
 use crate::manifest::defs::{LookupDef, Named, PipelineDef, SinkDef, SourceDef, StepDef};
 use crate::manifest::defs::{ObjectId, Shared, is_tap};
+use crate::manifest::edition;
 use crate::names::is_name;
 use crate::steps::merge::MERGE;
 use crate::steps::{Definition, Link};
@@ -38,6 +39,12 @@ pub(crate) struct Graph {
     pub(crate) checkpoint_ms: u64,
     /// Empty if it is not set.
     pub(crate) later_runs: String,
+    /// Its settings under its own edition, and under the newest.
+    pub(crate) settings: edition::Settings,
+    pub(crate) newest_settings: edition::Settings,
+    pub(crate) strict_sources: Vec<Located<String>>,
+    /// The sinks whose rows go to data frames.
+    pub(crate) frame_sinks: Vec<String>,
     pub(crate) parallelism: Option<u32>,
     pub(crate) dlq: DlqPlan,
     pub(crate) placement: Wishes,
@@ -168,6 +175,10 @@ pub(crate) fn resolve(def: &PipelineDef, objects: &Shared, diags: &mut Diagnosti
         delivery: def.delivery,
         checkpoint_ms: def.checkpoint_ms,
         later_runs: def.later_runs.clone(),
+        settings: def.settings,
+        newest_settings: def.newest_settings,
+        strict_sources: def.strict_sources.clone(),
+        frame_sinks: Vec::new(),
         parallelism: def.parallelism,
         dlq: def.dlq.clone(),
         placement: def.placement.clone(),

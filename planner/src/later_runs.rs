@@ -3,6 +3,7 @@
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Mode, Node, NodeOutput, Plan, Port, SourcePlan};
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::runs::{CODE, Input, LaterRuns, Output, Role, Roles, SETTING};
 use conveyor_model::step::{Op, Step};
 use conveyor_model::transform::RemoteStep;
@@ -64,7 +65,7 @@ pub(crate) fn explain(
         let help = "give each kind of result its own steps and sink, or set `laterRuns: separate`";
         return objects.warning(&plan.pipeline, codes::RESULTS_REPLACED, message, help.to_owned());
     }
-    for (node, step) in windowed(plan).filter(|_| plan.mode == Mode::Job) {
+    for (node, step) in windowed(plan).filter(|_| plan.mode == Mode::Job && !is_rebuild(plan)) {
         let role = roles.get(node.id);
         if role.keeps_input() {
             notes.push(format!(

@@ -34,6 +34,7 @@ pub mod pipeline_tests;
 mod place;
 mod plan_format;
 mod readded_sources;
+mod rebuild;
 mod reference;
 pub mod schemas;
 mod settings;

@@ -20,6 +20,7 @@ use crate::manifest::accesses::Accesses;
 use crate::manifest::check::Checker;
 pub use crate::manifest::defs::ObjectId;
 use crate::manifest::defs::{LookupDef, PipelineDef, Shared, SinkDef, SourceDef, TransformDef, Unchecked};
+use crate::manifest::edition::REQUIRE_COLUMNS;
 use crate::manifest::tables::{self, API_VERSION, API_VERSIONS, KINDS};
 use crate::manifest::{read, resource, steps};
 use crate::parameters::{self, Bound};
@@ -103,6 +104,18 @@ impl Objects {
         self.graphs.get(pipeline).is_some_and(|graph| !graph.enabled)
     }
 
+    /// Whether a pipeline is a rebuild, on whose plan earlier runs have no influence.
+    pub fn is_rebuild(&self, pipeline: &PipelineId, registry: &Registry) -> bool {
+        self.graphs
+            .get(pipeline)
+            .is_some_and(|graph| crate::rebuild::is_wanted(graph, graph.settings, registry))
+    }
+
+    /// Whether a pipeline has `inferTypes: target`.
+    pub fn types_follow_target(&self, pipeline: &PipelineId) -> bool {
+        self.graphs.get(pipeline).is_some_and(|graph| graph.settings.types_follow_target)
+    }
+
     /// The location of an object's name.
     pub(crate) fn place(&self, id: &ObjectId) -> Option<&At> {
         self.ids.get(id).map(|meta| &meta.at)
@@ -158,9 +171,16 @@ impl Objects {
         let Some(graph) = self.graphs.get(pipeline) else { return Discoveries::default() };
         let sources = graph.sources.iter().filter_map(|s| {
             let connector = s.connector.as_ref().filter(|_| !graph.schemas.lacks(s.schema_ref.as_ref()))?;
+            let mut config = connector.config.clone();
+            if graph.settings.requires_columns
+                && connector.name == tables::GIVEN_CONNECTOR
+                && config[REQUIRE_COLUMNS].is_null()
+            {
+                config[REQUIRE_COLUMNS] = true.into();
+            }
             let request = DiscoverRequest {
                 name: Arc::from(s.name.value.as_str()),
-                config: connector.config.clone(),
+                config,
                 declared: s.declared.clone(),
                 mode: graph.mode,
             };
@@ -223,7 +243,10 @@ pub(crate) fn read_objects(
                 continue;
             }
         }
-        let graph = resolve(def, &objects.shared, &mut diags);
+        let mut graph = resolve(def, &objects.shared, &mut diags);
+        let errors = diags.errors();
+        crate::rebuild::check(&graph, &def.name.at, registry, &mut diags);
+        graph.broken |= diags.errors() > errors;
         objects.graphs.insert(id, graph);
     }
     objects.definitions = pipelines;

@@ -3,6 +3,7 @@
 //! A release may ignore unknown settings, and would silently run such a plan wrongly. The plan therefore gets a
 //! newer format version, which that release rejects; other plans keep the old one and run everywhere.
 
+mod fourth;
 mod settings;
 mod third;
 
@@ -107,6 +108,9 @@ pub fn unsupported(plan: &Plan, registry: &Registry, version: u32) -> Vec<Newer>
             name: node.name.clone(),
             setting: "capacity".to_owned(),
         }));
+    }
+    if version < level::FIFTH {
+        fourth::add_unsupported(plan, registry, &mut found);
     }
     found
 }

@@ -4,11 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conveyor_compile::targets::Targets;
 use conveyor_epoch::{Driver, End, EpochMetrics, FINISHED, Start};
+use conveyor_model::connector::Registry;
 use conveyor_model::log::Phase;
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::{NodeInput, Plan};
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::{Error, Incarnation, PipelineId, Result, RowCounters};
+use conveyor_store::Store;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -57,6 +61,8 @@ pub(crate) struct Job {
     pub(crate) reference: ManifestRef,
     pub(crate) assignment: Assignment,
     pub(crate) components: conveyor_epoch::EpochComponents,
+    pub(crate) store: Arc<Store>,
+    pub(crate) registry: Registry,
     pub(crate) settings: conveyor_epoch::Settings,
     pub(crate) metrics: Arc<EpochMetrics>,
     pub(crate) boxes: Outboxes,
@@ -74,10 +80,34 @@ impl Job {
     pub(crate) async fn run(self) {
         let pipeline = self.plan.pipeline.clone();
         let mut progressed = false;
-        let result = self.stop.run_until_cancelled(self.drive(&mut progressed)).await;
+        let mut starts_over = false;
+        let work = async {
+            starts_over = self.prepare().await?;
+            self.drive(&mut progressed).await
+        };
+        let result = self.stop.run_until_cancelled(work).await;
+        // Otherwise a rebuild that always fails at the same row would be restarted without end.
+        progressed &= !starts_over || !matches!(result, Some(Err(_)));
         let ended = Event::Ended { pipeline, run: self.run, end: Ended { result, progressed } };
         // Without a receiver the term is over.
         self.events.send(ended).await.ok();
+    }
+
+    /// Returns whether it is a rebuild that starts from the beginning.
+    async fn prepare(&self) -> Result<bool> {
+        let StartMode::Start(_) = self.how else { return Ok(false) };
+        let (log, targets) = (
+            self.components.log.as_ref(),
+            Targets { registry: &self.registry, clock: &self.components.clock },
+        );
+        conveyor_compile::rebuild::prepare_start(
+            log,
+            &self.store,
+            targets,
+            &self.plan,
+            self.assignment.version,
+        )
+        .await
     }
 
     async fn drive(&self, progressed: &mut bool) -> Result<()> {
@@ -165,7 +195,12 @@ impl Job {
         tracing::info!(%pipeline, %incarnation, ?end, "the pipeline has ended");
         match end {
             End::Finished => {
-                match driver.script_failure().or_else(|| too_many_failed(&self.plan, driver.counters())) {
+                let failure = if is_rebuild(&self.plan) {
+                    driver.rebuild_failure()
+                } else {
+                    too_many_failed(&self.plan, driver.counters())
+                };
+                match failure {
                     Some(error) => driver.set_failed_at_end(&error).await,
                     None => driver.set_phase(Phase::Finished, FINISHED).await,
                 }

@@ -10,6 +10,7 @@ mod codes;
 pub mod dlq;
 mod failures;
 mod holder;
+mod input_version;
 mod instances;
 mod missing_input;
 mod newest;

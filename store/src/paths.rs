@@ -139,6 +139,10 @@ pub(crate) fn instance(id: &PipelineId) -> String {
     format!("{}/instance.json", pipeline(id))
 }
 
+pub(crate) fn input_version(id: &PipelineId) -> String {
+    format!("{}/input-version", pipeline(id))
+}
+
 pub(crate) fn missing_input(id: &PipelineId) -> String {
     format!("{}/missing-input.json", pipeline(id))
 }
@@ -380,6 +384,11 @@ pub(crate) fn replaying(id: &PipelineId, life: &str) -> String {
 /// Who has corrected those dead letters, and how.
 pub(crate) fn corrected(id: &PipelineId, life: &str) -> String {
     records("corrected", id, life)
+}
+
+/// The corrections that a rebuild applies again. They do not depend on a life.
+pub(crate) fn reapplied(id: &PipelineId) -> String {
+    records("reapplied", id, "")
 }
 
 fn records(kind: &str, id: &PipelineId, life: &str) -> String {

@@ -221,7 +221,7 @@ class Sequence:
             said = self.end(process)
         after = self.copy.contents()
         if code:
-            named = re.search(r"error: .*?`public\.(\w+)`.*\[postgres-(rebuild|refused-at-commit)\]", said)
+            named = re.search(r"error\[postgres-(?:rebuild|refused-at-commit)\]: .*?`public\.(\w+)`.*", said)
             assert named, f"exit {code} without a table"
             assert named[1] not in before or before[named[1]] == after[named[1]], f"the stop has changed {named[1]}"
             print("  " + named[0][:400])

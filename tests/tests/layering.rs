@@ -35,7 +35,10 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("flight", &["model", "proto"]),
     ("raft", &["model", "proto"]),
     ("api", &["model", "net"]),
-    ("control", &["model", "expr", "engine", "formats", "data-files", "objects", "store", "raft", "api"]),
+    (
+        "control",
+        &["model", "expr", "engine", "epoch", "formats", "data-files", "objects", "store", "raft", "api"],
+    ),
     (
         "sidecar",
         &["api", "control", "model", "proto", "expr", "engine", "connectors", "store", "flight", "net"],

@@ -325,10 +325,9 @@ fn a_renamed_pipeline_is_warned_of_and_starting_over_works_as_advised() {
     place.ok("run p.yaml --data-dir lost");
     fs::remove_dir_all(place.path("lost")).expect("the data directory");
     fs::remove_file(place.path("single/all.ndjson")).expect("the output");
-    let (ok, said) = place.said("run p.yaml --data-dir lost --reset");
-    let folder = said.split("delete the folder ").nth(1).and_then(|rest| rest.lines().next());
+    let (ok, said) = place.said("run p.yaml --data-dir lost");
+    let flags = said.split("add `").nth(1).and_then(|rest| rest.split('`').next());
     assert!(!ok, "{said}");
-    fs::remove_dir_all(folder.unwrap_or_else(|| panic!("{said}"))).expect("the ledger");
-    place.ok("run p.yaml --data-dir lost");
+    place.ok(&format!("run p.yaml --data-dir lost {}", flags.unwrap_or_else(|| panic!("{said}"))));
     assert_eq!(fs::read_to_string(place.path("single/all.ndjson")).expect("the output").lines().count(), 3);
 }

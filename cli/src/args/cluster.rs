@@ -76,7 +76,7 @@ pub struct ApplyArgs {
     /// Continues with a changed manifest even though the reported state is lost.
     #[arg(long)]
     pub accept_state_loss: bool,
-    /// Discards positions and state and starts from the beginning. Published output is kept.
+    /// Discards positions and state and starts from the beginning. Earlier output is kept or replaced, as the manifest says.
     #[arg(long)]
     pub reset: bool,
     /// Waits up to this long until a job has finished, or any other pipeline is running and has committed or
@@ -203,7 +203,7 @@ pub struct RollbackArgs {
     /// Continues even though the reported state is lost.
     #[arg(long)]
     pub accept_state_loss: bool,
-    /// Discards positions and state and starts from the beginning. Published output is kept.
+    /// Discards positions and state and starts from the beginning. Earlier output is kept or replaced, as the manifest says.
     #[arg(long)]
     pub reset: bool,
 }

@@ -10,11 +10,8 @@ use conveyor_compile::folders::relative_outputs;
 use conveyor_compile::targets::Targets;
 use conveyor_control::replay::Repair;
 use conveyor_engine::{Metrics, Summary, SystemClock};
-use conveyor_epoch::script;
 use conveyor_model::connector::Registry;
-use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::Plan;
-use conveyor_model::relational::is_script;
 use conveyor_model::{Clock, Epoch, Error, Life, PipelineId, Result};
 use conveyor_planner::Severity;
 use conveyor_store::dlq::Era;
@@ -68,15 +65,7 @@ pub(super) async fn run(
     };
     for compiled in &loaded.compiled {
         let plan = &compiled.plan;
-        let (state, ran) = node.current(&plan.pipeline).await?;
-        if let Some((ran, committed)) =
-            ran.as_ref().filter(|ran| is_script(ran)).zip(state.committed.as_ref())
-            && let Some(error) =
-                script::failure_at(ran, &node.store.read(&plan.pipeline, &committed.manifest).await?)
-        {
-            // The output is that of an earlier run, to which these rows do not belong.
-            return Err(error.in_pipeline(&plan.pipeline).into());
-        }
+        let (state, _) = node.current(&plan.pipeline).await?;
         if state.committed.is_some() && !wanted.dry_run {
             let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
             let targets = Targets { registry, clock: &clock };

@@ -18,6 +18,7 @@ use conveyor_engine::state::MemoryBudget;
 use conveyor_engine::{Shutdown, Summary, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{NodeInput, NodeOutput};
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::{Error, Result};
 use conveyor_net::{Tls, Tokens};
 use conveyor_planner::Compiled;
@@ -76,7 +77,7 @@ pub(super) async fn run(
     let room = MemoryBudget::new(Machine::here().memory().bytes / 4, node.scratch());
     // Changes start here, so all checks must come before this.
     for one in accepted {
-        let (plan, version, outputs) = one.register(&node, global.quiet).await?;
+        let (plan, version, outputs) = one.register(&node, registry, global.quiet).await?;
         running.push(PipelineRun::new(plan, version, outputs));
     }
     let running: Arc<[PipelineRun]> = running.into();
@@ -213,6 +214,8 @@ fn conclude(
                             + &summary::destinations(&plan, registry)
                             + &windows.text(),
                     );
+                } else if is_rebuild(&plan) && !events::is_on() && !done.dead_letters_by_code.is_empty() {
+                    talk(format_args!("warning: {}", summary::dead_letters(id, &done)));
                 }
                 let nodes = metrics.snapshot().nodes;
                 let (aside, refused) = (summary::aside(&nodes), summary::refused(&nodes));
@@ -223,6 +226,11 @@ fn conclude(
                 }
                 match summary::ratio_error(&plan, &done).or(left.err()) {
                     Some(error) => error,
+                    None if !done.finished && is_rebuild(&plan) => Error::runtime(
+                        codes::STOPPED,
+                        "the run was stopped before its end, so the output is not up to date",
+                    )
+                    .help("run it again"),
                     None if done.finished || done.drained => continue,
                     None => Error::runtime(
                         codes::STOPPED,
@@ -234,7 +242,7 @@ fn conclude(
             Err(error) => error,
         };
         if let Some(first) = first_error.replace(error.in_pipeline(id)) {
-            crate::exit::report(&first);
+            crate::exit::report_in_lines(&first);
         }
     }
     if args.output != Format::Text {

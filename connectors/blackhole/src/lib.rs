@@ -9,6 +9,7 @@ use conveyor_connector_sdk::settings::{Settings, newer};
 use conveyor_connector_sdk::typed::{SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::StagedRef;
+use conveyor_model::rebuild::Support;
 use conveyor_model::sink::{Committer, Refused, Sink, SinkContext, Staging};
 use conveyor_model::{Batch, Epoch, Result};
 use serde_json::Value;
@@ -58,6 +59,10 @@ impl Sink for Hole {
 #[async_trait]
 impl TypedSink for Blackhole {
     type Settings = Config;
+
+    fn rebuilds(&self, _: Self::Settings) -> Support {
+        Support::KeepsNothing
+    }
 
     async fn open(&self, config: Config, _: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         Ok(Box::new(Hole { pace: Pace::new(config.bytes_per_second), bytes: 0 }))

@@ -7,6 +7,7 @@ mod ddl;
 mod dry_run;
 mod layout;
 mod ledger;
+mod rebuild;
 mod window;
 mod writer;
 
@@ -14,11 +15,13 @@ use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
+use conveyor_connector_sdk::replace;
 use conveyor_connector_sdk::settings::{ConnectorSettings as _, invalid};
 use conveyor_connector_sdk::tables::{self, CHANGE};
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::Probe;
 use conveyor_model::plan::{Delivery, Mode, SourcePlan};
+use conveyor_model::rebuild::{Rebuild, Support};
 use conveyor_model::replica::{self, ReplicaSink, TableReader};
 use conveyor_model::sink::{Committer, Held, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{Result, runs};
@@ -38,12 +41,18 @@ async fn check(config: &Config, schema: &SchemaRef, delivery: Delivery) -> Resul
         return Ok("tables are checked at their first rows");
     }
     let (client, name) = (config.server.client()?, config.name()?);
-    let table = Table::describe(&client, &name).await?;
+    let table = Table::describe(&client, &name)
+        .await?
+        .filter(|table| !rebuild::is_outdated(config, schema, table) || config.existing.is_none());
     Layout::of_rows(config, schema, table.as_ref())?;
     match table {
         None if config.create => Ok("the table will be created"),
         None => Err(ddl::missing(&name)),
-        Some(table) if config.mode == WriteMode::Append && delivery == Delivery::ExactlyOnce => {
+        Some(table)
+            if config.mode == WriteMode::Append
+                && config.existing.is_none()
+                && delivery == Delivery::ExactlyOnce =>
+        {
             Window::all(&client, &name, &table).await?[0].mark(&client).await?;
             Ok("the table fits, and recognizes repeated inserts")
         }
@@ -99,6 +108,14 @@ impl TypedSink for TableSink {
         if config.mode == WriteMode::Upsert { runs::WriteMode::Upsert } else { runs::WriteMode::Append }
     }
 
+    fn rebuilds(&self, config: Config) -> Support {
+        if config.mode == WriteMode::Append { replace::support(config.existing) } else { Support::Never }
+    }
+
+    async fn table_columns(&self, config: Config) -> Result<Vec<arrow::datatypes::Field>> {
+        rebuild::fixed_columns(&config).await
+    }
+
     fn output_info(&self, _: Config, _: &SchemaRef, _: Mode) -> OutputInfo {
         OutputInfo { stores_types: true, ..OutputInfo::default() }
     }
@@ -117,7 +134,10 @@ impl TypedSink for TableSink {
         context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Sink>> {
-        check(&config, &context.schema, context.delivery).await?;
+        // The committer of a rebuild has checked the table.
+        if Rebuild::of(&context.config).is_none() {
+            check(&config, &context.schema, context.delivery).await?;
+        }
         Ok(Box::new(writer::Writer::open(config, &context, staging).await?))
     }
 
@@ -127,7 +147,9 @@ impl TypedSink for TableSink {
         context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
-        Ok(Box::new(committer::Publisher::new(config, context, staging)?))
+        let is_rebuild = Rebuild::of(&context.config).is_some();
+        let publisher = committer::Publisher::new(config, context, staging)?;
+        Ok(if is_rebuild { Box::new(rebuild::Replacer(publisher)) } else { Box::new(publisher) })
     }
 }
 

@@ -12,6 +12,7 @@ use conveyor_connector_sdk::settings::{Settings, newer};
 use conveyor_connector_sdk::typed::{SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::StagedRef;
+use conveyor_model::rebuild::Support;
 use conveyor_model::sink::{Committer, Refused, Sink, SinkContext, Staging};
 use conveyor_model::{Batch, Epoch, Error, Result};
 use serde_json::Value;
@@ -150,6 +151,10 @@ impl Committer for ConsoleCommitter {
 #[async_trait]
 impl TypedSink for Console {
     type Settings = Config;
+
+    fn rebuilds(&self, _: Self::Settings) -> Support {
+        Support::KeepsNothing
+    }
 
     async fn open(&self, config: Config, context: SinkContext, _: Arc<dyn Staging>) -> Result<Box<dyn Sink>> {
         let gathered = self.shared(&context);

@@ -5,6 +5,8 @@ pub(crate) use conveyor_model::codes::*;
 
 /// The Avro file has a recursive type, which no column can hold. (input)
 pub(crate) const AVRO_RECURSIVE: &str = "avro-recursive";
+/// A CSV file lacks a column that the pipeline uses. Correct the file, or list the column in `optionalColumns`. (input)
+pub(crate) const COLUMN_MISSING: &str = "column-missing";
 /// The format does not support this compression. Change `compression` or `format`. (input)
 pub(crate) const COMPRESSION_NOT_POSSIBLE: &str = "compression-not-possible";
 /// A CSV record with line breaks exceeds 256 KiB. Set `multiline: true`. (input)
@@ -71,8 +73,6 @@ pub(crate) const TABLE_FOLDER: &str = "table-folder";
 pub(crate) const TARGET_BUSY: &str = "target-busy";
 /// The file to append to has other columns. Match them, or change `path`. (input)
 pub(crate) const TARGET_COLUMNS: &str = "target-columns";
-/// The sink's output file already exists. Move it away, and start again. (input)
-pub(crate) const TARGET_EXISTS: &str = "target-exists";
 /// A file is where the sink's folder should be. Move it, or change `path`. (input)
 pub(crate) const TARGET_NOT_FOLDER: &str = "target-not-folder";
 /// The sink cannot write to its folder. Grant permission, or change `path`. (input)

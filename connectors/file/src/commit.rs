@@ -6,10 +6,12 @@
 mod append_lock;
 mod compact;
 pub(crate) mod ledger;
-mod overwrite;
 pub(crate) mod published;
+pub(crate) mod rebuild;
 mod replace;
+mod start_over;
 mod types;
+mod writers;
 
 use arrow::compute::can_cast_types;
 use arrow::datatypes::{FieldRef, Fields};
@@ -18,6 +20,7 @@ use conveyor_formats::TextFormat;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Delivery;
+use conveyor_model::rebuild::Clearable;
 use conveyor_model::secret::Secrets;
 use conveyor_model::sink::{Committer, Holdings, SinkContext};
 use conveyor_model::types::type_name;
@@ -122,7 +125,7 @@ impl FileCommitter {
     /// Refuses to modify a file that this sink did not create, or to append to one with different columns.
     async fn check_file(&self) -> Result<()> {
         let Some(name) = &self.plan.single else {
-            self.check_overwrite().await?;
+            self.check_rebuilt().await?;
             return self.check_types().await;
         };
         let ours = self.target.exists(name).await? && self.has_made(name).await?;
@@ -144,7 +147,7 @@ impl FileCommitter {
         }
         // If a base exists, the file is from one of our runs that died while assembling it.
         let base = self.layout.base(self.context.forgotten);
-        if self.plan.config.existing == Existing::Error && !self.target.exists(&base).await? {
+        if !self.replaces_file(name).await? && !self.target.exists(&base).await? {
             return Err(Error::bad_input(codes::TARGET_EXISTS, "the sink's output file already exists")
                 .in_split(self.target.display(name))
                 .help(
@@ -235,7 +238,7 @@ impl FileCommitter {
         self.verify(staged.iter().map(|object| object.staged.as_str()).collect()).await?;
         self.note_earlier().await?;
         publish(&self.target, staged).await?;
-        self.replace_earlier(staged, last).await?;
+        self.replace_earlier(last).await?;
         self.replace_report().await?;
         let joined = if last { self.join(staged).await? } else { None };
         let writer = self.ledger.write(epoch, staged, last, joined, self.replace_before).await?;
@@ -325,7 +328,7 @@ impl FileCommitter {
         fail::fail_point!("file-join-before");
         let mut pieces =
             Pieces { head: crate::write::encode::head(&self.plan)?, parts, size, ..Pieces::default() };
-        if self.replace_before.is_none() && (continued || self.plan.config.existing != Existing::Replace) {
+        if self.replace_before.is_none() && (continued || !self.replaces_file(&name).await?) {
             let base = self.layout.base(self.context.forgotten);
             // Keep a base from before a crash: the file itself may already contain this run's rows.
             let there = self.target.exists(&base).await?;
@@ -432,6 +435,15 @@ impl Committer for FileCommitter {
             return Ok(None);
         }
         self.held().await.map(Some).map_err(|e| e.at(&self.context.name))
+    }
+
+    async fn clearable(&mut self) -> Result<Option<Clearable>> {
+        let Some(files) = self.own_files().await? else { return Ok(None) };
+        Ok(Some(Clearable::Listed(self.held().await?.rows.max(files.len() as u64))))
+    }
+
+    async fn clear(&mut self) -> Result<()> {
+        self.delete_output().await
     }
 
     fn replace_before(&mut self, incarnation: Incarnation) {

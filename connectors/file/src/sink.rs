@@ -8,6 +8,7 @@ use conveyor_connector_sdk::settings::newer;
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::Probe;
 use conveyor_model::plan::{Delivery, Mode};
+use conveyor_model::rebuild::{Rebuild, Support};
 use conveyor_model::runs::WriteMode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
@@ -21,6 +22,7 @@ use crate::base::overlap;
 use crate::base::store::unescape;
 use crate::commit::FileCommitter;
 use crate::commit::ledger::Whole;
+use crate::commit::rebuild::Replacer;
 use crate::write::FileSink;
 use crate::write::config::{Encoding, Existing, SinkConfig, SinkPlan, split_file, split_tables};
 use crate::write::target::is_one_file;
@@ -86,7 +88,12 @@ impl TypedSink for FileSinkConnector {
         _: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
         let name = context.name.clone();
-        Ok(Box::new(FileCommitter::open(config, context, &*self.secrets).map_err(|e| e.at(name))?))
+        let rebuild = Rebuild::of(&context.config);
+        let committer = FileCommitter::open(config, context, &*self.secrets).map_err(|e| e.at(name))?;
+        Ok(match rebuild {
+            Some(rebuild) => Box::new(Replacer::new(committer, rebuild)),
+            None => Box::new(committer),
+        })
     }
 
     fn capabilities(&self) -> SinkCapabilities {
@@ -119,10 +126,21 @@ impl TypedSink for FileSinkConnector {
 
     fn output_mode(&self, config: SinkConfig, delivery: Delivery) -> WriteMode {
         let has_ledger = delivery == Delivery::ExactlyOnce || is_one_file(&config.path);
-        if matches!(config.existing, Existing::Replace | Existing::ReplaceAll) && has_ledger {
+        if config.existing == Existing::Replace && has_ledger {
             WriteMode::Replace
         } else {
             WriteMode::Append
+        }
+    }
+
+    fn rebuilds(&self, config: SinkConfig) -> Support {
+        match config.existing {
+            _ if split_tables(&config.path).1.is_some() => Support::Never,
+            Existing::Append => Support::Never,
+            Existing::Error if !is_one_file(&config.path) => Support::OwnOutput,
+            Existing::Error | Existing::Replace => Support::Target,
+            Existing::ReplaceAll => Support::TargetInRebuild,
+            Existing::ReplacePartitions | Existing::OverwriteOrIgnore => Support::Partitions,
         }
     }
 

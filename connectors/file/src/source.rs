@@ -6,7 +6,9 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::reread;
 use conveyor_connector_sdk::settings::{invalid, newer};
 use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
+use conveyor_formats::TextFormat;
 use conveyor_model::connector::Probe;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::source::{
@@ -18,12 +20,12 @@ use conveyor_objects::EnvSecrets;
 use serde_json::Value;
 
 use super::{edit, probe};
-use crate::base::config::{OnReplace, SourceConfig};
+use crate::base::config::{FileFormat, OnReplace, SourceConfig};
 use crate::base::overlap;
 use crate::codes;
 use crate::read::quarantine::Known;
 use crate::read::{discover, replay};
-use crate::watch::follow::LogSource;
+use crate::watch::follow::{LogSource, has_ranges};
 use crate::watch::source::FileSource;
 use crate::watch::{may_be_absent, missing};
 
@@ -46,7 +48,7 @@ impl FileSourceConnector {
         saved: Option<SavedRecords>,
     ) -> Result<Box<dyn Source>> {
         let (name, secrets) = (context.name.clone(), &*self.secrets);
-        let opened: Result<Box<dyn Source>> = match config.follow && context.mode == Mode::Streaming {
+        let opened: Result<Box<dyn Source>> = match config.follow && !has_ranges(&context, saved.as_ref()) {
             true => {
                 LogSource::open(config, context, saved, secrets).await.map(|source| Box::new(source) as _)
             }
@@ -167,6 +169,27 @@ impl TypedSource for FileSourceConnector {
         let mut names =
             patterns.iter().filter_map(|path| overlap::name(config.store.endpoint.as_deref(), path));
         names.any(|pattern| overlap::covers(&pattern, product))
+    }
+
+    async fn version_of_input(&self, config: SourceConfig) -> Option<String> {
+        let files = discover::files(&config, &*self.secrets, Mode::Job).await.ok()?;
+        // A web server need not say when a file has changed.
+        let is_known = files.iter().all(|file| file.store.local || file.etag.is_some());
+        let hash = files.iter().fold(0, |hash: u64, file| {
+            fnv1a(format!(
+                "{hash} {} {} {} {} {:?}",
+                file.url, file.size, file.modified_us, file.node, file.etag
+            ))
+        });
+        is_known.then(|| format!("{} files, {hash:016x}", files.len()))
+    }
+
+    fn reads_untyped_text(&self, config: &SourceConfig) -> bool {
+        // A path without an extension, such as a folder, may have CSV files.
+        let may_be_csv = |path: &String| {
+            matches!(config.format_of(path), Err(_) | Ok(FileFormat::Text(TextFormat::Csv(_), _)))
+        };
+        config.patterns().unwrap_or_default().iter().any(may_be_csv)
     }
 
     async fn find_missing_input(

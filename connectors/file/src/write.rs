@@ -6,6 +6,7 @@ pub(crate) mod encode;
 pub(crate) mod layout;
 mod overflow;
 pub(crate) mod publish;
+pub(crate) mod rebuild_names;
 mod tables;
 pub(crate) mod target;
 
@@ -251,7 +252,9 @@ impl FileSink {
 }
 
 fn unreachable_folder() -> Error {
-    Error::runtime(codes::SINK_LOST_FILE, "a file sink lost track of an open file")
+    Error::runtime(codes::SINK_LOST_FILE, "a file that the sink was writing is gone")
+        .because("it was deleted, or another run of this rebuild has finished first")
+        .help("run the pipeline again")
 }
 
 #[async_trait]
@@ -336,7 +339,7 @@ impl FileSink {
         if self.closed.is_empty() {
             return Ok(Vec::new());
         }
-        self.target.sync(layout::STAGING).await?;
+        self.target.sync(self.layout.staging()).await?;
         fail::fail_point!("file-stage-after-folder-sync");
         let mut refs = Vec::with_capacity(self.closed.len());
         for closed in std::mem::take(&mut self.closed) {

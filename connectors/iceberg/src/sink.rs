@@ -9,6 +9,7 @@ mod evolve;
 mod expire;
 mod ledger;
 mod merge;
+mod rebuild;
 mod search;
 mod staged;
 mod target;
@@ -19,11 +20,13 @@ use std::time::Duration;
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
+use conveyor_connector_sdk::replace;
 use conveyor_connector_sdk::settings::{ConnectorSettings as _, invalid};
 use conveyor_connector_sdk::tables::{self, CHANGE};
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::Probe;
 use conveyor_model::plan::{Delivery, Mode, SourcePlan};
+use conveyor_model::rebuild::{Rebuild, Support};
 use conveyor_model::replica::{self, ReplicaSink, TableReader};
 use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{Result, runs};
@@ -103,6 +106,14 @@ impl TypedSink for TableSink {
         if config.mode == WriteMode::Upsert { runs::WriteMode::Upsert } else { runs::WriteMode::Append }
     }
 
+    fn rebuilds(&self, config: Config) -> Support {
+        if config.mode == WriteMode::Append { replace::support(config.existing) } else { Support::Never }
+    }
+
+    async fn table_columns(&self, config: Config) -> Result<Vec<arrow::datatypes::Field>> {
+        rebuild::fixed_columns(&config).await
+    }
+
     fn output_info(&self, config: Config, _: &SchemaRef, _: Mode) -> OutputInfo {
         let product =
             config.name().ok().map(|name| Product { name: config.connection.product(&name), only: false });
@@ -135,7 +146,10 @@ impl TypedSink for TableSink {
     ) -> Result<Box<dyn Sink>> {
         let target = Target::new(config, context.schema.clone())?;
         Ok(match target.config.mode {
-            WriteMode::Append => Box::new(append::Appender::open(&target, staging).await?),
+            WriteMode::Append if Rebuild::of(&context.config).is_some() => Box::new(
+                append::Appender::new(rebuild::tables(&target).await?.1, staging)?.labelled(rebuild::label),
+            ),
+            WriteMode::Append => Box::new(append::Appender::new(target.open().await?, staging)?),
             _ => Box::new(changes::Stager::open(target, &context, staging).await?),
         })
     }
@@ -146,11 +160,12 @@ impl TypedSink for TableSink {
         context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
-        Ok(Box::new(committer::Publisher::new(
-            Target::new(config, context.schema.clone())?,
-            context,
-            staging,
-        )))
+        let is_rebuild = Rebuild::of(&context.config).is_some();
+        let context =
+            if is_rebuild { SinkContext { name: replace::SINK.into(), ..context } } else { context };
+        let publisher =
+            committer::Publisher::new(Target::new(config, context.schema.clone())?, context, staging);
+        Ok(if is_rebuild { Box::new(rebuild::Replacer(publisher)) } else { Box::new(publisher) })
     }
 }
 

@@ -14,6 +14,7 @@ mod ledger;
 mod lines;
 mod many;
 mod merge;
+mod rebuild;
 mod rejected_keys;
 mod replay_order;
 mod sequences;
@@ -27,11 +28,13 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, SchemaRef};
 use async_trait::async_trait;
+use conveyor_connector_sdk::replace;
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::tables::PLACEHOLDER;
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::Probe;
 use conveyor_model::plan::{Delivery, Mode};
+use conveyor_model::rebuild::{Rebuild, Support};
 use conveyor_model::runs;
 use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{Error, Result};
@@ -68,6 +71,9 @@ pub struct Config {
     /// `upsert` replaces the row with the same key. `changes` also deletes and truncates, as `changeColumn` says.
     #[setting(default = "append")]
     mode: WriteMode,
+    /// Makes the job a rebuild that replaces all rows of the table in one transaction, also those of other writers.
+    #[setting(operational)]
+    existing: Option<Existing>,
     /// The columns of a unique index. By default the table's primary key. They become the primary key of a created table.
     #[setting(default)]
     key: Vec<String>,
@@ -98,6 +104,12 @@ enum WriteMode {
     Changes,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Settings)]
+enum Existing {
+    Replace,
+}
+
+#[derive(Clone)]
 struct Settings {
     server: Arc<Server>,
     table: TableName,
@@ -105,6 +117,7 @@ struct Settings {
     written: String,
     ledger: TableName,
     mode: WriteMode,
+    existing: Option<Existing>,
     key: Vec<String>,
     change_column: String,
     create: bool,
@@ -117,6 +130,7 @@ impl Settings {
         let Config {
             table,
             mode,
+            existing,
             key,
             change_column,
             create,
@@ -138,6 +152,7 @@ impl Settings {
             written,
             mode,
             key,
+            existing,
         })
     }
 
@@ -210,6 +225,10 @@ impl TypedSink for PostgresSink {
 
     fn check_schema(&self, config: Config, schema: &SchemaRef, _mode: Mode) -> Result<()> {
         let settings = Settings::new(config)?;
+        if settings.existing.is_some() && (settings.has_many() || settings.mode == WriteMode::Changes) {
+            return Err(Error::bad_input(codes::POSTGRES_SETTINGS, "`existing` does not apply to changes")
+                .help("remove it"));
+        }
         if settings.has_many() {
             return many::check(&settings, schema);
         }
@@ -256,6 +275,17 @@ impl TypedSink for PostgresSink {
 
     fn output_mode(&self, config: Config, _: Delivery) -> runs::WriteMode {
         if config.mode == WriteMode::Upsert { runs::WriteMode::Upsert } else { runs::WriteMode::Append }
+    }
+
+    fn rebuilds(&self, config: Config) -> Support {
+        match config.mode == WriteMode::Changes || config.table.contains(PLACEHOLDER) {
+            true => Support::Never,
+            false => replace::support(config.existing.map(|Existing::Replace| replace::Existing::Replace)),
+        }
+    }
+
+    async fn table_columns(&self, config: Config) -> Result<Vec<Field>> {
+        rebuild::columns::fixed(&Settings::new(config)?).await
     }
 
     fn output_info(&self, config: Config, _schema: &SchemaRef, _mode: Mode) -> OutputInfo {
@@ -342,6 +372,8 @@ impl TypedSink for PostgresSink {
         context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
-        Ok(Box::new(committer::Publisher::open(Settings::new(config)?, context, staging).await?))
+        let is_rebuild = Rebuild::of(&context.config).is_some();
+        let publisher = committer::Publisher::open(Settings::new(config)?, context, staging).await?;
+        Ok(if is_rebuild { Box::new(rebuild::Replacer(publisher)) } else { Box::new(publisher) })
     }
 }

@@ -12,6 +12,7 @@ pub mod oauth;
 pub mod plain;
 pub mod polling;
 pub mod queue;
+pub mod replace;
 pub mod reread;
 pub mod retry;
 pub mod settings;

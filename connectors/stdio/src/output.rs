@@ -12,6 +12,7 @@ use conveyor_connector_sdk::typed::{SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_formats::{CsvOptions, Encoder, TextFormat};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Mode;
+use conveyor_model::rebuild::Support;
 use conveyor_model::sink::{Committer, Refused, Sink, SinkContext, Staging};
 use conveyor_model::{Batch, Epoch, Result};
 use serde_json::Value;
@@ -109,6 +110,10 @@ impl Sink for StdoutSink {
 #[async_trait]
 impl TypedSink for Stdout {
     type Settings = Config;
+
+    fn rebuilds(&self, _: Self::Settings) -> Support {
+        Support::KeepsNothing
+    }
 
     fn capabilities(&self) -> SinkCapabilities {
         SinkCapabilities { writes_stdout: true, ..SinkCapabilities::default() }

@@ -2,6 +2,7 @@
 
 mod dry_run;
 mod group;
+mod rebuild;
 mod seed;
 mod select;
 mod work;
@@ -20,7 +21,7 @@ use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::{NodeOutput, Plan};
 use conveyor_model::{Clock as _, Error, PipelineId, Result};
 use conveyor_store::DeadLetterReader;
-use conveyor_store::dlq::{CorrectionNote, DeadLetterFile, Era, LetterKey};
+use conveyor_store::dlq::{CorrectionNote, CorrectionWriter, DeadLetterFile, Era, LetterKey};
 use futures::future::BoxFuture;
 
 use self::dry_run::Scratch;
@@ -163,6 +164,7 @@ impl Replay<'_> {
         wanted: &LetterChoice<'_>,
         repair: &Repair,
     ) -> Result<()> {
+        self.check_rebuild_ended().await?;
         let reader = self.reader(self.plan).await?;
         // A replay that cannot be ended is reported last, and does not block the others.
         let mut stuck = if wanted.dry_run { None } else { self.recover_interrupted(&reader).await? };
@@ -232,7 +234,21 @@ impl Replay<'_> {
         let Some((id, file)) = group.replay else { return Ok(()) };
         let path = group.scratch.as_ref().map_or_else(|| self.file(&id), Scratch::letters);
         let mut plan = derive(self.plan, &entry, id.clone(), path.display().to_string(), self.registry)?;
-        if !wanted.apart && plan.nodes.iter().any(into_state::has_state) {
+        let (into_state, failure) = (
+            !wanted.apart && plan.nodes.iter().any(into_state::has_state),
+            self.unpublished_rebuild().await?,
+        );
+        if let Some((corrections, note)) = group.reapplied.zip(note.as_ref()).filter(|_| rows > 0) {
+            if !wanted.dry_run {
+                corrections.store(reader, of, note.at_us).await?;
+            }
+            if into_state || failure.is_some() {
+                self.report_recorded(preview, rows, wanted.dry_run);
+                return Ok(());
+            }
+        }
+        failure.map_or(Ok(()), Err)?;
+        if into_state {
             let held =
                 Held { plan: self.plan, checkpoint: self.newest_manifest().await?, registry: self.registry };
             plan = held.cut(&plan).inspect_err(|_| self.cannot_enter(operator, rows))?;
@@ -335,6 +351,7 @@ impl Replay<'_> {
             refusal,
             scratch,
             is_sampled: wanted.dry_run && self.node.served.is_some(),
+            reapplied: self.can_reapply(operator, raw).then(CorrectionWriter::new).transpose()?,
             ..Group::default()
         })
     }

@@ -144,12 +144,7 @@ impl SourceConnector for DeadLetterSource {
             Some(source) => {
                 let connector = self.connector(&config.connector)?;
                 let mut context = SourceContext { config: source, ..context };
-                let predicate = std::mem::take(&mut context.predicate);
-                for column in predicate.all.iter().map(|condition| condition.column().to_owned()) {
-                    if !context.projection.contains(&column) {
-                        context.projection.push(column);
-                    }
-                }
+                let predicate = context.take_predicate();
                 Some(Decoding { connector, context, predicate })
             }
             None => None,

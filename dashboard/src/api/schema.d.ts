@@ -1018,7 +1018,7 @@ export interface components {
             expect?: components["schemas"]["ExpectedPlan"][];
             /** @description YAML documents: the pipelines and the objects that they name. */
             manifest: string;
-            /** @description Discard all progress and start over. Published output stays. */
+            /** @description Discard all progress and start over. Earlier output is kept or replaced, as the manifest says. */
             reset?: boolean;
         };
         /** @description A manifest to apply. */
@@ -1038,7 +1038,7 @@ export interface components {
             manifest: string;
             /** @description If set, the manifest must compile to a plan with this `planSha256`, as returned by `POST /v1/plan`. */
             planSha256?: string | null;
-            /** @description Discard all progress and start over. Published output stays. */
+            /** @description Discard all progress and start over. Earlier output is kept or replaced, as the manifest says. */
             reset?: boolean;
             /** @description Values of its parameters, by name. For a job they select an instance, whose name is in the response. */
             values?: {
@@ -2268,7 +2268,7 @@ export interface components {
         RollbackBody: {
             /** @description Proceed even if state would be lost. */
             acceptStateLoss?: boolean;
-            /** @description Discard all progress and start over. Published output stays. */
+            /** @description Discard all progress and start over. Earlier output is kept or replaced, as the manifest says. */
             reset?: boolean;
             /**
              * Format: int64

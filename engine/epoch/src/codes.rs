@@ -9,6 +9,8 @@ pub(crate) const CRASH_POINT: &str = "crash-point";
 pub(crate) const MANIFEST_MISMATCH: &str = "manifest-mismatch";
 /// All processes that ran the pipeline's tasks are gone. (failed)
 pub(crate) const MEMBERS_GONE: &str = "members-gone";
+/// A row has failed before a join, an aggregate or a window, so nothing was replaced. Fix the row, or allow that. (failed)
+pub(crate) const RESULT_INCOMPLETE: &str = "result-incomplete";
 /// Row counts do not add up, so the epoch is not committed. Report this bug. (failed)
 pub(crate) const ROWS_NOT_CONSERVED: &str = "rows-not-conserved";
 /// Another data directory or cluster owns this pipeline in the store. Use that one, or another store. (conflict)

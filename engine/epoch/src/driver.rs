@@ -67,6 +67,8 @@ pub struct Driver {
     counters: BTreeMap<String, RowCounters>,
     watermark: Option<Watermark>,
     carried: Carried,
+    /// What a rebuild has staged so far.
+    unpublished: Vec<conveyor_model::manifest::NamedAck>,
     epoch_size: EpochSize,
     /// Cancelled if the requested drain is final.
     close: CancellationToken,
@@ -136,6 +138,7 @@ impl Driver {
             coordinator: Coordinator::new(tasks(&plan).map(|(id, _)| id)),
             roll: Roll::new(crew),
             carried: Carried::new(&start, &plan, plan_version),
+            unpublished: crate::rebuild::unpublished(&plan, start.manifest.as_ref()),
             epoch_size: EpochSize::new(Duration::from_millis(plan.checkpoint_interval_ms)),
             totals: start.manifest.as_ref().map(|m| m.totals.clone()).unwrap_or_default(),
             rejected: start.manifest.as_ref().map(|m| m.rejected.clone()).unwrap_or_default(),

@@ -15,9 +15,9 @@ mod failpoints;
 mod hold;
 pub mod inbox;
 mod metrics;
+pub mod rebuild;
 #[doc(hidden)]
 pub mod reset;
-pub mod script;
 #[doc(hidden)]
 pub mod source_records;
 mod start;

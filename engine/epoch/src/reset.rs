@@ -45,3 +45,10 @@ pub fn loses_rows(source: &str, what: &str) -> Error {
         format!("starting over would delete {what}, and the source {source} cannot read its rows again");
     Error::bad_input(codes::RESET_LOSES_ROWS, why)
 }
+
+/// The error for a target whose ledger has checkpoints that the log lacks. `start_over` is the advice of its committer.
+pub fn ledger_ahead(start_over: &str) -> Error {
+    Error::fenced(codes::LEDGER_AHEAD, "the output has rows from a run that this pipeline has no record of")
+        .because("its data directory was deleted, is an older copy, or is not the one that wrote them")
+        .help(format!("use that data directory. To write all rows again, {start_over}"))
+}

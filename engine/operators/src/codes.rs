@@ -16,8 +16,6 @@ pub(crate) const EVENT_TIME_NULL: &str = "event-time-null";
 pub(crate) const EVENT_TIME_RANGE: &str = "event-time-range";
 /// The event time is not a timestamp or date. Cast it first. (input)
 pub(crate) const EVENT_TIME_TYPE: &str = "event-time-type";
-/// A later run could count rows twice. Set `laterRuns` to `combined` or `separate`. (input)
-pub(crate) const INPUT_MAY_REPEAT: &str = "input-may-repeat";
 /// A batch cannot be computed. (failed)
 pub const KERNEL_FAILED: &str = "kernel-failed";
 /// A key column does not exist. (input)

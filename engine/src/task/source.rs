@@ -16,6 +16,7 @@ use self::dropped::DroppedValues;
 use super::read_limit::ReadLimit;
 use super::worker::{SourceProgress, Worker};
 use crate::batch_size::BatchSizer;
+use crate::corrections::RecordCorrector;
 use crate::event_time::EventTimes;
 use crate::failpoints::{self, pass};
 use crate::metrics::StageMeter;
@@ -33,6 +34,7 @@ pub(crate) struct SourceTask {
     pub(crate) events: Option<EventTimes>,
     pub(crate) time_reader: TimeReader,
     pub(crate) dropped: DroppedValues,
+    pub(crate) corrector: Option<RecordCorrector>,
     pub(crate) retry: Retry,
     /// Positions of epochs that are not known to be committed.
     pub(crate) positions: VecDeque<(Epoch, Positions)>,
@@ -247,7 +249,10 @@ impl SourceTask {
         }
     }
 
-    async fn rows(&mut self, read: SourceRows) -> Result<()> {
+    async fn rows(&mut self, mut read: SourceRows) -> Result<()> {
+        if let Some(corrector) = &self.corrector {
+            corrector.apply(&mut read)?;
+        }
         let rows_in = records(&read);
         let span = self.meter.first_span(rows_in);
         let SourceRows { batch, split, rejected, pruned, bytes } = read;

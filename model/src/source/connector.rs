@@ -135,6 +135,17 @@ pub trait SourceConnector: Send + Sync {
         true
     }
 
+    /// A text that changes whenever the input does; `None` if that cannot be known. An interrupted rebuild continues only if it is
+    /// the same. It is also called with the settings of a lookup of the same connector.
+    async fn input_version(&self, _config: &serde_json::Value) -> Option<String> {
+        None
+    }
+
+    /// Whether it guesses types from text, so that `3.10` could be a number or a text.
+    fn guesses_types(&self, _config: &serde_json::Value) -> bool {
+        false
+    }
+
     /// Names input that was read and that a start without positions would not deliver, such as deleted files. A reset does
     /// not replace output then. `None` if nothing is known to be missing. It must change nothing.
     ///

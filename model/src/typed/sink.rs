@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use arrow_schema::SchemaRef;
+use arrow_schema::{Field, SchemaRef};
 use async_trait::async_trait;
 use serde_json::Value;
 
 use crate::connector::{ConnectorSpec, Probe, released};
 use crate::plan::{Delivery, Mode};
+use crate::rebuild::Support;
 use crate::runs::WriteMode;
 use crate::settings::{ConnectorSettings, Role};
 use crate::sink::{
@@ -142,6 +143,19 @@ pub trait TypedSink: Send + Sync {
         WriteMode::Append
     }
 
+    /// See [`SinkConnector::rebuild_support`].
+    fn rebuilds(&self, _settings: Self::Settings) -> Support {
+        Support::Never
+    }
+
+    /// See [`SinkConnector::target_columns`].
+    ///
+    /// # Errors
+    /// If the destination cannot be asked.
+    async fn table_columns(&self, _settings: Self::Settings) -> Result<Vec<Field>> {
+        Ok(Vec::new())
+    }
+
     /// Whether two values of [`TargetInfo::identity`] name the same destination. By default they must be equal.
     fn same_identity(&self, one: &Value, other: &Value) -> bool {
         one == other
@@ -248,6 +262,14 @@ impl<T: TypedSink> SinkConnector for T {
         T::Settings::from_config(config)
             .map(|settings| self.output_mode(settings, delivery))
             .unwrap_or_default()
+    }
+
+    fn rebuild_support(&self, config: &Value) -> Support {
+        T::Settings::from_config(config).map(|settings| self.rebuilds(settings)).unwrap_or_default()
+    }
+
+    async fn target_columns(&self, config: &Value) -> Result<Vec<Field>> {
+        self.table_columns(T::Settings::from_config(config)?).await
     }
 
     fn is_serial(&self, config: &Value) -> bool {

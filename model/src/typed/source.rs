@@ -138,6 +138,16 @@ pub trait TypedSource: Send + Sync {
         true
     }
 
+    /// See [`SourceConnector::input_version`].
+    async fn version_of_input(&self, _settings: Self::Settings) -> Option<String> {
+        None
+    }
+
+    /// See [`SourceConnector::guesses_types`].
+    fn reads_untyped_text(&self, _settings: &Self::Settings) -> bool {
+        false
+    }
+
     /// See [`SourceConnector::missing_input`].
     ///
     /// # Errors
@@ -254,6 +264,14 @@ impl<T: TypedSource> SourceConnector for T {
 
     fn can_read_again(&self, config: &Value) -> bool {
         T::Settings::from_config(config).is_ok_and(|settings| self.is_rereadable(&settings))
+    }
+
+    async fn input_version(&self, config: &Value) -> Option<String> {
+        self.version_of_input(T::Settings::from_config(config).ok()?).await
+    }
+
+    fn guesses_types(&self, config: &Value) -> bool {
+        T::Settings::from_config(config).is_ok_and(|settings| self.reads_untyped_text(&settings))
     }
 
     async fn missing_input(&self, context: &SourceContext, earlier: &EarlierInput) -> Result<Option<String>> {

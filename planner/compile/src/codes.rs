@@ -18,3 +18,5 @@ pub(crate) const RESET_REQUIRED: &str = "reset-required";
 pub(crate) const ROWS_AGAIN: &str = "rows-again";
 /// Earlier rows stay in the target after a reset, so they would be duplicated. (warning)
 pub(crate) const ROWS_STAY: &str = "rows-stay";
+/// A target that a rebuild would replace does not answer. Apply the pipeline again. (unavailable)
+pub(crate) const TARGET_UNCHECKED: &str = "target-unchecked";

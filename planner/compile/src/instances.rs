@@ -115,6 +115,7 @@ pub async fn record(
     }
     if recorded.is_none()
         && !is_accepted
+        && !conveyor_model::rebuild::is_rebuild(plan)
         && let Some(old) = log.read(id).await?.and_then(|state| state.committed.and(state.plan))
     {
         let old = Outline::of(&store.get_plan(&old).await?, registry);

@@ -6,6 +6,8 @@ pub mod folders;
 pub mod instances;
 pub mod manifests;
 pub mod migration;
+pub mod rebuild;
 pub mod renamed;
 pub mod start;
+mod target_types;
 pub mod targets;

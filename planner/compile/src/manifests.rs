@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::Plan;
-use conveyor_model::relational::is_script;
 use conveyor_model::{Error, Kind, PipelineId, Positions, Result, instance};
 use conveyor_planner::{
     Answers, Catalog, Compiled, Diagnostic, Document, Objects, Options, Question, Severity,
 };
 
 use crate::codes;
+use crate::target_types::{self, Declared};
 
 /// Resolves references to the schemas of a cluster.
 pub type ResolveSchemas<'a> = &'a (dyn Fn(&mut Objects) -> Result<()> + Sync);
@@ -121,13 +121,22 @@ pub async fn compile_in(
             let help = "set `enabled: true` to use it".to_owned();
             warnings.extend(parsed.objects.warning(id, codes::PIPELINE_DISABLED, message, help));
         }
-        let catalog = discover(&parsed.objects, id, registry, selection).await;
-        let answers = ask(&parsed.objects, id, &catalog).await;
-        let failures = catalog.failures.values();
-        let failures = failures.chain(answers.transforms.values().filter_map(|answer| answer.as_ref().err()));
-        let failures = failures.chain(answers.sinks.values().filter_map(|answer| answer.as_ref().err()));
-        unreachable.extend(failures.filter(|e| e.kind() == Kind::Unavailable).map(Error::code));
-        match conveyor_planner::compile_with(&parsed.objects, id, &catalog, &answers, &options) {
+        let fresh = Selection { look_outside: selection.look_outside, ..Selection::default() };
+        let known = if parsed.objects.is_rebuild(id, registry) { &fresh } else { selection };
+        let job = Job { objects: &parsed.objects, id, registry, known, options: &options };
+        let mut planned = job.compile(&Declared::new(), &mut unreachable).await;
+        if let Ok(inferred) = &planned
+            && parsed.objects.types_follow_target(id)
+        {
+            let declared = target_types::find(&parsed.objects, &inferred.plan, registry).await?;
+            // A step may need the inferred type, as when it adds to a number that the table stores as text.
+            if !declared.is_empty()
+                && let Ok(followed) = job.compile(&declared, &mut unreachable).await
+            {
+                planned = Ok(followed);
+            }
+        }
+        match planned {
             Ok(c) => {
                 warnings.extend(c.warnings.iter().cloned());
                 compiled.push(c);
@@ -151,6 +160,32 @@ pub async fn compile_in(
     let away = errors.iter().all(|e| unreachable.contains(&e.code));
     errors.extend(warnings);
     Err(if away { Failure::Unreachable(errors) } else { Failure::Diagnostics(errors) })
+}
+
+/// One pipeline to compile.
+struct Job<'a> {
+    objects: &'a Objects,
+    id: &'a PipelineId,
+    registry: &'a Registry,
+    known: &'a Selection,
+    options: &'a Options,
+}
+
+impl Job<'_> {
+    /// Adds the codes of the systems that do not answer to `unreachable`.
+    async fn compile(
+        &self,
+        declared: &Declared,
+        unreachable: &mut Vec<&'static str>,
+    ) -> Result<Compiled, Vec<Diagnostic>> {
+        let catalog = discover(self, declared).await;
+        let answers = ask(self.objects, self.id, &catalog).await;
+        let failures = catalog.failures.values();
+        let failures = failures.chain(answers.transforms.values().filter_map(|answer| answer.as_ref().err()));
+        let failures = failures.chain(answers.sinks.values().filter_map(|answer| answer.as_ref().err()));
+        unreachable.extend(failures.filter(|e| e.kind() == Kind::Unavailable).map(Error::code));
+        conveyor_planner::compile_with(self.objects, self.id, &catalog, &answers, self.options)
+    }
 }
 
 /// Fails if a selected pipeline is disabled, for callers that need a plan of each.
@@ -205,25 +240,25 @@ fn unknown(what: &str, all: &[PipelineId]) -> Error {
 }
 
 /// Discovers one pipeline's schemas. Failures are kept for the planner to report at the object's location.
-async fn discover(objects: &Objects, id: &PipelineId, registry: &Registry, selection: &Selection) -> Catalog {
+async fn discover(job: &Job<'_>, declared: &Declared) -> Catalog {
+    let Job { objects, id, registry, known: selection, .. } = *job;
     let mut catalog = Catalog { registry: registry.clone(), ..Catalog::default() };
     // Without its sources' columns, a disabled pipeline is checked offline and gets no plan.
     if !selection.look_outside || objects.is_disabled(id) {
         return catalog;
     }
     let wanted = objects.discoveries(id);
-    for (connector, request) in wanted.sources {
+    for (connector, mut request) in wanted.sources {
         let Some(source) = registry.sources.get(connector.as_str()) else { continue };
         let name = request.name.to_string();
+        request.declared.extend(declared.get(&name).into_iter().flatten().cloned());
         let mut examined = match selection.restore.get(id) {
             Some(restore) => source.examine_on(&request, restore).await,
             None => source.examine(&request).await,
         };
-        // Input that was read and then removed is no mistake: the source keeps its columns. A script reads all input
-        // again, so it would replace its output with nothing.
+        // Input that was read and then removed is no mistake: the source keeps its columns.
         if examined.as_ref().is_err_and(|error| error.code() == codes::NO_FILES)
             && let Some(plan) = selection.kept.get(id).or(selection.ended.get(id))
-            && !is_script(plan)
             && let Some(request) = conveyor_planner::without_input(plan, source.as_ref(), &request)
         {
             examined = source.examine(&request).await;

@@ -7,7 +7,7 @@ use conveyor_model::dropped::{Omitted, Required};
 use conveyor_model::log::{Phase, PipelineState, What};
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{Forget, NodeInput, Plan};
-use conveyor_model::relational::is_script;
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::text::hex;
 use conveyor_model::{Error, Result};
 use conveyor_planner::PlanDiff;
@@ -26,7 +26,7 @@ pub struct Accept {
 }
 
 impl Accept {
-    /// Adds a reset for an SQL script, which computes its results anew unless it resumes an interrupted run of the same plan.
+    /// Adds a reset if either plan is a rebuild, unless it is the same plan with an unfinished run.
     ///
     /// # Errors
     /// The store's errors.
@@ -37,14 +37,11 @@ impl Accept {
         old: Option<&Plan>,
         new: &Plan,
     ) -> Result<Self> {
-        let Some((old, committed)) = old
-            .zip(state.committed.as_ref())
-            .filter(|(old, _)| !self.reset && is_script(old) && is_script(new))
-        else {
+        let Some(old) = old.filter(|old| !self.reset && (is_rebuild(old) || is_rebuild(new))) else {
             return Ok(self);
         };
         let reset = without_forget(old)? != without_forget(new)?
-            || store.read(&new.pipeline, &committed.manifest).await?.finished;
+            || state.committed.is_some() && crate::rebuild::interrupted(store, state, new).await?.is_none();
         Ok(Self { reset, ..self })
     }
 }
@@ -63,10 +60,13 @@ pub async fn diff(
     old: Option<&Plan>,
     new: &Plan,
 ) -> Result<PlanDiff> {
-    let mut diff = diff_from(store, registry, state, old, new).await?;
     if Accept::default().for_plan(store, state, old, new).await?.reset {
+        let mut diff = conveyor_planner::diff(old, new, registry);
         diff.states.clear();
-    } else if let Some(lossless) = from_checkpoint(store, registry, state, new).await? {
+        return Ok(diff);
+    }
+    let mut diff = diff_from(store, registry, state, old, new).await?;
+    if let Some(lossless) = from_checkpoint(store, registry, state, new).await? {
         diff.states = lossless.states;
     }
     Ok(diff)

@@ -7,6 +7,7 @@ use conveyor_model::connector::Registry;
 use conveyor_model::log::{Log, Phase, PipelineState};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::{Delivery, Node, NodeInput, Plan, SinkPlan};
+use conveyor_model::rebuild::{Clearable, Support, is_rebuild};
 use conveyor_model::runs::WriteMode;
 use conveyor_model::sink::SinkConnector;
 use conveyor_model::{Error, PipelineId, Result};
@@ -51,7 +52,13 @@ pub async fn check(
     let found = find(targets, Some(known), objects, plan, is_new).await;
     if let Some((Diagnostic { message, help, .. }, _)) = found.iter().find(|(_, doubles)| is_new && *doubles)
     {
-        let help = format!("{}; --accept-state-loss writes them again", help.as_deref().unwrap_or_default());
+        let help = match is_rebuild(plan) {
+            true => {
+                "to replace those rows, set `existing: replace` on the sink, or add OVERWRITE to a script's COPY"
+            }
+            false => help.as_deref().unwrap_or_default(),
+        };
+        let help = format!("{help}; --accept-state-loss writes them again");
         return Err(Error::bad_input(codes::ROWS_AGAIN, message.clone())
             .in_pipeline(&plan.pipeline)
             .help(help));
@@ -89,7 +96,7 @@ async fn find(
         });
     }
     let end = Instant::now() + WITHIN;
-    for (node, sink) in plan.sinks() {
+    for (node, sink) in plan.sinks().filter(|(_, sink)| keeps_others_rows(plan, sink, targets.registry)) {
         let Some(connector) = targets.registry.sinks.get(sink.connector.as_str()) else { continue };
         let Some(place) = destination(connector.as_ref(), sink) else { continue };
         let mut others = same_route(targets.registry, &outline, sink, &earlier);
@@ -107,7 +114,7 @@ async fn find(
         // Under the same two names, the sink finds the ledger and refuses the target.
         others
             .retain(|(other, theirs)| other != id || plan.sinks().all(|(_, ours)| ours.name != theirs.name));
-        others.retain(|(_, theirs)| !overwrites(sink, theirs));
+        others.retain(|(other, _)| !is_rebuild(plan) || other != id);
         let appends = connector.write_mode(&sink.config, sink.delivery) != WriteMode::Upsert;
         let is_one_object = product.is_some_and(|product| product.only);
         for (other, theirs) in others {
@@ -130,12 +137,8 @@ async fn find(
     found
 }
 
-/// Whether a file sink replaces what another one has written for the same rows.
-fn overwrites(ours: &SinkPlan, theirs: &SinkPlan) -> bool {
-    matches!(
-        [ours, theirs].map(|sink| sink.config["existing"].as_str()),
-        [Some("replaceAll"), _] | [Some("replacePartitions"), Some("replacePartitions" | "replaceAll")]
-    )
+fn keeps_others_rows(plan: &Plan, sink: &SinkPlan, registry: &Registry) -> bool {
+    !is_rebuild(plan) || Support::of(sink, registry) == Support::OwnOutput
 }
 
 async fn other_sinks(targets: &Targets<'_>, plan: &Plan, sink: (&Node, &SinkPlan)) -> Vec<String> {
@@ -251,6 +254,9 @@ async fn keeps_rows(
     is_one_object: bool,
 ) -> bool {
     let Ok(mut committer) = targets.open(plan, sink, &PipelineState::default()).await else { return true };
+    if let Ok(Some(Clearable::Table(0))) = committer.clearable().await {
+        return false;
+    }
     let held = committer.holdings().await.ok().flatten();
     // In a folder, a pipeline replaces only its own files.
     held.is_none_or(|held| held.rows > 0 && !(held.replaced && is_one_object))

@@ -1,17 +1,21 @@
 //! The checks before a pipeline starts: one list for `run`, and for `apply`, `rollback` and `resume` in a cluster.
 
+mod clearing;
+mod into_rebuild;
 mod only_copy;
+mod redelivery;
 mod stale_targets;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use conveyor_model::Result;
 use conveyor_model::log::PipelineState;
 use conveyor_model::manifest::{Manifest, Manifests as _};
-use conveyor_model::plan::{Mode, Plan};
-use conveyor_model::relational::is_script;
+use conveyor_model::plan::{Mode, NodeOutput, Plan};
+use conveyor_model::plan_options::PlanOption;
+use conveyor_model::rebuild::{depends_on_reset_setting, is_rebuild};
 use conveyor_model::runs::{Output, Roles, WriteMode};
+use conveyor_model::{NodeId, Result};
 use conveyor_store::Store;
 
 use crate::codes;
@@ -31,7 +35,7 @@ pub enum Caller {
     Server,
 }
 
-/// What the checks need. They change nothing.
+/// What the checks need. Only [`Checks::prepare`] changes anything.
 pub struct Checks<'a> {
     store: &'a Store,
     targets: Targets<'a>,
@@ -43,23 +47,14 @@ pub struct Checks<'a> {
 pub struct Admitted {
     /// The plan to store, with the state that it discards.
     pub plan: Plan,
-    /// What the user has accepted, with the reset that a script implies.
+    /// What the user has accepted, with the reset that a rebuild implies.
     pub accept: Accept,
     /// The targets that lack published rows. The user has accepted that.
     pub stale_targets: Vec<String>,
     /// A new value for [`Store::missing_input`].
     missing_input: Option<BTreeMap<String, String>>,
-}
-
-impl Admitted {
-    /// Saves what later checks need. Call it before the log takes the plan or the reset.
-    ///
-    /// # Errors
-    /// The store's errors.
-    pub async fn record(&self, store: &Store) -> Result<()> {
-        let Some(missing) = self.missing_input.clone() else { return Ok(()) };
-        store.put_missing_input(&self.plan.pipeline, missing).await
-    }
+    /// The nodes of the sinks whose targets are cleared before the reset.
+    cleared: Vec<NodeId>,
 }
 
 /// What a start means for rows that were read earlier.
@@ -95,16 +90,50 @@ impl<'a> Checks<'a> {
         conveyor_epoch::check_holder(self.store, id, state).await?;
         let accept = accept.for_plan(self.store, state, old, &plan).await?;
         let plan = migration::migrate(self.store, self.targets.registry, state, old, plan, accept).await?;
-        let mut stale_targets = Vec::new();
-        if !accept.reset {
-            stale_targets = self.check_targets(state, old, &plan, accept).await?;
-        } else if state.committed.is_some() {
-            let taken = self.in_time(self.targets.take_reset(&plan, state)).await;
-            taken.unwrap_or(Ok(())).map_err(|e| e.in_pipeline(id))?;
+        let mut admitted =
+            Admitted { plan, accept, stale_targets: Vec::new(), missing_input: None, cleared: Vec::new() };
+        self.check_outputs(state, old, &mut admitted).await.map_err(|e| e.in_pipeline(id))?;
+        Ok(admitted)
+    }
+
+    async fn check_outputs(
+        &self,
+        state: &PipelineState,
+        old: Option<&Plan>,
+        admitted: &mut Admitted,
+    ) -> Result<()> {
+        let (plan, accept) = (&admitted.plan, admitted.accept);
+        if is_rebuild(plan) {
+            admitted.missing_input = into_rebuild::check(self, state, old, plan, accept).await?;
+            return Ok(());
         }
-        let missing_input =
-            only_copy::check(self, state, old, &plan, accept).await.map_err(|e| e.in_pipeline(id))?;
-        Ok(Admitted { plan, accept, stale_targets, missing_input })
+        if accept.reset {
+            admitted.cleared = clearing::choose(self, state, old, plan, accept).await?;
+        } else {
+            admitted.stale_targets = self.check_targets(state, old, plan, accept).await?;
+            redelivery::check(self, state, old, plan).await?;
+        }
+        let mut rest = plan.clone();
+        admitted.cleared.iter().for_each(|node| rest.nodes[node.0 as usize].output = NodeOutput::Edges);
+        if accept.reset && (state.committed.is_some() || !admitted.cleared.is_empty()) {
+            self.in_time(self.targets.take_reset(&rest, state)).await.unwrap_or(Ok(()))?;
+        }
+        admitted.missing_input = only_copy::check(self, state, old, &rest, accept).await?;
+        Ok(())
+    }
+
+    /// Clears the targets that a reset replaces, and saves what later checks need. Call it before the log takes the plan or the reset.
+    ///
+    /// # Errors
+    /// Those of the targets and the store.
+    pub async fn prepare(&self, state: &PipelineState, admitted: &Admitted) -> Result<()> {
+        let (plan, after) =
+            (&admitted.plan, PipelineState { forgotten: state.newest_published(), ..state.clone() });
+        for sink in plan.sinks().filter(|(node, _)| admitted.cleared.contains(&node.id)) {
+            self.targets.open(plan, sink, &after).await?.clear().await.map_err(|e| e.at(&sink.1.name))?;
+        }
+        let Some(missing) = admitted.missing_input.clone() else { return Ok(()) };
+        self.store.put_missing_input(&plan.pipeline, missing).await
     }
 
     /// The part of [`Checks::admit`] that can fail for an unchanged plan without a reset.
@@ -112,7 +141,11 @@ impl<'a> Checks<'a> {
     /// # Errors
     /// `output-gone`, or the store's errors.
     pub async fn resume(&self, state: &PipelineState, plan: &Plan) -> Result<()> {
-        self.check_targets(state, Some(plan), plan, Accept::default()).await.map(drop)
+        if is_rebuild(plan) {
+            return into_rebuild::check(self, state, Some(plan), plan, Accept::default()).await.map(drop);
+        }
+        self.check_targets(state, Some(plan), plan, Accept::default()).await?;
+        redelivery::check(self, state, Some(plan), plan).await
     }
 
     /// The warnings for a start of `plan`: rows that a reset writes twice, or that an edit does not reach.
@@ -126,6 +159,9 @@ impl<'a> Checks<'a> {
         plan: &Plan,
         accept: Accept,
     ) -> Result<Vec<Warning>> {
+        if is_rebuild(plan) {
+            return Ok(Vec::new());
+        }
         if accept.for_plan(self.store, state, old, plan).await?.reset {
             let doubled = self.in_time(self.targets.doubled(plan, old, state)).await.into_iter().flatten();
             return Ok(doubled
@@ -151,7 +187,18 @@ impl<'a> Checks<'a> {
             rows,
             &conveyor_planner::edits(&before, plan, self.targets.registry),
         );
-        Ok(Vec::from_iter(edited.map(|(message, help)| Warning { code: codes::EDITED, message, help })))
+        let would_double =
+            !PlanOption::ResetReplaces.is_set(plan) && depends_on_reset_setting(plan, self.targets.registry);
+        let first = if would_double {
+            ". Add `onReset: replace` to the spec first, so that they replace the earlier ones"
+        } else {
+            ""
+        };
+        Ok(Vec::from_iter(edited.map(|(message, help)| Warning {
+            code: codes::EDITED,
+            message,
+            help: help + first,
+        })))
     }
 
     /// The last checkpoint and its plan. `old` is the current plan.
@@ -184,8 +231,7 @@ impl<'a> Checks<'a> {
             return Ok(Vec::new());
         }
         let (manifest, before) = match self.checkpoint(state, old).await {
-            // A failed script has not published its last checkpoint.
-            Ok(Some((manifest, before))) if !(manifest.finished && is_script(&before)) => (manifest, before),
+            Ok(Some(last)) => last,
             // The start reports a damaged checkpoint.
             Err(error) if error.kind() != conveyor_model::Kind::Corrupt => return Err(error),
             _ => return Ok(Vec::new()),

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use conveyor_epoch::reset::{check_replace, one_time_source};
 use conveyor_model::connector::Registry;
+use conveyor_model::life::Holder;
 use conveyor_model::log::PipelineState;
 use conveyor_model::plan::{Node, Plan, SinkPlan};
+use conveyor_model::rebuild::sink_config;
 use conveyor_model::sink::{Committer, Holdings, NoStaging, SinkContext};
 use conveyor_model::{Clock, Epoch, Error, Kind, PipelineId, Result};
 
@@ -46,10 +48,12 @@ impl Targets<'_> {
             let why = format!("this process has no sink connector {}", sink.connector);
             return Err(Error::bad_input(codes::UNKNOWN_CONNECTOR, why).at(&sink.name));
         };
+        let by =
+            Holder { life: state.life.clone(), incarnation: state.incarnation, start: state.start.clone() };
         let context = SinkContext {
             pipeline: plan.pipeline.clone(),
             name: sink.name.as_str().into(),
-            config: sink.config.clone(),
+            config: sink_config(plan, sink, self.registry, by),
             schema: node.schema.clone(),
             incarnation: state.incarnation,
             mode: plan.mode,
@@ -96,12 +100,9 @@ impl Targets<'_> {
         }
         let after = PipelineState { forgotten: state.newest_published(), committed: None, ..state.clone() };
         match self.ahead(plan, &after).await {
-            Ok(Some(Ahead { sink, epoch, place, start_over })) => {
-                let ours = after.forgotten.map_or("none".to_owned(), |epoch| epoch.to_string());
-                let why = format!("the target's ledger is at epoch {epoch}, but this pipeline is at {ours}");
-                let error = Error::fenced(codes::LEDGER_AHEAD, why).at(sink).help(format!(
-                    "nothing was reset: another data directory or cluster has written there. To write all rows again, {start_over}"
-                ));
+            Ok(Some(Ahead { sink, place, start_over, .. })) => {
+                let error =
+                    conveyor_epoch::reset::ledger_ahead(&format!("{start_over}; nothing was reset")).at(sink);
                 Err(match place {
                     Some(place) => error.in_split(place),
                     None => error,
@@ -208,8 +209,7 @@ fn stays(held: &Holdings) -> Option<String> {
 }
 
 /// The remedy for that.
-const REPLACE: &str =
-    "`existing: replace` on the sink deletes the old ones once the new ones are written; or move them away";
+const REPLACE: &str = "`onReset: replace` in a job, or `existing: replace` on the sink, deletes the old ones once the new ones are written; or move them away";
 
 /// A warning, with a remedy, about rows read before an edit; none if there are none or they are unaffected.
 pub fn edited(pipeline: &PipelineId, rows: u64, edits: &[String]) -> Option<(String, String)> {

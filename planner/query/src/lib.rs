@@ -17,7 +17,7 @@ mod trees;
 
 use conveyor_sql::parse::planning;
 
-pub use crate::outline::{Outline, Output, TableName};
+pub use crate::outline::{IGNORE_ERRORS, Outline, Output, TableName, UNION_BY_NAME};
 pub use crate::steps::{Dialect, REPORTED, Step, Steps, Table};
 
 /// Adds the steps of a text's last query, and returns the last of them.

@@ -17,6 +17,11 @@ pub(crate) const WINDOWS: [&str; 3] = ["tumble", "hop", "session"];
 /// Those that count.
 pub(crate) const SERIES: [&str; 2] = ["range", "generate_series"];
 
+/// An option of [`TableName::Files`]: the result may lack rows of these files that fail.
+pub const IGNORE_ERRORS: &str = "ignore_errors";
+/// Another: a CSV file may lack columns.
+pub const UNION_BY_NAME: &str = "union_by_name";
+
 /// A table as a query names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TableName {
@@ -132,7 +137,9 @@ fn settings(format: &str, options: &[conveyor_sql::ast::FunctionArg]) -> Option<
         let text =
             || Some(value.strip_prefix('\'')?.strip_suffix('\'')?.replace("\\t", "\t").replace("''", "'"));
         match (name.to_lowercase().as_str(), value) {
-            ("auto_detect" | "union_by_name" | "hive_partitioning", "true") => {}
+            (IGNORE_ERRORS, "true") => all[IGNORE_ERRORS] = true.into(),
+            (UNION_BY_NAME, "true") if format == "csv" => all[UNION_BY_NAME] = true.into(),
+            ("auto_detect" | UNION_BY_NAME | "hive_partitioning", "true") | (IGNORE_ERRORS, "false") => {}
             _ if format != "csv" => return None,
             ("header", "true") => all["header"] = true.into(),
             ("delim" | "sep" | "delimiter", _) => all["delimiter"] = text()?.into(),

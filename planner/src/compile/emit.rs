@@ -88,7 +88,8 @@ pub(crate) fn emit(
     };
     super::capacity::apply(&mut plan, &flow, notes);
     super::incremental::store(&mut plan, &flow, graph, catalog);
-    crate::later_runs::store(&mut plan, &graph.later_runs);
+    let later_runs = crate::rebuild::store(&mut plan, graph, &catalog.registry);
+    crate::later_runs::store(&mut plan, later_runs);
     crate::later_runs::store_code(&mut plan, &catalog.registry);
     super::changes::pass_unchanged(&mut plan, catalog);
     plan.format = plan_format::format(&plan, &catalog.registry);

@@ -7,6 +7,7 @@ use arrow_schema::FieldRef;
 use conveyor_model::credit::Capacity;
 use conveyor_model::plan::{Delivery, DlqPlan, EventTime, Mode, Retry, Wishes};
 
+use super::edition;
 use crate::diagnostic::{At, Located};
 use crate::schemas::Draft;
 use crate::steps::Definition;
@@ -87,6 +88,10 @@ pub(crate) struct PipelineDef {
     pub(crate) checkpoint_ms: u64,
     /// Empty if it is not set.
     pub(crate) later_runs: String,
+    /// Its settings under its own edition, and under the newest.
+    pub(crate) settings: edition::Settings,
+    pub(crate) newest_settings: edition::Settings,
+    pub(crate) strict_sources: Vec<Located<String>>,
     pub(crate) parallelism: Option<u32>,
     pub(crate) sources: Vec<Named<SourceDef>>,
     pub(crate) merge: Option<Located<MergeDef>>,

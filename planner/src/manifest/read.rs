@@ -15,7 +15,7 @@ use super::schemas::reference;
 use super::service::is_service;
 use super::shape::{Role, Table};
 use super::steps::steps;
-use super::tables;
+use super::{edition, tables};
 use crate::codes;
 use crate::diagnostic::Located;
 use crate::manifest::accesses::Access;
@@ -260,6 +260,9 @@ pub(crate) fn pipeline(
         },
         checkpoint_ms: checkpoint(cx, node),
         later_runs: word(node, tables::LATER_RUNS.name).to_owned(),
+        settings: edition::Settings::under(integer(node, "edition").unwrap_or(1), node),
+        newest_settings: edition::Settings::under(edition::NEWEST, node),
+        strict_sources: names(node.get("dlq").and_then(|dlq| dlq.get("strictSources"))),
         parallelism: parallelism(node),
         sources,
         merge,

@@ -200,6 +200,11 @@ static DLQ: Table = Table {
              counts once, even if it fails in several branches; 1.0 never stops.",
         ),
         key(
+            "strictSources",
+            Shape::List(&Shape::Name),
+            "A rebuild fails if a row of these sources fails on its way into a join, an aggregate or a window.",
+        ),
+        key(
             "wholeRows",
             Shape::Bool,
             "Also read columns that no step or sink uses, so that dead letters contain them; `false` by default.",
@@ -251,7 +256,27 @@ pub(crate) static PIPELINE: Table = Table {
             Shape::OneOf(&["exactly_once", "at_least_once"]),
             "Delivery guarantee; `exactly_once` by default.",
         ),
+        key(
+            "edition",
+            Shape::Integer { min: 1, max: super::edition::NEWEST },
+            "Selects the defaults of other settings; 1 if omitted. Use 2 for new pipelines.",
+        ),
         LATER_RUNS,
+        key(
+            "onReset",
+            Shape::OneOf(&["replace", "keep"]),
+            "What `--reset` does with the rows that an incremental job has added to files and tables. The default is `replace` in edition 2.",
+        ),
+        key(
+            "onRedelivery",
+            Shape::OneOf(&["error", "append"]),
+            "What an incremental job does if an overwritten input would be added to a sink with `existing: replace`. The default is `error` in edition 2.",
+        ),
+        key(
+            "inferTypes",
+            Shape::OneOf(&["target", "data"]),
+            "With `target`, a CSV column that is copied to an existing table is read with the type that it has there. That is the default in edition 2.",
+        ),
         params::PARAMS,
         params::VALUES,
         key("checkpoint", Shape::Object(&CHECKPOINT), "Checkpoint settings."),
@@ -348,8 +373,8 @@ static STEP_KEYS: [Key; STEP_COMMON.len() + steps::KINDS.len()] = {
 
 pub(crate) const LATER_RUNS: Key = key(
     conveyor_model::runs::SETTING,
-    Shape::OneOf(&["combined", "lenient", "separate"]),
-    "Whether a job's joins and reports also cover the input of earlier runs. By default they do, and the job stops where that is in doubt. `lenient` also lets updates leave outdated rows in a sink.",
+    Shape::OneOf(&["rebuild", "incremental", "combined", "lenient", "separate"]),
+    "`rebuild` reads all input in each run of a job, and replaces the output. The others read each row once, and differ in how joins and reports cover earlier runs. `lenient` also lets updates leave outdated rows in a sink.",
 );
 
 /// The source connector that reads given rows which are not in the document.

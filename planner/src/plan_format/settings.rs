@@ -10,6 +10,9 @@ pub(super) const SECOND: &str = include_str!("second-release.txt");
 /// The same for cluster version 3.
 pub(super) const THIRD: &str = include_str!("third-release.txt");
 
+/// The same for the sources that have got settings since cluster version 4.
+pub(super) const FOURTH: &str = include_str!("fourth-release.txt");
+
 /// The settings in `config` that the release with this list would ignore or reject.
 pub(super) fn added(release: &str, role: &str, spec: &ConnectorSpec, config: &Value) -> Vec<String> {
     let head = format!("{role} {} ", spec.name);

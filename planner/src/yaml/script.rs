@@ -4,7 +4,7 @@ mod copy;
 
 use std::collections::BTreeSet;
 
-use conveyor_query::{Outline, Output, TableName};
+use conveyor_query::{IGNORE_ERRORS, Outline, Output, TableName, UNION_BY_NAME};
 use serde_json::json;
 
 use super::{Entry, Node, Value};
@@ -42,12 +42,12 @@ pub(super) fn job(
         .ok()?;
     let (mut sources, mut steps, mut sinks, mut names) =
         (Vec::new(), Vec::new(), Vec::new(), BTreeSet::new());
+    let mut strict = Vec::new();
     for (table, offset) in &outline.tables {
         let TableName::Files(paths, given) = table else { continue };
-        let mut settings = given.clone();
-        (settings["path"], settings["paths"]) = (json!(paths[0]), json!(paths.get(1).map(|_| &paths[1..])));
-        settings["requireEachPath"] = json!((paths.len() > 1).then_some(true));
-        sources.push(Node::of(&json!({"name": source_name(paths, given), "file": settings}), &at(*offset)));
+        let name = source_name(paths, given);
+        strict.extend(given[IGNORE_ERRORS].is_null().then(|| name.clone()));
+        sources.push(Node::of(&json!({"name": name, "file": source_settings(paths, given)}), &at(*offset)));
     }
     if sources.is_empty()
         || outline.outputs.is_empty()
@@ -79,13 +79,22 @@ pub(super) fn job(
         });
     }
     let mut spec =
-        Node::of(&json!({"mode": "job", "laterRuns": "separate", "checkpoint": {"interval": "10s"}}), &start);
+        Node::of(&json!({"mode": "job", "laterRuns": "rebuild", "dlq": {"strictSources": strict}}), &start);
     for (key, items) in [("sources", sources), ("steps", steps), ("sinks", sinks)] {
         spec = with(spec, key, Value::List(items));
     }
     let head =
         json!({"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": name_of_path(name)}});
     Some(with(Node::of(&head, &start), "spec", spec.value))
+}
+
+fn source_settings(paths: &[String], given: &serde_json::Value) -> serde_json::Value {
+    let mut settings = given.clone();
+    (settings["path"], settings["paths"]) = (json!(paths[0]), json!(paths.get(1).map(|_| &paths[1..])));
+    settings["requireEachPath"] = json!((paths.len() > 1).then_some(true));
+    settings["requireColumns"] = settings[UNION_BY_NAME].take().is_null().into();
+    settings[IGNORE_ERRORS].take();
+    settings
 }
 
 fn with(mut map: Node, key: &str, value: Value) -> Node {

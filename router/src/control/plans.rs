@@ -7,6 +7,7 @@ use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Outcome, Phase, PipelineState, Refusal};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::{Epoch, Error, Kind, PipelineId, Positions, Result};
 use conveyor_planner::schemas::Version;
 use conveyor_planner::{Compiled, Diagnostic, Document, Objects, PlanDiff};
@@ -150,7 +151,9 @@ impl Control {
                 own.slot(&id)?;
             }
             let (mut planned, state) = self.compare(compiled, &loaded.warnings, accept).await?;
-            if let Some(epoch) = state.forgotten.filter(|_| planned.version == 0) {
+            if let Some(epoch) =
+                state.forgotten.filter(|_| planned.version == 0 && !is_rebuild(&planned.plan))
+            {
                 planned.warnings.extend(reused_name_warning(&loaded.objects, &id, epoch));
             }
             if !self.is_standalone() {
@@ -326,7 +329,7 @@ impl Control {
         if validate_only {
             return Ok(None);
         }
-        admitted.record(&self.0.store).await?;
+        self.checks().prepare(&state, &admitted).await?;
         let state = match old.filter(|_| accept.reset && !accept.state_loss) {
             Some(old) => self.drain_for_reset(&old, state).await?,
             None => state,

@@ -229,6 +229,8 @@ impl Controller {
             reference,
             assignment,
             components: epoch,
+            store: self.world.store.clone(),
+            registry: self.world.registry.clone(),
             settings: self.world.settings.epoch.clone(),
             metrics: entry.epochs.clone(),
             boxes: self.boxes.clone(),

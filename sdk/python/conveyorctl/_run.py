@@ -30,7 +30,8 @@ _LOSSES = {
     "unchecked": "rows reached `dedupe` behind the watermark, and may be duplicates: raise `allowedLateness`, or remove `within`",
 }
 _SAME_TARGET = (
-    "a run with `inputs` or `outputs` keeps no progress, so it cannot continue the output of another run. Name the sink in `outputs`, "
+    "a run with `inputs` or `outputs` keeps no progress, so it cannot continue the output of another run. "
+    "To replace the output in each run, set `later_runs='rebuild'`. Otherwise name the sink in `outputs`, "
     "or declare a parameter with `identifies: true` and give each load its own value, as in `values={'batch': '2026-03-01'}`"
 )
 _HELP_WITH_FRAMES = {

@@ -120,6 +120,8 @@ class SourceFile(TypedDict, total=False):
     onReplace: Literal["error", "read"]
     dropUnknown: bool
     requireEachPath: bool
+    requireColumns: bool
+    optionalColumns: Sequence[str]
     forgetAfter: str
     readBefore: str
     endpoint: str
@@ -507,6 +509,7 @@ class SinkClickhouse(TypedDict, total=False):
     retryTimeout: str
     table: str
     mode: Literal["append", "upsert", "changes"]
+    existing: Literal["replace", "replacePartitions"]
     key: Sequence[str]
     create: bool
     nullAsDefault: bool
@@ -534,7 +537,7 @@ class SinkFile(TypedDict, total=False):
     delimiter: str
     quote: str
     spreadsheet: bool
-    existing: Literal["error", "append", "replace", "replacePartitions", "replaceAll"]
+    existing: Literal["error", "append", "replace", "replacePartitions", "overwriteOrIgnore", "replaceAll"]
     bytesPerSecond: int | str
     endpoint: str
     region: str
@@ -599,6 +602,7 @@ class SinkIceberg(TypedDict, total=False):
     catalog: SourceIcebergCatalog
     table: str
     mode: Literal["append", "upsert", "changes"]
+    existing: Literal["replace", "replacePartitions"]
     key: Sequence[str]
     partitionBy: Sequence[str]
     schemaChanges: Literal["evolve", "halt"]
@@ -685,6 +689,7 @@ class SinkPostgres(TypedDict, total=False):
     url: str | Secret
     table: str
     mode: Literal["append", "upsert", "changes"]
+    existing: Literal["replace"]
     key: Sequence[str]
     changeColumn: str
     create: bool
@@ -814,6 +819,7 @@ class PipelineDlq(TypedDict, total=False):
     sink: str
     maxRetries: int
     maxRatio: float
+    strictSources: Sequence[str]
     wholeRows: bool
     retryBackoffMs: int
     maxRetryBackoffMs: int
@@ -842,7 +848,11 @@ class PipelineKeys(TypedDict, total=False):
     enabled: bool
     mode: Literal["streaming", "job"]
     delivery: Literal["exactly_once", "at_least_once"]
-    laterRuns: Literal["combined", "lenient", "separate"]
+    edition: int
+    laterRuns: Literal["rebuild", "incremental", "combined", "lenient", "separate"]
+    onReset: Literal["replace", "keep"]
+    onRedelivery: Literal["error", "append"]
+    inferTypes: Literal["target", "data"]
     params: Mapping[str, PipelineParams]
     values: Mapping[str, str | float | bool]
     checkpoint: PipelineCheckpoint

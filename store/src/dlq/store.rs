@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use conveyor_model::dead_letter::{DeadLetterContext, DeadLetterQueue, DeadLetters};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Plan;
+use conveyor_model::rebuild::Corrections;
 use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, PipelineId, Result, RowRef};
 use conveyor_objects::{StoreLocation, StoreOptions};
 use futures::{StreamExt, TryStreamExt};
@@ -119,6 +120,21 @@ impl DeadLetterQueue for DeadLetterStore {
             }
         }
         fail::fail_point!("store-after-dlq-sweep");
+        Ok(())
+    }
+
+    async fn corrections(&self, pipeline: &PipelineId) -> Result<Option<Arc<dyn Corrections>>> {
+        super::reapplied::load(self.objects.as_ref(), pipeline).await
+    }
+
+    async fn remove_until(&self, pipeline: &PipelineId, life: &Life, until: Epoch) -> Result<()> {
+        let reader = self.reader();
+        for file in reader.files(None).await? {
+            let is_earlier = file.pipeline.is_replay() || file.epoch <= until;
+            if is_earlier && file.pipeline.original() == *pipeline && file.life == life.id {
+                reader.purge(&file).await?;
+            }
+        }
         Ok(())
     }
 

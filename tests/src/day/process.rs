@@ -101,14 +101,15 @@ pub(super) fn run(
         return Ok(Ended::Well);
     }
     // Only `run` can drain, and one that is about to end treats the signal as a second one.
-    let asked = matches!(end, End::Drained(_)) && (arguments[0] != "run" || said.contains(" [stopped]"));
+    let asked = matches!(end, End::Drained(_)) && (arguments[0] != "run" || said.contains("[stopped]"));
     if asked || status.code().is_none() {
         ensure!(asked || end != End::Whole, "conveyorctl {} ended with {status}:\n{said}", arguments[0]);
         return Ok(Ended::Killed);
     }
     ensure!(!said.contains("panicked"), "conveyorctl {} panicked:\n{said}", arguments[0]);
-    let error = said.lines().skip_while(|line| !line.starts_with("error: ")).collect::<String>();
-    let code = error.split_once(" [").and_then(|(_, rest)| rest.split_once(']')).map_or("", |(code, _)| code);
+    let error = said.lines().skip_while(|line| !line.starts_with("error")).collect::<String>();
+    let rest = error.strip_prefix("error[").or(error.split_once(" [").map(|(_, rest)| rest));
+    let code = rest.and_then(|rest| rest.split_once(']')).map_or("", |(code, _)| code);
     Ok(Ended::Refused { code: code.to_owned(), said })
 }
 

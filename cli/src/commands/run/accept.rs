@@ -8,8 +8,10 @@ use conveyor_compile::{instances, migration, renamed};
 use conveyor_engine::{Summary, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Outcome, PipelineState};
-use conveyor_model::manifest::Manifest;
+use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{Mode, Plan, SinkPlan};
+use conveyor_model::plan_options::PlanOption;
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::runs::FULL_RESULT;
 use conveyor_model::sink::Holdings;
 use conveyor_model::{Clock, Error, PipelineId, Result};
@@ -26,8 +28,8 @@ use crate::output::talk;
 /// A plan that may run.
 pub(super) struct Accepted {
     admitted: Admitted,
-    /// The version that it follows.
-    version: u64,
+    /// The state that it follows.
+    state: PipelineState,
     /// Whether committed progress is to be discarded.
     reset: bool,
     /// Notes for the user about rows read earlier.
@@ -54,7 +56,7 @@ impl Accepted {
         let admitted = checks.admit(&state, old, plan, accept).await.map_err(crate::commands::with_flags)?;
         let reset = admitted.accept.reset && state.committed.is_some();
         let mut accepted =
-            Self { version: state.version, reset, warnings: Vec::new(), outputs: Vec::new(), admitted };
+            Self { state: state.clone(), reset, warnings: Vec::new(), outputs: Vec::new(), admitted };
         if !reset && let Some((manifest, before)) = checks.checkpoint(&state, old).await? {
             let diff = migration::diff(&node.store, registry, &state, old, &accepted.admitted.plan).await?;
             let changed =
@@ -67,7 +69,7 @@ impl Accepted {
             let found = checks.warnings(&state, old, plan, *accept).await?;
             accepted
                 .warnings
-                .extend(found.iter().map(|one| format!("warning: {}\n  {}", one.message, one.help)));
+                .extend(found.iter().map(|one| format!("warning: {}\n  = help: {}", one.message, one.help)));
             accepted.warnings.extend(stale_targets.iter().map(|why| format!("warning: {why}")));
         }
         Ok(accepted)
@@ -83,7 +85,7 @@ impl Accepted {
         state: &PipelineState,
     ) {
         // Unpublished output is published at the next start.
-        if !manifest.finished || !state.is_settled() || self.admitted.plan.mode != Mode::Job {
+        if self.admitted.plan.mode != Mode::Job || !is_complete(data, manifest, state).await {
             return;
         }
         for (node, mut held) in targets.holdings(before, state).await {
@@ -116,17 +118,37 @@ impl Accepted {
 
     /// Registers the plan, and discards committed progress if a reset was requested.
     /// Fails if the log refuses it.
-    pub(super) async fn register(self, node: &Node, quiet: bool) -> Result<(Plan, u64, Vec<Output>)> {
+    pub(super) async fn register(
+        self,
+        node: &Node,
+        registry: &Registry,
+        quiet: bool,
+    ) -> Result<(Plan, u64, Vec<Output>)> {
         if !quiet {
             self.warnings.iter().for_each(talk);
         }
-        self.admitted.record(&node.store).await?;
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+        Checks::new(&node.store, Targets { registry, clock: &clock }, Caller::Run)
+            .prepare(&self.state, &self.admitted)
+            .await?;
         if self.reset {
             reset(node, &self.admitted.plan.pipeline).await?;
         }
-        let version = node.put_plan(&self.admitted.plan, self.version).await?;
+        let version = node.put_plan(&self.admitted.plan, self.state.version).await?;
         Ok((self.admitted.plan, version, self.outputs))
     }
+}
+
+/// Whether a run has finished and published all rows. Later runs may have been interrupted before they wrote any.
+async fn is_complete(data: &Node, last: &Manifest, state: &PipelineState) -> bool {
+    let (mut manifest, mut is_published) = (last.clone(), state.is_settled());
+    while !(manifest.finished && is_published) {
+        let is_empty = manifest.tasks.iter().flat_map(|task| &task.ack.staged).all(|object| object.rows == 0);
+        let Some((_, parent)) = manifest.parent.as_ref().filter(|_| is_empty) else { return false };
+        let Ok(earlier) = data.store.read(&manifest.pipeline, parent).await else { return false };
+        (manifest, is_published) = (earlier, true);
+    }
+    true
 }
 
 /// Refuses new pipelines that would repeat the rows of others, records the values of instances, and returns warnings.
@@ -140,7 +162,9 @@ pub(super) async fn check_identities(
     let (targets, known) = (Targets { registry, clock: &clock }, (node.log.as_ref(), node.store.as_ref()));
     let (is_accepted, mut warnings) = (args.accept_state_loss || args.reset, Vec::new());
     for plan in loaded.compiled.iter().map(|compiled| &compiled.plan) {
-        warnings.extend(match is_accepted {
+        // Such a reset is expected to double nothing, but it would not replace the rows of an earlier name.
+        let replaces = is_rebuild(plan) || PlanOption::ResetReplaces.is_set(plan);
+        warnings.extend(match args.accept_state_loss || args.reset && !replaces {
             true => renamed::warnings(&targets, Some(known), &loaded.objects, plan).await,
             false => renamed::check(&targets, known, &loaded.objects, plan).await?,
         });
@@ -173,7 +197,7 @@ pub(super) fn check_outputs(outputs: &[Output], ended: &Summary) -> Result<Vec<S
         let Holdings { place, gone, new, .. } = held;
         match (new, written) {
             (0, 0) => {
-                let why = format!("{place} held {gone} rows written by this job, but is gone; there is no new input");
+                let why = format!("{place} held {gone} rows written by this job, but is gone or empty; there is no new input");
                 return Err(Error::runtime(codes::OUTPUT_GONE, why)
                     .help("`--reset` writes it again from the start; or put it back where it was"));
             }

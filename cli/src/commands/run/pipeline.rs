@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use conveyor_compile::rebuild;
+use conveyor_compile::targets::Targets;
 use conveyor_engine::state::MemoryBudget;
 use conveyor_engine::{Config, Metrics, Shutdown, Summary, run_final};
 use conveyor_model::connector::Registry;
@@ -75,6 +77,8 @@ impl PipelineRun {
     pub(super) async fn run(&self, resources: &Resources<'_>, shutdown: Shutdown) -> Result<Summary> {
         let (Start { plan, version, metrics, .. }, node) = (self.current(), resources.node);
         let mut components = node.components(&plan, resources.registry.clone())?;
+        let targets = Targets { registry: resources.registry, clock: &components.clock };
+        rebuild::prepare_start(node.log.as_ref(), &node.store, targets, &plan, version).await?;
         components.before = node.before(&self.id, version).await?;
         if let Some(clients) = resources.clients {
             clients.connect(&mut components);

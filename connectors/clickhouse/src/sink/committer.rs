@@ -6,13 +6,15 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch, UInt64Array};
 use arrow::util::display::array_value_to_string;
 use async_trait::async_trait;
+use conveyor_connector_sdk::replace;
 use conveyor_connector_sdk::retry::Retry;
 use conveyor_model::changes::TABLE;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Delivery;
+use conveyor_model::rebuild::Clearable;
 use conveyor_model::relational::is_keyed_result;
-use conveyor_model::sink::{Committer, SinkContext, Staging};
+use conveyor_model::sink::{Committer, Holdings, SinkContext, Staging};
 use conveyor_model::text::{hex, truncated};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Result};
@@ -52,16 +54,16 @@ const ATTACHED: &str =
     "new parts have some of its rows. They may have been attached since, which drops their token";
 
 pub(super) struct Publisher {
-    config: Config,
-    context: SinkContext,
-    client: Client,
-    staging: Arc<dyn Staging>,
+    pub(super) config: Config,
+    pub(super) context: SinkContext,
+    pub(super) client: Client,
+    pub(super) staging: Arc<dyn Staging>,
     ledger: Ledger,
     state: State,
     holder: Option<Holder>,
     /// The tables whose greatest `_version` has been read.
     versioned: BTreeSet<TableName>,
-    retry: Retry,
+    pub(super) retry: Retry,
 }
 
 impl Publisher {
@@ -208,7 +210,7 @@ impl Publisher {
     }
 
     /// Because of its query id, the server refuses a repeat while the first attempt still runs.
-    async fn insert(
+    pub(super) async fn insert(
         &self,
         table: &TableName,
         rows: &RecordBatch,
@@ -295,7 +297,7 @@ impl Publisher {
     }
 
     /// Checks the rows again if the table has been altered since they were staged.
-    fn refitted(&self, layout: &Layout, table: &Table, rows: &RecordBatch) -> Result<RecordBatch> {
+    pub(super) fn refitted(&self, layout: &Layout, table: &Table, rows: &RecordBatch) -> Result<RecordBatch> {
         let changed = |why: &str| {
             unfit(&layout.table, why)
                 .help("make the table accept the committed rows, and start again: none is lost")
@@ -357,7 +359,50 @@ impl Committer for Publisher {
     }
 
     fn start_over(&self) -> String {
-        self.ledger.release()
+        if self.config.mode == WriteMode::Append {
+            replace::start_over(&self.config.table)
+        } else {
+            self.ledger.release()
+        }
+    }
+
+    async fn holdings(&mut self) -> Result<Option<Holdings>> {
+        let is_empty = async {
+            let name = self.config.name()?;
+            Ok(match Table::describe(&self.client, &name).await? {
+                Some(table) => table.engine().0 != "Null" && ddl::is_empty(&self.client, &name).await?,
+                None => true,
+            })
+        };
+        replace::holdings(&self.context, &self.config.table, is_empty).await
+    }
+
+    async fn clearable(&mut self) -> Result<Option<Clearable>> {
+        if self.config.mode != WriteMode::Append {
+            return Ok(None);
+        }
+        Ok(Some(Clearable::Table(ddl::count(&self.client, &self.config.name()?).await?)))
+    }
+
+    async fn clear(&mut self) -> Result<()> {
+        let name = self.config.name()?;
+        let table = Table::describe(&self.client, &name).await?;
+        // The rows stay if the run could not write new ones.
+        Layout::of_rows(&self.config, &self.context.schema, table.as_ref())?;
+        let has_rows = ddl::count(&self.client, &name).await? > 0;
+        if has_rows && table.is_some_and(|table| !table.views.is_empty() || table.engine().0 == "Distributed")
+        {
+            return Err(unfit(&name, "its rows are also in other tables, where they would count twice")
+                .help("empty it and those tables, and repeat this command"));
+        }
+        // The ledger is first: if the rest does not follow, the next start finds that epochs are missing.
+        self.ledger.read().await?;
+        self.ledger.write(&State::default()).await?;
+        ddl::run(
+            &self.client,
+            Vec::from_iter(has_rows.then(|| format!("TRUNCATE TABLE {name} SYNC"))).as_slice(),
+        )
+        .await
     }
 
     async fn owner(&mut self) -> Result<Option<String>> {

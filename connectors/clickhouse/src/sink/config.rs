@@ -1,5 +1,6 @@
 //! The sink's settings.
 
+use conveyor_connector_sdk::replace::Existing;
 use conveyor_connector_sdk::settings::{Settings, invalid};
 use conveyor_connector_sdk::tables::PLACEHOLDER;
 use conveyor_model::Result;
@@ -20,6 +21,9 @@ pub(crate) struct Config {
     /// `upsert` replaces the row with the same key. `changes` also deletes and truncates, as `_change` says.
     #[setting(default = "append")]
     pub(super) mode: WriteMode,
+    /// Makes the job a rebuild that replaces all rows of the table, or of the partitions that get rows, also those of other writers.
+    #[setting(operational)]
+    pub(super) existing: Option<Existing>,
     /// The sorting key of a created table, and the key of `upsert` and `changes`. For `upsert`, by default the table's sorting key.
     #[setting(default)]
     pub(super) key: Vec<String>,
@@ -58,6 +62,10 @@ pub(super) enum WriteMode {
 
 impl Config {
     fn validate(&mut self, _: &Value) -> Result<()> {
+        if self.existing.is_some() && self.mode != WriteMode::Append {
+            return Err(invalid("`existing` applies only to `mode: append`").help("remove one of the two"));
+        }
+
         if self.has_many() && (self.mode != WriteMode::Changes || !self.key.is_empty()) {
             return Err(invalid("`{_table}` needs `mode: changes`, and takes no `key`")
                 .help("set the mode; each table keeps its own key"));

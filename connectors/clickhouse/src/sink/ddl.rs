@@ -81,6 +81,14 @@ pub(super) async fn create_table(client: &Client, config: &Config, layout: &Layo
     .await
 }
 
+/// The number of a table's rows; 0 if it does not exist.
+pub(super) async fn count(client: &Client, table: &TableName) -> Result<u64> {
+    match Table::describe(client, table).await? {
+        Some(_) => client.value(&format!("SELECT count() FROM {table}")).await,
+        None => Ok(0),
+    }
+}
+
 pub(super) async fn is_empty(client: &Client, table: &TableName) -> Result<bool> {
     Ok(client.rows::<(u8,)>(&format!("SELECT 1 FROM {table} LIMIT 1")).await?.is_empty())
 }

@@ -12,15 +12,16 @@ use conveyor_connector_sdk::tables::{self, Part};
 use conveyor_model::changes::TABLE;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
+use conveyor_model::rebuild::Rebuild;
 use conveyor_model::sink::{Refused, Sink, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Batch, Epoch, Incarnation, Result};
 
 use super::changes::{Action, actions, add_origins, is_listed};
 use super::config::{Config, WriteMode};
-use super::dry_run;
 use super::layout::Layout;
 use super::ledger::Ledger;
+use super::{dry_run, rebuild};
 use crate::client::{Client, broken};
 use crate::codes;
 use crate::sql::{TableName, literal};
@@ -38,6 +39,7 @@ pub(super) struct Writer {
     staging: Arc<dyn Staging>,
     incarnation: Incarnation,
     may_be_outdated: bool,
+    is_rebuild: bool,
     /// As they were at their first use in this epoch.
     tables: BTreeMap<TableName, Option<Table>>,
     open: BTreeMap<TableName, VecDeque<Insert>>,
@@ -62,6 +64,7 @@ impl Writer {
             may_be_outdated: context.pipeline.is_replay()
                 && config.mode != WriteMode::Append
                 && !config.replay_overwrites,
+            is_rebuild: Rebuild::of(&context.config).is_some(),
             tables: BTreeMap::new(),
             open: BTreeMap::new(),
             origins: BTreeSet::new(),
@@ -112,7 +115,12 @@ impl Writer {
     async fn describe(&mut self, name: &TableName) -> Result<Option<&Table>> {
         while !self.tables.contains_key(name) {
             match Table::describe(&self.client, name).await {
-                Ok(table) => drop(self.tables.insert(name.clone(), table)),
+                Ok(mut table) => {
+                    table.take_if(|table| {
+                        self.is_rebuild && rebuild::is_outdated(&self.config, &self.schema, table)
+                    });
+                    self.tables.insert(name.clone(), table);
+                }
                 Err(error) => self.retry.pause(error).await?,
             }
         }

@@ -1,5 +1,7 @@
 //! Settings of the file source and lookup, and format detection from file names.
 
+mod values;
+
 use std::collections::BTreeMap;
 
 use conveyor_connector_sdk::settings::{ConnectorSettings as _, Setting, Settings};
@@ -11,6 +13,8 @@ use conveyor_model::{Error, Result};
 use serde::Serialize;
 use serde_json::Value;
 
+use self::values::encoding;
+pub(crate) use self::values::one_byte;
 use super::decompress::{Compression, Limits, Packing};
 use super::dialect::DialectCache;
 use super::file_columns::FileColumns;
@@ -242,7 +246,7 @@ pub struct SourceConfig {
     /// Streaming from S3: learns of new objects from the bucket's event notifications, instead of listing it all the time.
     #[setting(only = Source, operational)]
     pub(crate) notifications: Option<super::notifications::Notifications>,
-    /// Streaming: reads text that is appended to files, like `tail -F`.
+    /// Reads text that is appended to files, like `tail -F`. Each run of a job reads the complete lines that they have gained.
     #[setting(default = false, only = Source)]
     pub(crate) follow: bool,
     /// What happens when a file that was read is overwritten with other content. `error` stops the pipeline; `read` reads all of it as
@@ -255,6 +259,15 @@ pub struct SourceConfig {
     /// In a job, fails unless `path` and each of `paths` match a file. Scripts set it.
     #[setting(default = false, only = Source, operational)]
     pub(crate) require_each_path: bool,
+    /// Stops at a CSV file that lacks a column which the pipeline uses, instead of reading nulls. It is the default in edition 2 and in scripts.
+    #[setting(default = false, only = Source, operational)]
+    pub(crate) require_columns: bool,
+    /// With `requireColumns`: the columns that a file may lack.
+    #[setting(default, only = Source, operational)]
+    pub(crate) optional_columns: Vec<String>,
+    /// With `requireColumns`: the columns that the first file lacks.
+    #[setting(default, hidden, inferred, operational)]
+    pub(crate) added_columns: Vec<String>,
     /// How long a deleted file is remembered. If it returns later, it is read again.
     ///
     /// In milliseconds.
@@ -459,36 +472,5 @@ impl SourceConfig {
         // Databases write this for null, and it is not used for anything else.
         csv.null_values = text.null_values.clone().unwrap_or_else(|| vec!["\\N".to_owned()]);
         Ok(csv)
-    }
-}
-
-/// The encoding that a label names.
-///
-/// # Errors
-/// `BadInput` for an unknown label.
-fn encoding(label: &str) -> Result<&'static encoding_rs::Encoding> {
-    let known = match label.to_ascii_lowercase().as_str() {
-        // Here both mean UTF-16 as Windows writes it.
-        "utf-16" | "utf16" | "unicode" => Some(encoding_rs::UTF_16LE),
-        label => encoding_rs::Encoding::for_label(label.as_bytes()),
-    };
-    known.filter(|encoding| *encoding != encoding_rs::REPLACEMENT).ok_or_else(|| {
-        Error::bad_input(codes::SETTINGS_INVALID, format!("`encoding` is {label:?}, which is not a known encoding"))
-            .help("set `utf-8`, `utf-16le`, `utf-16be`, `windows-1252`, `iso-8859-2`, `shift_jis` or another WHATWG encoding label")
-    })
-}
-
-/// A setting that is one ASCII character.
-///
-/// # Errors
-/// `BadInput` otherwise.
-pub(crate) fn one_byte(setting: &str, text: &str) -> Result<u8> {
-    match text.as_bytes() {
-        b"\\t" => Ok(b'\t'),
-        [byte] if byte.is_ascii() => Ok(*byte),
-        _ => Err(Error::bad_input(
-            codes::SETTINGS_INVALID,
-            format!("`{setting}` must be one ASCII character, not {text:?}"),
-        )),
     }
 }

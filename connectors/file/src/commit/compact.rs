@@ -155,8 +155,13 @@ pub(crate) async fn merge_parts(
     writer.write(&mut buffer).await?;
     writer.finish().await?;
     fail::fail_point!("file-join-before-rename");
-    if fresh != to {
-        target.rename(fresh, to, size).await?;
+    if fresh != to && !target.rename(fresh, to, size).await? {
+        return Err(Error::runtime(
+            codes::SINK_LOST_FILE,
+            "the assembled file was deleted before it got its name",
+        )
+        .in_split(target.display(fresh))
+        .help("run the pipeline again"));
     }
     fail::fail_point!("file-join-after-rename");
     target.sync(to.rsplit_once('/').map_or("", |(folder, _)| folder)).await

@@ -6,13 +6,13 @@ use conveyor_formats::TextFormat;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::SinkContext;
-use conveyor_model::{Epoch, Error, Incarnation, Result, nested};
+use conveyor_model::{Epoch, Error, Incarnation, PipelineId, Result, nested};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::base::decompress::Compression;
 use crate::codes;
-use crate::write::config::{Encoding, SinkPlan};
+use crate::write::config::{Encoding, Existing, SinkPlan};
 use crate::write::layout::Layout;
 use crate::write::target::Target;
 
@@ -133,6 +133,8 @@ pub(crate) struct Ledger {
     before: Option<Option<Whole>>,
     /// Number of ledger files, once counted.
     files: Option<usize>,
+    /// It appends to a single file that may have rows of others.
+    shares_file: bool,
 }
 
 impl Ledger {
@@ -146,7 +148,40 @@ impl Ledger {
             life: None,
             before: None,
             files: None,
+            shares_file: plan.single.is_some() && plan.config.existing == Existing::Append,
         }
+    }
+
+    /// The ledger of another sink in the same folder.
+    pub(crate) fn of(&self, pipeline: PipelineId, sink: &str, plan: &SinkPlan) -> Self {
+        let context = SinkContext { pipeline, name: sink.into(), ..self.context.clone() };
+        Self::new(&context, plan, &Layout::new(&context, plan), &self.target)
+    }
+
+    /// The single file that the sink has assembled last.
+    pub(crate) async fn last_file(&self) -> Result<Option<String>> {
+        for epoch in self.epochs().await?.into_iter().rev() {
+            let entry = self.entry(epoch).await?;
+            if entry.last || entry.files.iter().any(|file| self.layout.left(&file.path).is_none()) {
+                return Ok(entry.joined);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Its folders. That of the owner's file is last.
+    pub(crate) fn folders(&self) -> [String; 5] {
+        let of = &self.layout;
+        [of.parts(), of.joined_manifests(), of.manifests(), of.starts(), of.home().to_owned()]
+    }
+
+    /// Its files, in the order of [`Self::folders`].
+    pub(crate) async fn paths(&self) -> Result<Vec<String>> {
+        let mut paths = Vec::new();
+        for folder in self.folders() {
+            paths.extend(self.target.names(&folder).await?.iter().map(|name| format!("{folder}/{name}")));
+        }
+        Ok(paths)
     }
 
     /// The ledger's location, for messages.
@@ -156,6 +191,10 @@ impl Ledger {
 
     /// See [`Committer::start_over`](conveyor_model::sink::Committer::start_over).
     pub(crate) fn start_over(&self) -> String {
+        if !self.shares_file {
+            return "add `--reset --accept-state-loss`, which deletes what is left of the earlier output"
+                .to_owned();
+        }
         format!(
             "give the sink a path in another folder, or move away what is left of the old output and delete the folder {}",
             self.target.display(self.layout.home())
@@ -232,12 +271,13 @@ impl Ledger {
         if !self.target.put_new(&name, pretty(&owner)?).await? {
             let owner: Owner = self.read(&name).await?;
             if owner.life != by.life {
-                return Err(self.taken(format!(
-                    "the target belongs to the pipeline {} with life id {}, but this one has life id {}: it uses \
-                     a different data directory",
-                    owner.pipeline, owner.life, by.life
-                ))
-                .in_split(self.target.display(&name)));
+                return Err(self
+                    .taken("the output was written with a different data directory".to_owned())
+                    .because(format!(
+                        "there, {} has the life id {}, and here {}",
+                        owner.pipeline, owner.life, by.life
+                    ))
+                    .in_split(self.target.display(&name)));
             }
         }
         self.start(by).await?;

@@ -88,7 +88,7 @@ impl FileCommitter {
     /// What the target holds from this pipeline.
     pub(super) async fn held(&self) -> Result<Holdings> {
         let name = self.plan.single.as_deref().unwrap_or_default();
-        let replaced = self.plan.config.existing.replaces();
+        let replaced = self.is_replaced_on_reset();
         let mut held = Holdings { place: self.target.display(name), replaced, ..Holdings::default() };
         if self.plan.single.is_some() {
             let (mut rows, mut made, mut first) = (0, false, None);

@@ -3,7 +3,6 @@
 //! The list is recorded before the first new file appears, so that a retry after a crash deletes the same
 //! files and no new ones. Until then both sets exist: a reader may see duplicates, but never an empty folder.
 
-use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Mode;
 use conveyor_model::{Epoch, Result};
 use serde::{Deserialize, Serialize};
@@ -64,16 +63,11 @@ impl FileCommitter {
         Ok(())
     }
 
-    /// The reset whose earlier files are to be deleted; epoch 0 for those from before the first run.
-    fn replaces(&self) -> Option<Epoch> {
-        match self.plan.config.existing {
-            _ if self.plan.single.is_some() || self.layout.replays() => None,
-            Existing::Error | Existing::Append => None,
-            Existing::Replace => self.context.forgotten,
-            Existing::ReplacePartitions | Existing::ReplaceAll => {
-                Some(self.context.forgotten.unwrap_or_default())
-            }
-        }
+    /// The reset whose earlier files are to be deleted.
+    pub(super) fn replaces(&self) -> Option<Epoch> {
+        self.context
+            .forgotten
+            .filter(|_| self.plan.single.is_none() && !self.layout.replays() && self.is_replaced_on_reset())
     }
 
     /// Records the files to delete, before the first new one appears. Later replays belong to the new run.
@@ -81,10 +75,14 @@ impl FileCommitter {
         let Some(forgotten) = self.replaces().filter(|_| !self.noted) else { return Ok(()) };
         let name = self.layout.earlier(forgotten);
         if !self.target.exists(&name).await? && !self.target.exists(&self.layout.replaced(forgotten)).await? {
-            let files = match self.plan.config.existing.overwrites_folder() {
-                true => self.overwritable_files(forgotten).await?,
-                false => self.earlier_files(forgotten).await?,
-            };
+            // `onReset` does not reach back to a reset from before it was set.
+            let files =
+                match self.plan.config.existing == Existing::Replace || self.epochs().await?.is_empty() {
+                    true => {
+                        [self.earlier_files(forgotten).await?, self.unlisted_files(forgotten).await?].concat()
+                    }
+                    false => Vec::new(),
+                };
             let earlier = Earlier { format: FORMAT, files };
             self.target.put_new(&name, pretty(&earlier)?).await?;
         }
@@ -93,7 +91,7 @@ impl FileCommitter {
     }
 
     /// Deletes the recorded files: when a job ends, or when a streaming pipeline first publishes.
-    pub(super) async fn replace_earlier(&self, staged: &[StagedRef], last: bool) -> Result<()> {
+    pub(super) async fn replace_earlier(&self, last: bool) -> Result<()> {
         let Some(forgotten) = self.replaces().filter(|_| last || self.context.mode == Mode::Streaming) else {
             return Ok(());
         };
@@ -102,17 +100,11 @@ impl FileCommitter {
             return Ok(());
         }
         let list = self.layout.earlier(forgotten);
-        let mut earlier: Earlier = self.ledger.read(&list).await?;
-        if self.plan.config.existing == Existing::ReplacePartitions {
-            self.retain_rewritten(&mut earlier.files, staged).await?;
-        }
+        let earlier: Earlier = self.ledger.read(&list).await?;
         for file in &earlier.files {
             fail::fail_point!("file-clean-before-delete");
             self.target.delete(file).await?;
             fail::fail_point!("file-clean-after-delete");
-        }
-        if self.plan.config.existing == Existing::ReplaceAll {
-            self.target.delete(&self.layout.by_partition()).await?;
         }
         self.target.put_new(&done, Vec::new()).await?;
         self.target.delete(&list).await

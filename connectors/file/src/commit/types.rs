@@ -12,7 +12,7 @@ use object_store::path::Path;
 use super::{FileCommitter, compact};
 use crate::base::store::Store;
 use crate::codes;
-use crate::write::config::{Encoding, SinkPlan};
+use crate::write::config::{Encoding, Existing, SinkPlan};
 use crate::write::encode::encoder;
 use crate::write::target::{self, Target};
 
@@ -49,13 +49,13 @@ impl FileCommitter {
         );
         Err(Error::bad_input(codes::TARGET_TYPES, why).in_split(self.target.display(&name)).help(format!(
             "set `schema: {{{column}: {found}}}` on the source, and values that do not fit become dead letters; \
-             or cast the column in a step, or write to another folder"
+             or cast the column in a step, or write to another folder. A job with `onReset: replace` writes all files again with `run --reset`"
         )))
     }
 
     /// An existing file to compare this run's types with.
     async fn earlier_file(&self) -> Result<Option<String>> {
-        let replaces = self.plan.config.existing.replaces();
+        let replaces = self.plan.config.existing == Existing::Replace || self.replaces().is_some();
         let epochs = self.ledger.epochs().await?.into_iter().rev();
         for epoch in epochs.filter(|epoch| !replaces || self.is_ours(*epoch)).take(ENTRIES) {
             for file in self.ledger.entry(epoch).await?.files {

@@ -69,7 +69,11 @@ pub(crate) struct Found {
 }
 
 /// All files that the settings match, without duplicates.
-async fn files(config: &SourceConfig, secrets: &dyn Secrets, mode: Mode) -> Result<Vec<Arc<SourceFile>>> {
+pub(crate) async fn files(
+    config: &SourceConfig,
+    secrets: &dyn Secrets,
+    mode: Mode,
+) -> Result<Vec<Arc<SourceFile>>> {
     let mut files: Vec<SourceFile> = Vec::new();
     for pattern in config.patterns()? {
         let location = locate(&pattern, &config.store, secrets)?;
@@ -262,6 +266,7 @@ impl Found {
             let found = found.map_err(|e| if long { self.too_long() } else { e }.in_split(&first.url))?;
             union.add(&found.schema, &[]);
         }
+        self.note_added_columns(&union, seen[0].schema.fields().len());
         self.folder_columns(&mut union)?;
         of_file.into_iter().for_each(|field| union.put(field));
         self.schema = union.declared(declared, adds).map_err(|e| e.in_split(&first.url))?;
@@ -283,6 +288,15 @@ impl Found {
                 .push("`nullValues` applies only to CSV, and has no effect on JSON: remove it".to_owned());
         }
         Ok(())
+    }
+
+    /// Records the columns that follow the `first` ones, which are those of the first file.
+    fn note_added_columns(&mut self, union: &MergedSchema, first: usize) {
+        let added =
+            Vec::from_iter(union.schema().fields().iter().skip(first).map(|field| field.name().clone()));
+        if self.config.require_columns && union.near && first > 0 && !added.is_empty() {
+            self.settings["addedColumns"] = added.into();
+        }
     }
 
     fn too_long(&self) -> Error {

@@ -2,6 +2,7 @@
 //! after the record that contains the split's last byte.
 
 mod bounds;
+mod required;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -65,6 +66,8 @@ pub(crate) struct TextReader {
     read: u64,
     /// Prefix for each bad record: this file's dialect, if it differs from the plan's.
     preface: Vec<u8>,
+    /// `None` if any column may be absent, or once the header is checked.
+    required: Option<required::Columns>,
 }
 
 impl TextReader {
@@ -114,6 +117,7 @@ impl TextReader {
             reported: 0,
             read: 0,
             preface: Vec::new(),
+            required: required::Columns::of(config, wanted),
         };
         if compression == Compression::None {
             let soft_end = end.unwrap_or(file.size);
@@ -326,6 +330,10 @@ impl TextReader {
     }
 
     async fn piece(&mut self, decoded: Decoded) -> Result<Next> {
+        let has_records = decoded.rows.num_rows() > 0 || decoded.pruned > 0;
+        if let Some(required) = self.required.take_if(|_| has_records) {
+            required.check(&self.decoder.absent_columns()).map_err(|e| e.in_split(&self.split.file.url))?;
+        }
         self.advance(decoded.consumed);
         if decoded.overlong {
             self.skipping = true;

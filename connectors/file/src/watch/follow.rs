@@ -13,6 +13,7 @@ use std::time::Duration;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_formats::read::ReadRequest;
+use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::source::{Read, RecordChange, SavedRecords, SetAside, Source, SourceContext};
 use conveyor_model::{Error, Positions, Result, level};
@@ -21,6 +22,7 @@ use super::IDLE;
 use super::quiescence::OPEN_END;
 use super::record::{Log, Metadata, Record};
 use super::records::Records;
+use super::restore::Restored;
 use super::scan::Scanner;
 use super::scope::Scope;
 use super::source::wanted;
@@ -56,6 +58,8 @@ pub(crate) struct LogSource {
     next_scan_us: i64,
     may_keep_records: bool,
     ended: bool,
+    /// It reads what its first scan finds, and ends.
+    is_job: bool,
 }
 
 /// A file that exists. Times are monotonic microseconds.
@@ -106,7 +110,9 @@ impl LogSource {
         saved: Option<SavedRecords>,
         secrets: &dyn Secrets,
     ) -> Result<Self> {
-        let context = SourceContext { parallelism: 1, ..context };
+        let is_job = context.mode == Mode::Job;
+        // A job differs from a stream only in that it ends.
+        let context = SourceContext { parallelism: 1, mode: Mode::Streaming, ..context };
         let mut source = Self {
             scanner: Scanner::new(&context, &config, secrets, Arc::default())?,
             scope: Scope::new(&config, secrets)?,
@@ -121,6 +127,7 @@ impl LogSource {
             next_scan_us: 0,
             may_keep_records: saved.is_some() && context.subtask == 0,
             ended: context.subtask != 0,
+            is_job,
         };
         if source.ended {
             return Ok(source);
@@ -218,7 +225,7 @@ impl LogSource {
             self.present[id].changed_us.saturating_add_unsigned(self.scanner.config.framing.timeout_us());
         let mut next = reading.reader.next(self.batch_rows).await?;
         let is_open = matches!(next, Next::Wait) && !reading.reader.open_record().is_empty();
-        if is_open && reading.to_end && self.now_us() >= timeout_us {
+        if is_open && reading.to_end && (self.is_job || self.now_us() >= timeout_us) {
             reading.reader.end_record();
             next = reading.reader.next(self.batch_rows).await?;
         }
@@ -226,6 +233,9 @@ impl LogSource {
             (self.record(id), self.present[id].rotated, self.patience_us());
         (record.damaged, self.state(id).error) = (false, None);
         if matches!(next, Next::Wait) {
+            if self.is_job && reading.to_end && record.at().next < record.metadata.size {
+                tracing::warn!(file = %record.url, "the last line has no line break yet, so a later run reads it");
+            }
             // A rotated file is still followed, but does not hold back the watermark.
             record.parts[0].done = rotated && record.at().next >= record.metadata.size;
             self.records().put(id, record);
@@ -259,6 +269,14 @@ impl LogSource {
         Ok(())
     }
 
+    /// A job fails at a file that a stream would set aside.
+    fn end_job(&self) -> Result<Read> {
+        let Some((url, reason)) = self.scanner.unreadable().into_iter().next() else { return Ok(Read::End) };
+        Err(Error::bad_input(crate::codes::FILE_NOT_ACCESSIBLE, format!("{url} cannot be read"))
+            .because(reason)
+            .help("repair it, or exclude it from `path`"))
+    }
+
     async fn read_any(&mut self) -> Result<Read> {
         if self.ended {
             return Ok(Read::End);
@@ -268,9 +286,15 @@ impl LogSource {
                 match self.read_file(&id).await {
                     Ok(Some(read)) => return Ok(read),
                     Ok(None) => {}
+                    Err(error) if self.is_job && !GONE.contains(&error.code()) => {
+                        return Err(error.in_split(url_of(&id)));
+                    }
                     Err(error) => self.failed(&id, error)?,
                 }
                 self.queue.pop_front();
+            }
+            if self.is_job && self.next_scan_us != 0 {
+                return self.end_job();
             }
             if scans && self.now_us() >= self.next_scan_us {
                 self.scan().await?;
@@ -280,6 +304,15 @@ impl LogSource {
         tokio::time::sleep(Duration::from_micros(wait_us as u64).min(IDLE)).await;
         Ok(Read::Idle)
     }
+}
+
+/// Whether a job of 0.3.0, which ignored `follow`, has read a file in ranges. Such a job continues to ignore it until its reset.
+pub(crate) fn has_ranges(context: &SourceContext, saved: Option<&SavedRecords>) -> bool {
+    let restored = || Restored::read(resume::recall(context.restore.clone()), saved, context, false);
+    context.mode == Mode::Job
+        && restored().is_ok_and(|all| {
+            all.files.values().flat_map(|record| &record.parts).any(|part| part.piece.is_some())
+        })
 }
 
 /// The reason to set a file aside; `None` if it has only changed, which the next scan sees.

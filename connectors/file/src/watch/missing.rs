@@ -37,7 +37,7 @@ pub(crate) async fn find(
     let others = listed.come.iter().zip(unchanged).filter(|(_, is_unchanged)| !is_unchanged);
     scanner.recognize(others.map(|(found, _)| found).collect()).await?;
 
-    let is_stream = context.mode == Mode::Streaming;
+    let is_stream = context.mode == Mode::Streaming || config.follow;
     let emptied = BTreeSet::from_iter(
         listed.come.iter().filter(|found| found.entry.size == 0).map(|found| found.url()),
     );

@@ -337,6 +337,5 @@ pub(super) async fn continues(
 /// The error for other content under the name of a file that was read.
 fn replaced(url: &str) -> Error {
     file_changed(url).help(
-        "for files that grow or are rotated, set `mode: streaming` and `follow: true`. Otherwise, if each file of this name has new rows, set `onReplace: read` next to `path`. If you move the file away, the rows that were read stay; a reset reads everything again",
-    )
+        "if it is a correction or a complete new export, add `--reset`, which reads all input again. If it grows or is rotated, set `follow: true`. If each file of this name has only new rows, set `onReplace: read` next to `path`",)
 }

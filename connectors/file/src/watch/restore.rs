@@ -46,7 +46,7 @@ pub(super) struct Restored {
 
 impl Restored {
     /// Reads keyed state and positions, and joins the pieces of finished files.
-    fn read(
+    pub(super) fn read(
         positions: Positions,
         saved: Option<&SavedRecords>,
         context: &SourceContext,

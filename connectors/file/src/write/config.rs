@@ -24,23 +24,21 @@ pub(crate) enum Existing {
     Append,
     /// It is replaced when the job finishes.
     Replace,
-    /// In a folder, the partitions that get rows are replaced when the job finishes.
+    /// A rebuild replaces the data files of the partitions that get rows.
     #[setting(name = "replacePartitions")]
     ReplacePartitions,
-    /// All files of a folder are replaced when the job finishes, also those of other programs.
+    /// The same for the files of rebuilds and of DuckDB's `COPY`, which is all that DuckDB's option of this name overwrites.
+    #[setting(name = "overwriteOrIgnore")]
+    OverwriteOrIgnore,
+    /// A rebuild replaces all files of a folder, whatever they are.
     #[setting(name = "replaceAll")]
     ReplaceAll,
 }
 
 impl Existing {
-    /// Whether a run after a reset deletes earlier output.
-    pub(crate) fn replaces(self) -> bool {
-        !matches!(self, Self::Error | Self::Append)
-    }
-
-    /// Whether it also replaces files that are not in the sink's ledger.
-    pub(crate) fn overwrites_folder(self) -> bool {
-        matches!(self, Self::ReplacePartitions | Self::ReplaceAll)
+    /// Whether the partitions that get no rows stay.
+    pub(crate) fn is_by_partition(self) -> bool {
+        matches!(self, Self::ReplacePartitions | Self::OverwriteOrIgnore)
     }
 }
 
@@ -90,9 +88,9 @@ pub struct SinkConfig {
     /// a `'` in front.
     #[setting(default = false)]
     pub(crate) spreadsheet: bool,
-    /// What to do with existing output. For a single file: fail, append to it, or replace it. For a folder: after `--reset`, `replace`
-    /// deletes this pipeline's old files once the new ones are written. With `replace`, each run of a job replaces its report.
-    /// For a job with `partitionBy`, `replacePartitions` replaces only the partitions that get rows, and `replaceAll` every file in the folder.
+    /// What to do with existing output. In a rebuild, `replace` also replaces the data files of others in a folder, and `replacePartitions`
+    /// only the partitions that get rows; `replaceAll` and `overwriteOrIgnore` are the options of `COPY`. In an incremental job, a single
+    /// file is refused, appended to or replaced at the first run, and `replace` also replaces a report, and the job's files after `--reset`.
     #[setting(default = "error", operational)]
     pub(crate) existing: Existing,
     /// Rate limit for each subtask.
@@ -171,11 +169,12 @@ impl SinkPlan {
             return Err(Error::bad_input(codes::SETTING_VALUE, "`spreadsheet` applies only to CSV")
                 .help("set `format: csv`, or leave it out"));
         }
-        if config.existing.overwrites_folder() && (mode != Mode::Job || config.partition_by.is_empty()) {
-            let why = "`replacePartitions` and `replaceAll` require a job and `partitionBy`";
-            return Err(
-                Error::bad_input(codes::SETTING_VALUE, why).help("add these, or set `existing: replace`")
-            );
+        if config.existing.is_by_partition() && config.partition_by.is_empty() {
+            return Err(Error::bad_input(
+                codes::SETTING_VALUE,
+                "this value of `existing` requires `partitionBy`",
+            )
+            .help("add that, or set `existing: replace`"));
         }
         let encoding = encoding(&config, format, named_compression)?;
         let (root, tables) = split_tables(&config.path);

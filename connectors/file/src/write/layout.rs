@@ -1,4 +1,4 @@
-//! The layout of a file sink's folder. All names are built here.
+//! The layout of a file sink's folder. A rebuild has [further names](super::rebuild_names).
 //!
 //! ```text
 //! out/part-000007-2-0-3-9f86d081.ndjson                     published
@@ -12,23 +12,28 @@
 //! out/_conveyor/default.flights.late/parts/base-0.part      its previous content: epoch of the last reset
 //! out/_conveyor/default.flights.late/earlier-7.json         files to replace, from before a reset at epoch 7
 //! out/_conveyor/default.flights.late/replaced-7             those files have been deleted
-//! out/_conveyor/default.flights.late/by-partition           files of several runs, by `replacePartitions`
-//! out/_conveyor/default.flights.late/overwrites             the sink has used that, or `replaceAll`
 //! out/_conveyor/default.flights.late/left/….part            parts of a file that was edited out of the plan
 //! out/_conveyor/turn-86d0819f3ac2d01e                       append lock, naming the sink: hash of file name
 //! ```
 
 use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::hash::fnv1a;
+use conveyor_model::rebuild::Rebuild;
 use conveyor_model::sink::SinkContext;
 use conveyor_model::{Epoch, Incarnation, PipelineId};
 
 use super::config::SinkPlan;
+use super::rebuild_names::RebuildNames;
 use crate::base::listing::RESERVED;
 use conveyor_data_files::partition::escape;
 
 /// Folder of staged objects, of all pipelines that write here.
 pub(crate) const STAGING: &str = "_conveyor/staging";
+
+/// The path of a name in a folder, which may be the sink's own.
+pub(crate) fn within(folder: &str, name: &str) -> String {
+    if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
+}
 
 /// Names of one sink.
 #[derive(Debug, Clone)]
@@ -43,6 +48,8 @@ pub(crate) struct Layout {
     tag: String,
     extension: String,
     single: bool,
+    /// The names that differ in a rebuild.
+    rebuild: Option<RebuildNames>,
 }
 
 impl Layout {
@@ -70,15 +77,20 @@ impl Layout {
             tag: Self::tag(&context.pipeline, &context.name),
             extension: plan.extension.clone(),
             single: plan.single.is_some(),
+            rebuild: Rebuild::of(&context.config).map(|of| RebuildNames::new(context, plan, &of.by)),
         }
     }
 
     /// The pipeline and sink whose ledger is this folder under the reserved one; `None` for replays and anything else.
     pub(crate) fn writer(folder: &str) -> Option<(PipelineId, String)> {
+        Self::writer_or_replay(folder).filter(|(pipeline, _)| !pipeline.is_replay())
+    }
+
+    /// The same, also for the ledger of a replay.
+    pub(crate) fn writer_or_replay(folder: &str) -> Option<(PipelineId, String)> {
         let (namespace, rest) = folder.split_once('.')?;
         let (name, sink) = rest.split_once('.')?;
-        let pipeline = PipelineId::new(namespace, name);
-        (!pipeline.is_replay()).then(|| (pipeline, sink.to_owned()))
+        Some((PipelineId::new(namespace, name), sink.to_owned()))
     }
 
     /// What the names of a sink's files have before their extension.
@@ -93,18 +105,16 @@ impl Layout {
         Some((fields.nth(3)?, epoch))
     }
 
-    /// Marker that the sink with this ledger folder has written with `replacePartitions` or `replaceAll`.
-    pub(crate) fn overwrites(ledger: &str) -> String {
-        format!("{RESERVED}/{ledger}/overwrites")
-    }
-
-    /// Marker that the sink's files may be from several runs with `replacePartitions`.
-    pub(crate) fn by_partition(&self) -> String {
-        format!("{}/by-partition", self.home)
+    /// The folder of staged objects.
+    pub(crate) fn staging(&self) -> &'static str {
+        if self.single && self.rebuild.is_some() { "" } else { STAGING }
     }
 
     /// Name of a staged object.
     pub(crate) fn staged(&self, incarnation: Incarnation, subtask: u32, number: u64) -> String {
+        if let Some(names) = &self.rebuild {
+            return within(self.staging(), &names.staged(&format!("{subtask}-{number}")));
+        }
         format!("{STAGING}/{}-{incarnation}-{subtask}-{number}.staged", self.tag)
     }
 
@@ -130,8 +140,10 @@ impl Layout {
         }
         let slash = if folder.is_empty() { "" } else { "/" };
         format!(
-            "{folder}{slash}part-{epoch:06}-{incarnation}-{subtask}-{number}-{}.{}",
-            self.tag, self.extension
+            "{folder}{slash}part-{epoch:06}-{incarnation}-{subtask}-{number}-{}{}.{}",
+            self.tag,
+            self.rebuild.as_ref().map(RebuildNames::suffix).unwrap_or_default(),
+            self.extension
         )
     }
 

@@ -27,11 +27,12 @@ pub(super) struct Appender {
     writer: Option<DataWriter>,
     written: Vec<DataFile>,
     bytes: u64,
+    /// Takes the place of the table's name in staged references.
+    label: Option<String>,
 }
 
 impl Appender {
-    pub(super) async fn open(target: &Target, staging: Arc<dyn Staging>) -> Result<Self> {
-        let table = target.open().await?;
+    pub(super) fn new(table: Table, staging: Arc<dyn Staging>) -> Result<Self> {
         let fields = written_fields(&table);
         Ok(Self {
             writer: Some(DataWriter::new(&table, &fields)?),
@@ -40,7 +41,12 @@ impl Appender {
             staging,
             written: Vec::new(),
             bytes: 0,
+            label: None,
         })
+    }
+
+    pub(super) fn labelled(self, label: fn(&Table) -> String) -> Self {
+        Self { label: Some(label(&self.table)), ..self }
     }
 
     /// It is put back after a success. So the engine's retry after a failure ends the incarnation, and the rows are read again.
@@ -109,6 +115,7 @@ impl Sink for Appender {
         };
         let no_rows = [RecordBatch::new_empty(Arc::new(Schema::empty()))];
         let mut staged = part.put(&self.table.name, &no_rows, &*self.staging).await?;
+        staged.publish = self.label.clone().unwrap_or(staged.publish);
         for file in self.written.drain(..) {
             staged.rows += file.rows as u64;
             self.bytes += file.bytes as u64;

@@ -7,11 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use conveyor_connector_sdk::replace;
 use conveyor_connector_sdk::retry::Retry;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
+use conveyor_model::rebuild::Clearable;
 use conveyor_model::relational::is_keyed_result;
-use conveyor_model::sink::{Committer, SinkContext, Staging};
+use conveyor_model::sink::{Committer, Holdings, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Result};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -25,15 +27,16 @@ use super::{append, compact, evolve, expire};
 use crate::errors::{damaged, unfit};
 use crate::rest::TableName;
 use crate::snapshot::{self, Edit};
+use crate::spec::manifest::{Content, Entry};
 use crate::table::{CONCURRENCY, Manifests, Table};
 
 pub(super) struct Publisher {
-    target: Target,
+    pub(super) target: Target,
     context: SinkContext,
-    staging: Arc<dyn Staging>,
-    ledger: Ledger,
+    pub(super) staging: Arc<dyn Staging>,
+    pub(super) ledger: Ledger,
     holder: Option<Holder>,
-    retry: Retry,
+    pub(super) retry: Retry,
     /// The newest epoch that was seen in each table with a ledger.
     seen: BTreeMap<TableName, Option<Epoch>>,
     /// The newest epoch at the start, and whether all its tables had it.
@@ -42,6 +45,9 @@ pub(super) struct Publisher {
     /// Staged files may be old only at the first commit.
     has_committed: bool,
 }
+
+/// The table property with the [mark](replace::mark) of a rebuild. A snapshot that has it in its summary sets it.
+pub(super) const COLUMNS_MARK: &str = "conveyor.rebuild";
 
 fn replaced(table: &TableName) -> Error {
     unfit(table, "it was dropped, renamed or restored, and lacks rows that were written to it")
@@ -86,7 +92,7 @@ impl Publisher {
     }
 
     /// Commits an edit of `base` with its schema as in `evolved`. No requirement can test a property, so the ledger always moves the branch.
-    async fn send(
+    pub(super) async fn send(
         &mut self,
         base: &Table,
         mut evolved: Table,
@@ -100,9 +106,18 @@ impl Publisher {
         let (now_ms, manifests) = (self.now_ms(), self.manifests.entry(base.name.clone()).or_default());
         updates.extend(edit.updates(&evolved, manifests, record.snapshot, now_ms).await?);
         updates.push(self.ledger.update(&record));
+        if let Some(mark) = edit.summary.get(COLUMNS_MARK) {
+            updates.push(serde_json::json!({"action": "set-properties", "updates": {COLUMNS_MARK: mark}}));
+        }
         let table = self.target.catalog.commit(base, updates).await?;
         self.seen.insert(base.name.clone(), record.entry.epoch);
         Ok(table)
+    }
+
+    /// The files of a table's current snapshot, which an edit may then remove.
+    pub(super) async fn live(&mut self, table: &Table) -> Result<Vec<Arc<Entry>>> {
+        let listed = table.manifests(table.metadata.current()).await?;
+        self.manifests.entry(table.name.clone()).or_default().live(table, &listed).await
     }
 
     async fn try_claim(&mut self, by: &Holder) -> Result<()> {
@@ -217,8 +232,7 @@ impl Publisher {
                 continue;
             }
             if let Some(work) = work.take() {
-                let listed = table.manifests(metadata.current()).await?;
-                let live = self.manifests.entry(name.clone()).or_default().live(&table, &listed).await?;
+                let live = self.live(&table).await?;
                 merge = Some(Merge::new(&self.target, work, evolved.clone(), live, record.clone()));
             }
             merge.as_mut().expect("it was made").add(part, batches).await?;
@@ -235,7 +249,7 @@ impl Publisher {
     }
 
     /// A failure loses nothing, and the next commit tries again.
-    async fn maintain(&mut self, mut table: Table) {
+    pub(super) async fn maintain(&mut self, mut table: Table) {
         let (Target { config, catalog, .. }, now_ms) = (&self.target, self.now_ms());
         let (name, manifests) = (table.name.clone(), self.manifests.entry(table.name.clone()).or_default());
         if config.compacts() {
@@ -252,8 +266,13 @@ impl Publisher {
     }
 }
 
+/// The rows of the data files among these, including deleted ones.
+pub(super) fn rows_of(files: &[Arc<Entry>]) -> u64 {
+    files.iter().filter(|of| of.file.content == Content::Data).map(|of| of.file.rows as u64).sum()
+}
+
 /// Others remove files that no snapshot lists after a few days.
-async fn check_files(table: &Table, edit: &Edit) -> Result<()> {
+pub(super) async fn check_files(table: &Table, edit: &Edit) -> Result<()> {
     for file in &edit.added {
         if !table.files.exists(&file.path).await? {
             return Err(damaged(&file.path, "it was deleted before its commit, probably as an orphan")
@@ -278,7 +297,35 @@ impl Committer for Publisher {
     }
 
     fn start_over(&self) -> String {
-        self.ledger.release()
+        if self.target.config.mode == WriteMode::Append {
+            replace::start_over(&self.target.config.table)
+        } else {
+            self.ledger.release()
+        }
+    }
+
+    async fn holdings(&mut self) -> Result<Option<Holdings>> {
+        let (context, table) = (self.context.clone(), self.target.config.table.clone());
+        replace::holdings(&context, table, async { Ok(self.clearable().await? == Some(Clearable::Table(0))) })
+            .await
+    }
+
+    async fn clearable(&mut self) -> Result<Option<Clearable>> {
+        if self.target.config.mode != WriteMode::Append {
+            return Ok(None);
+        }
+        let Some(table) = self.target.catalog.find(&self.target.config.name()?).await? else {
+            return Ok(Some(Clearable::Table(0)));
+        };
+        Ok(Some(Clearable::Table(rows_of(&self.live(&table).await?))))
+    }
+
+    async fn clear(&mut self) -> Result<()> {
+        let Some(table) = self.target.catalog.find(&self.target.config.name()?).await? else { return Ok(()) };
+        // The rows stay if the run could not write new ones.
+        self.target.fitted(&table)?;
+        let edit = Edit { removed: self.live(&table).await?, ..Edit::default() };
+        self.send(&table, table.clone(), edit, Record::default()).await.map(drop)
     }
 
     async fn owner(&mut self) -> Result<Option<String>> {

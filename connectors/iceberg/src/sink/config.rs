@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use conveyor_connector_sdk::replace::Existing;
 use conveyor_connector_sdk::settings::{Settings, invalid};
 use conveyor_connector_sdk::tables::PLACEHOLDER;
 use conveyor_model::Result;
@@ -22,6 +23,9 @@ pub(crate) struct Config {
     /// `upsert` replaces the row with the same key. `changes` also deletes and truncates, as `_change` says.
     #[setting(default = "append")]
     pub(super) mode: WriteMode,
+    /// Makes the job a rebuild that replaces all rows of the table, or of the partitions that get rows, also those of other writers.
+    #[setting(operational)]
+    pub(super) existing: Option<Existing>,
     /// The columns that identify a row in `upsert` and `changes`. By default the table's identifier fields.
     #[setting(default)]
     pub(super) key: Vec<String>,
@@ -86,6 +90,10 @@ pub(super) struct Maintenance {
 
 impl Config {
     fn validate(&mut self, _: &Value) -> Result<()> {
+        if self.existing.is_some() && self.mode != WriteMode::Append {
+            return Err(invalid("`existing` applies only to `mode: append`").help("remove one of the two"));
+        }
+
         if self.has_many() && (self.mode != WriteMode::Changes || !self.key.is_empty()) {
             return Err(invalid("`{_table}` needs `mode: changes`, and takes no `key`")
                 .help("set the mode; each table keeps its own key"));

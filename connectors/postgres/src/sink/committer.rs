@@ -5,11 +5,14 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use async_trait::async_trait;
+use conveyor_connector_sdk::replace;
+use conveyor_connector_sdk::staged::Entry;
 use conveyor_model::batch::BATCH_ROWS;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::sink::{Committer, Refused, SinkContext, Staging};
+use conveyor_model::rebuild::Clearable;
+use conveyor_model::sink::{Committer, Holdings, Refused, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Result};
 
@@ -23,7 +26,7 @@ use super::replay_order::NewestChanges;
 use super::target::Target;
 use super::unchanged::load;
 use super::validation::{self, Validation};
-use super::{Settings, WriteMode, many};
+use super::{Settings, WriteMode, many, target};
 use crate::codes;
 use crate::connection::Connection;
 use crate::fault::Fault;
@@ -32,8 +35,8 @@ use crate::server::Outage;
 
 /// The committer of the sink.
 pub(super) struct Publisher {
-    settings: Settings,
-    context: SinkContext,
+    pub(super) settings: Settings,
+    pub(super) context: SinkContext,
     staging: Arc<dyn Staging>,
     ledger: Ledger,
     /// Dropped after any failure, which rolls back its transaction.
@@ -43,7 +46,7 @@ pub(super) struct Publisher {
     holder: Option<Holder>,
     /// The newest epoch that was seen in the ledger.
     newest: Option<Epoch>,
-    outage: Outage,
+    pub(super) outage: Outage,
 }
 
 impl Publisher {
@@ -66,7 +69,7 @@ impl Publisher {
         })
     }
 
-    async fn take_connection(&mut self) -> Result<Connection> {
+    pub(super) async fn take_connection(&mut self) -> Result<Connection> {
         if let Some(connection) = self.connection.take().filter(|connection| !connection.is_closed()) {
             return Ok(connection);
         }
@@ -99,6 +102,11 @@ impl Publisher {
         Ok(())
     }
 
+    /// Rows with a key need not be deleted before they are written again.
+    fn can_clear(&self) -> bool {
+        self.settings.mode == WriteMode::Append && !self.settings.has_many()
+    }
+
     fn lost_epochs(&self) -> Error {
         let message = "the database has lost epochs that were written to it: it was restored, or a standby has taken over";
         Error::corrupt(codes::POSTGRES_LEDGER_BEHIND, message).in_split(&self.settings.server.place).help(format!(
@@ -108,7 +116,12 @@ impl Publisher {
     }
 
     /// Returns how many rows were moved to the table of rejected rows.
-    async fn write(&mut self, connection: &Connection, epoch: Epoch, staged: &[StagedRef]) -> Result<usize> {
+    pub(super) async fn write(
+        &mut self,
+        connection: &Connection,
+        epoch: Epoch,
+        staged: &[StagedRef],
+    ) -> Result<usize> {
         if self.settings.has_many() {
             let commit = many::Commit::new(connection, &self.settings, &self.context, epoch).await?;
             return commit.write(&*self.staging, staged).await;
@@ -246,6 +259,47 @@ impl Committer for Publisher {
 
     fn place(&self) -> Option<String> {
         Some(format!("{}, table {}", self.settings.server.place, self.ledger.table))
+    }
+
+    fn start_over(&self) -> String {
+        if self.can_clear() { replace::start_over(&self.settings.table) } else { self.ledger.release() }
+    }
+
+    async fn holdings(&mut self) -> Result<Option<Holdings>> {
+        let table = &self.settings.table;
+        let is_empty = async {
+            let connection = self.settings.connect().await?;
+            let is_readable = format!("has_table_privilege((SELECT oid {}), 'SELECT')", table.in_catalog());
+            Ok(!connection.is(&table.exists()).await?
+                || connection.is(&is_readable).await?
+                    && connection.is(&format!("NOT EXISTS (SELECT FROM {})", table.sql())).await?)
+        };
+        replace::holdings(&self.context, table, is_empty).await
+    }
+
+    async fn clearable(&mut self) -> Result<Option<Clearable>> {
+        if !self.can_clear() {
+            return Ok(None);
+        }
+        Ok(Some(Clearable::Table(target::count(&self.take_connection().await?, &self.settings.table).await?)))
+    }
+
+    async fn clear(&mut self) -> Result<()> {
+        let connection = self.take_connection().await?;
+        self.ledger.begin(&connection).await?;
+        if target::count(&connection, &self.settings.table).await? > 0 {
+            // The rows stay if the run could not write new ones.
+            Target::open(&connection, &self.settings, &self.context.schema).await?;
+            target::delete_all(&connection, &self.settings.table).await?;
+        }
+        self.ledger.create(&connection).await?;
+        // If the reset does not follow, the next start finds that epochs are missing.
+        self.ledger
+            .commit(
+                &connection,
+                &Entry { epoch: self.context.forgotten.map(|_| Epoch(0)), ..Entry::default() },
+            )
+            .await
     }
 
     async fn other_sinks(&mut self) -> Vec<String> {

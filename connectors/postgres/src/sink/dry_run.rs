@@ -116,6 +116,9 @@ impl DryRun {
         }
         loop {
             connection.run("SAVEPOINT trial").await?;
+            if let Some(create) = &target.empty_copy {
+                connection.run(create).await?;
+            }
             if all || !some.is_empty() {
                 let which = if all { "true".to_owned() } else { format!("conveyor_row IN ({some})") };
                 // Staged rows that have since become invalid are left to the committer.

@@ -46,6 +46,9 @@ impl KeyRange {
     /// Whether its keys differ from each other and from all in the table.
     pub(super) async fn is_new(&self, connection: &Connection, target: &Target) -> Result<bool> {
         let Some((_, column)) = integer_key(target).filter(|_| self.distinct) else { return Ok(false) };
+        if target.empty_copy.is_some() {
+            return Ok(true);
+        }
         let (key, table) = (quoted(&column.name), target.table.only());
         // The `ORDER BY` makes the planner use the index, whatever its statistics say.
         let empty = self.ranges.iter().map(|(least, greatest)| {

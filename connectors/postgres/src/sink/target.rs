@@ -11,7 +11,7 @@ use crate::catalog::{Column, Index, Table};
 use crate::changes::MISSING;
 use crate::codes;
 use crate::connection::Connection;
-use crate::sql::{list, literal, names, quoted};
+use crate::sql::{TableName, list, literal, names, quoted};
 use crate::types::declaration;
 
 /// A table that takes rows of one schema.
@@ -33,6 +33,8 @@ pub(super) struct Target {
     pub(super) existed: bool,
     /// Whether it is reached through a pooler, so that temporary tables end with their transaction.
     pub(super) pooled: bool,
+    /// In a rebuild: the statements that create `table`, an empty temporary copy that exists only during a dry run.
+    pub(super) empty_copy: Option<String>,
 }
 
 /// What can make the table reject a row, apart from its column types and unique indexes.
@@ -101,11 +103,15 @@ impl Target {
             rules,
             existed,
             pooled: connection.pooled,
+            empty_copy: None,
         })
     }
 
     /// Whether the table's definition is still the same.
     pub(super) async fn is_current(&self, connection: &Connection) -> Result<bool> {
+        if self.empty_copy.is_some() {
+            return Ok(true);
+        }
         let table = Table::find(connection, &self.table.name).await?;
         Ok(table.as_ref() == Some(&self.table) && rules(connection, &self.table).await? == self.rules)
     }
@@ -135,12 +141,44 @@ impl Target {
     }
 }
 
+/// The number of a table's rows; 0 if it does not exist.
+pub(super) async fn count(connection: &Connection, name: &TableName) -> Result<u64> {
+    let Some(table) = Table::find(connection, name).await? else { return Ok(0) };
+    let count = connection.value(&format!("SELECT count(*) FROM {}", table.only())).await?;
+    Ok(count.and_then(|count| count.parse().ok()).expect("a count is a number"))
+}
+
+/// Refuses a table whose rows cannot be deleted without an effect on another table.
+pub(super) async fn check_deletable(connection: &Connection, table: &Table) -> Result<()> {
+    let query = format!(
+        "SELECT conrelid::regclass FROM pg_constraint WHERE confrelid = {} AND conrelid <> confrelid AND confdeltype IN ('c', 'n', 'd') LIMIT 1",
+        table.oid
+    );
+    let Some(other) = connection.value(&query).await? else { return Ok(()) };
+    Err(Error::bad_input(
+        codes::POSTGRES_TABLE_MISFIT,
+        format!("replacing the rows of `{}` would delete or change rows of `{other}`", table.name),
+    )
+    .because("its foreign key has an `ON DELETE` action")
+    .help("use `mode: upsert` in an incremental job"))
+}
+
+/// Deletes all rows. A `TRUNCATE` would lock readers out, and show an empty table to older snapshots.
+pub(super) async fn delete_all(connection: &Connection, name: &TableName) -> Result<()> {
+    let table = Table::get(connection, name).await?;
+    check_deletable(connection, &table).await?;
+    connection.run(&format!("DELETE FROM {}", table.only())).await.map_err(|fault| {
+let is_referenced = fault.state() == "23503";
+let error = Error::from(fault);
+if is_referenced { error.help("other rows refer to these, so they cannot be replaced. Remove `existing`, and set `mode: upsert` and `laterRuns: incremental`") } else { error } })
+}
+
 async fn rules(connection: &Connection, table: &Table) -> Result<Rules> {
     Ok(connection.records(&format!("{RULES} WHERE oid = {}", table.oid)).await?.pop().unwrap_or_default())
 }
 
 /// Refuses to create `user` for `table: User` if the table `"User"` exists.
-async fn check_capitals(connection: &Connection, settings: &Settings) -> Result<()> {
+pub(super) async fn check_capitals(connection: &Connection, settings: &Settings) -> Result<()> {
     let (table, written) = (&settings.table, literal(&settings.written));
     let (schema, name) = (literal(&table.schema), literal(&table.name));
     let meant = format!(
@@ -170,7 +208,7 @@ fn takes_null_keys(table: &Table, key: &[String]) -> String {
     )
 }
 
-fn create(settings: &Settings, schema: &Schema, constraint: &str) -> Result<String> {
+pub(super) fn create(settings: &Settings, schema: &Schema, constraint: &str) -> Result<String> {
     if settings.mode != WriteMode::Append && settings.key.is_empty() {
         return Err(Error::bad_input(
             codes::POSTGRES_SETTINGS,

@@ -9,6 +9,7 @@ use arrow::compute::filter_record_batch;
 use async_trait::async_trait;
 use conveyor_connector_sdk::staged::{Gathered, PART_BYTES};
 use conveyor_model::manifest::StagedRef;
+use conveyor_model::rebuild::Rebuild;
 use conveyor_model::sink::{Refused, Sink, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Batch, Epoch, Result};
@@ -22,7 +23,7 @@ use super::rejected_keys::{Change, RejectedKeys};
 use super::target::Target;
 use super::truncations::{Arrivals, Routes};
 use super::validation::{self, Validation};
-use super::{Settings, WriteMode, replay_order};
+use super::{Settings, WriteMode, rebuild, replay_order};
 use crate::connection::Connection;
 use crate::rows::broken;
 use crate::server::Outage;
@@ -39,6 +40,8 @@ pub(super) struct Writer {
     context: SinkContext,
     ledger: Ledger,
     had_table: bool,
+    /// No row is published before the end, and the table will have no others then.
+    is_rebuild: bool,
     routes: Routes,
     /// `None` in a replay.
     rejected: Option<RejectedKeys>,
@@ -71,6 +74,7 @@ impl Writer {
             context: context.clone(),
             ledger: Ledger::new(&settings, &context.pipeline, &context.name),
             had_table: false,
+            is_rebuild: Rebuild::of(&context.config).is_some(),
             routes: Routes::default(),
             rejected: None,
             session: None,
@@ -110,7 +114,10 @@ impl Writer {
         }
         let connection = self.settings.connect().await?;
         self.note_published(self.ledger.begin(&connection).await?.epoch);
-        let target = Target::open(&connection, &self.settings, &self.context.schema).await?;
+        let target = match self.is_rebuild {
+            true => rebuild::columns::as_replaced(&connection, &self.settings, &self.context.schema).await?,
+            false => Target::open(&connection, &self.settings, &self.context.schema).await?,
+        };
         if std::mem::replace(&mut self.had_table, true) && !target.existed {
             self.settings.report_loss()?;
         }
@@ -123,7 +130,8 @@ impl Writer {
     /// Creates the temporary tables, and reloads the unpublished rows if they matter.
     async fn dry_run(&mut self, connection: &Connection, target: Target) -> Result<DryRun> {
         let mut trial = DryRun::new(connection, target).await?;
-        if !trial.target.rows_interact() {
+        // Behind a pooler, a rebuild would reload all its rows for each batch. Its commit finds the conflicts between batches.
+        if !trial.target.rows_interact() || self.is_rebuild && connection.pooled {
             return Ok(trial);
         }
         self.stage().await?;
@@ -146,6 +154,7 @@ impl Writer {
     }
 
     fn note_published(&mut self, newest: Option<Epoch>) {
+        let newest = newest.filter(|_| !self.is_rebuild);
         while let Some((_, part)) = self.parts.pop_front_if(|(epoch, _)| epoch.is_some() && *epoch <= newest)
         {
             self.published += part.rows as usize;
@@ -308,6 +317,9 @@ impl Sink for Writer {
 
     /// At the start of a load the server would idle for an interval. A few doubling epochs keep it busy.
     fn wants_epoch(&mut self) -> bool {
+        if self.is_rebuild {
+            return false;
+        }
         let is_due = self.bytes() >= self.epoch_at_bytes;
         if is_due {
             self.epoch_at_bytes = self.bytes().saturating_mul(2);

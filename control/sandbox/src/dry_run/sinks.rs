@@ -6,6 +6,7 @@ use arrow::datatypes::SchemaRef;
 use conveyor_model::Result;
 use conveyor_model::connector::{ConnectorSpec, Registry};
 use conveyor_model::plan::{Delivery, Mode};
+use conveyor_model::rebuild::Support;
 use conveyor_model::sink::SinkConnector;
 use serde_json::Value;
 
@@ -29,6 +30,14 @@ impl SinkConnector for Offline {
 
     fn check(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> Result<()> {
         self.0.check(config, schema, mode)
+    }
+
+    fn rebuild_support(&self, config: &Value) -> Support {
+        self.0.rebuild_support(config)
+    }
+
+    fn target(&self, config: &Value) -> Value {
+        self.0.target(config)
     }
 
     fn template_settings(&self) -> &'static [&'static str] {

@@ -4,7 +4,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use conveyor_api::repair::Preview;
 use conveyor_model::{Error, PipelineId, Result};
-use conveyor_store::dlq::retype;
+use conveyor_store::dlq::{CorrectionWriter, retype};
 
 use super::dry_run::Scratch;
 use super::{LetterChoice, Repair};
@@ -32,6 +32,8 @@ pub(super) struct Group {
     pub(super) scratch: Option<Scratch>,
     pub(super) is_sampled: bool,
     pub(super) shown: Preview,
+    /// The corrections, if a rebuild can apply them again.
+    pub(super) reapplied: Option<CorrectionWriter>,
 }
 
 impl Group {
@@ -66,6 +68,11 @@ impl Group {
             if repair.correction.is_some() || wanted.corrections.is_some() {
                 self.shown.after = sample(&first(&after));
             }
+        }
+        if let Some(writer) =
+            self.reapplied.as_mut().filter(|_| repair.correction.is_some() || wanted.corrections.is_some())
+        {
+            writer.add(&before, &after)?;
         }
         file.write_in_parts(&after)
     }

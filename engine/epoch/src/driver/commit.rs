@@ -67,6 +67,7 @@ impl Driver {
         self.metrics
             .add_recent(&manifest, self.components.clock.monotonic_us().saturating_sub(self.state.begun_us));
         let watermarks = watermarks(&self.plan, &manifest);
+        self.unpublished = crate::rebuild::unpublished(&self.plan, Some(&manifest));
         self.totals = manifest.totals;
         self.rejected = manifest.rejected;
         for (code, n) in self.state.codes.values().flatten() {
@@ -99,6 +100,7 @@ impl Driver {
             let node = plan.node(ack.task.node);
             totals.entry(node.name.clone()).or_default().add(&ack.counters);
             ack.finished &= !self.state.cut_short;
+            crate::rebuild::carry(&self.unpublished, ack);
         }
         let sinks = acks.iter().filter(|a| matches!(plan.node(a.task.node).output, NodeOutput::Sink(_)));
         let watermark = Watermark::of_all(sinks.map(|a| {

@@ -20,9 +20,9 @@ impl Driver {
         self.note_phase(Phase::Paused, &error.to_string(), true).await;
     }
 
-    /// The error of a finished script that has not replaced its output.
-    pub fn script_failure(&self) -> Option<Error> {
-        crate::script::failure(&self.plan, |node| self.totals.get(node).copied().unwrap_or_default())
+    /// The error of a finished rebuild that has not replaced its output.
+    pub fn rebuild_failure(&self) -> Option<Error> {
+        crate::rebuild::failure(&self.plan, |node| self.totals.get(node).copied().unwrap_or_default())
     }
 
     /// Records that a job failed although all its rows are committed and published.

@@ -9,11 +9,12 @@ use conveyor_epoch::source_records;
 use conveyor_model::log::{PipelineState, What};
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Mode, Node, NodeInput, Plan, SourcePlan};
-use conveyor_model::relational::is_script;
+use conveyor_model::plan_options::PlanOption;
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::runs::WriteMode;
 use conveyor_model::sink::Holdings;
 use conveyor_model::source::{EarlierInput, SavedRecords, SourceContext, Survival};
-use conveyor_model::{Error, Result};
+use conveyor_model::{Error, PipelineId, Result};
 
 use super::Checks;
 use crate::codes;
@@ -30,14 +31,17 @@ pub(super) async fn check(
     // A pipeline that was deleted starts over too.
     let starts_over = accept.reset || state.plan.is_none();
     let has_earlier_output = state.forgotten.is_some() || starts_over && state.committed.is_some();
-    // The output of a script is defined as the result over its current input.
-    if !has_earlier_output || is_script(plan) && old.is_none_or(is_script) {
+    // The output of a rebuild is defined as the result over its current input.
+    if !has_earlier_output || old.is_some_and(is_rebuild) {
         return Ok(None);
     }
     let recorded = checks.store.missing_input(&plan.pipeline).await?;
     let mut missing = recorded.clone();
     for (node, sink) in plan.sinks() {
-        let is_edited = old.is_none_or(|old| old.sinks().all(|(_, before)| before != sink));
+        let is_edited = old.is_none_or(|old| {
+            old.sinks().all(|(_, before)| before != sink)
+                || PlanOption::ResetReplaces.is_set(old) != PlanOption::ResetReplaces.is_set(plan)
+        });
         let may_delete = starts_over || is_edited && recorded.contains_key(&node.name);
         // Every start protects the rows of a source that cannot be read again at all.
         if !may_delete || one_time_source(plan, node, checks.targets.registry).is_some() {
@@ -58,8 +62,7 @@ pub(super) async fn check(
         };
         let mut why = recorded.get(&node.name).filter(|_| held.rows > held.new).cloned();
         if why.is_none() && starts_over {
-            let found = missing_input(checks, state, old, plan, node).await;
-            why = found.unwrap_or_else(|error| Some(format!("the sources cannot be checked: {error}")));
+            why = missing_or_unknown(checks, state, old, plan, node).await;
         }
         let Some(why) = why else { continue };
         match (held.replaced && held.rows > 0, accept.state_loss) {
@@ -72,29 +75,47 @@ pub(super) async fn check(
     Ok(Some(missing).filter(|missing| *missing != recorded))
 }
 
-fn refusal(place: &str, why: String) -> Error {
-    Error::bad_input(codes::RESET_LOSES_ROWS, format!("replacing {place} would delete rows that cannot be read again: {why}"))
-        .help("nothing was changed. To keep the rows, restore the input or give the sink a new path; to delete them, add --accept-state-loss")
+pub(super) fn refusal(place: &str, why: String) -> Error {
+    Error::bad_input(codes::RESET_LOSES_ROWS, format!("replacing {place} would delete rows that cannot be read again")).because(why)
+.help("nothing was changed. To keep the rows, restore the input or give the sink a new path; to delete them, add --accept-state-loss")
+}
+
+/// Like [`missing_input`]. Sources that cannot be asked may lack anything.
+pub(super) async fn missing_or_unknown(
+    checks: &Checks<'_>,
+    state: &PipelineState,
+    old: Option<&Plan>,
+    plan: &Plan,
+    sink: &Node,
+) -> Option<String> {
+    let found = missing_input(checks, state, old, plan, sink).await;
+    found.unwrap_or_else(|error| Some(format!("the sources cannot be checked: {error}")))
+}
+
+/// A pipeline's newest checkpoint in the store, with its plan. The log has none after a reset or a deletion.
+pub(super) async fn stored_checkpoint(
+    checks: &Checks<'_>,
+    id: &PipelineId,
+) -> Result<Option<(Manifest, Plan)>> {
+    let Some((_, manifest)) = checks.store.newest(id).await? else { return Ok(None) };
+    let Some(reference) = &manifest.plan else { return Ok(None) };
+    let plan = checks.store.get_plan(reference).await?;
+    Ok(Some((manifest, plan)))
 }
 
 /// What the sources of a sink have read, and would not read again under `plan`.
-async fn missing_input(
+pub(super) async fn missing_input(
     checks: &Checks<'_>,
     state: &PipelineState,
     old: Option<&Plan>,
     plan: &Plan,
     sink: &Node,
 ) -> Result<Option<String>> {
-    let (manifest, before) = match checks.checkpoint(state, old).await? {
-        Some(last) => last,
-        // After a reset or a deletion, only the store has the last checkpoint.
-        None => {
-            let Some((_, manifest)) = checks.store.newest(&plan.pipeline).await? else { return Ok(None) };
-            let Some(reference) = &manifest.plan else { return Ok(None) };
-            let before = checks.store.get_plan(reference).await?;
-            (manifest, before)
-        }
+    let last = match checks.checkpoint(state, old).await? {
+        None => stored_checkpoint(checks, &plan.pipeline).await?,
+        last => last,
     };
+    let Some((manifest, before)) = last else { return Ok(None) };
     let Some(sink) = before.nodes.iter().find(|node| node.name == sink.name) else { return Ok(None) };
     let since_reset = state.history.iter().rev().take_while(|change| change.what != What::Reset);
     let is_single_run =

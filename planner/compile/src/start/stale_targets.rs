@@ -14,10 +14,7 @@ use crate::codes;
 /// The error for one of the findings of [`find`].
 pub(super) fn refusal(why: &str) -> Error {
     Error::runtime(codes::OUTPUT_GONE, why).help(
-        "restore the newest copy; or repeat `run` or `apply` with `--reset`, which writes all rows again, and replaces the old \
-         ones if the sink has `existing: replace`; or with --accept-state-loss, which continues without them, after which a \
-         PostgreSQL sink names the statement that clears its ledger",
-    )
+        "restore the newest copy; or add `--reset`, which writes all rows again; --accept-state-loss continues without the missing ones",)
 }
 
 /// Describes each target whose ledger ends before the newest epoch published there, among the epochs that

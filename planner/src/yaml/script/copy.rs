@@ -34,8 +34,8 @@ pub(super) fn settings(
         diags.error_help(codes::UNKNOWN_KEY, &at(*offset), why, help.to_owned());
     }
     // Without partitions, DuckDB writes one file, which it replaces under any option.
-    if settings["partitionBy"].is_null() || settings["existing"].is_null() {
-        settings["existing"] = json!("replace");
+    if settings["partitionBy"].is_null() {
+        settings["existing"].take();
     }
     for (key, option, offset) in given {
         let (why, help) = match key {
@@ -66,7 +66,7 @@ fn setting(option: &str, values: &[String]) -> Option<(&'static str, Json)> {
         _ if values.len() > 1 => return None,
         ("header", flag @ ("true" | "1" | "false" | "0")) => ("header", json!(matches!(flag, "true" | "1"))),
         ("overwrite", "true" | "1") => ("existing", json!("replaceAll")),
-        ("overwrite_or_ignore", "true" | "1") => ("existing", json!("replacePartitions")),
+        ("overwrite_or_ignore", "true" | "1") => ("existing", json!("overwriteOrIgnore")),
         _ if values.is_empty() => return None,
         ("format", "json") => ("format", json!("ndjson")),
         ("format", format) => ("format", json!(format)),

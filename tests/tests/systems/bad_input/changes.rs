@@ -49,7 +49,7 @@ fn disturbed(disturb: impl Fn(&Path)) -> (Option<i32>, String) {
 fn told(outcome: &(Option<i32>, String), code: &str) {
     let (exit, said) = outcome;
     assert_eq!(*exit, Some(2), "{said}");
-    for word in [code, "x.ndjson", "]; "] {
+    for word in [code, "x.ndjson", "= help: "] {
         // The last one marks the start of the suggested fix.
         assert!(said.contains(word), "no `{word}` in: {said}");
     }

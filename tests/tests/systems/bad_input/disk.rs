@@ -62,7 +62,7 @@ impl SmallDisk {
     fn stopped_at(&self, place: &str) {
         let (code, said) = &self.runs[0];
         assert_eq!(*code, 1, "{said}");
-        for word in ["No space left on device", place, "[disk-full]; "] {
+        for word in ["No space left on device", place, "[disk-full]", "= help: "] {
             assert!(said.contains(word), "no `{word}` in: {said}");
         }
         assert!(!said.contains("panicked"), "{said}");

@@ -114,6 +114,7 @@ impl Destination {
             rules: Rules { rewrites: facts.rewrites, ..Rules::default() },
             existed: true,
             pooled: *pooled,
+            empty_copy: None,
             table: table.clone(),
         })
     }

@@ -1,0 +1,235 @@
+//! The committer of a rebuild: fills a new table, and exchanges it with the sink's.
+//!
+//! Each attempt has a table of its own, so an insert is never repeated, and a request that arrives late changes nothing.
+
+use arrow::datatypes::{DataType, Field, Schema};
+use async_trait::async_trait;
+use conveyor_connector_sdk::replace::{self, Existing};
+use conveyor_model::hash::fnv1a;
+use conveyor_model::manifest::StagedRef;
+use conveyor_model::rebuild::Clearable;
+use conveyor_model::sink::{Committer, SinkContext};
+use conveyor_model::waits::Waiting;
+use conveyor_model::{Epoch, Result};
+
+use super::committer::Publisher;
+use super::config::Config;
+use super::ddl;
+use super::layout::Layout;
+use super::ledger::{Ledger, State};
+use crate::sql::{TableName, literal};
+use crate::table::{Table, unfit};
+use crate::types::Type;
+
+pub(super) struct Replacer(pub(super) Publisher);
+
+fn mark(table: &Table) -> String {
+    replace::mark(table.columns.iter().map(|column| (&column.name, &column.kind)))
+}
+
+fn follows_rows(config: &Config, table: &Table) -> bool {
+    config.create && config.existing != Some(Existing::ReplacePartitions) && table.comment == mark(table)
+}
+
+/// Whether a rebuild has created the table for other columns, so that the next one creates it anew.
+pub(super) fn is_outdated(config: &Config, schema: &Schema, table: &Table) -> bool {
+    let has = table.columns.iter().map(|column| (column.name.clone(), Type::parse(&column.kind)));
+    follows_rows(config, table)
+        && Layout::of_rows(config, schema, None).is_ok_and(|new| {
+            !has.eq(new.columns.iter().map(|(name, kind)| (name.clone(), Type::parse(kind))))
+        })
+}
+
+/// The columns whose types inferred ones should follow.
+pub(super) async fn fixed_columns(config: &Config) -> Result<Vec<Field>> {
+    let table = Table::describe(&config.server.client()?, &config.name()?)
+        .await?
+        .filter(|table| !follows_rows(config, table));
+    let columns = table.into_iter().flat_map(|table| table.columns).filter_map(|column| {
+        let kind = Type::parse(&column.kind).readable().1;
+        // Other types are read as text too, but may take numbers.
+        (kind != DataType::Utf8View || column.kind.contains("String"))
+            .then(|| Field::new(column.name, kind, true))
+    });
+    Ok(columns.collect())
+}
+
+impl Replacer {
+    /// The table, if it exists and may be replaced.
+    async fn table(&self) -> Result<Option<Table>> {
+        let (Publisher { config, client, context, .. }, name) = (&self.0, self.0.config.name()?);
+        let Some(table) = Table::describe(client, &name).await? else {
+            let has_no_partitions = config.existing == Some(Existing::ReplacePartitions);
+            let unpartitioned = || {
+                unfit(&name, "it does not exist, and the sink creates no partitions")
+                    .help("create it with `PARTITION BY`")
+            };
+            return if has_no_partitions {
+                Err(unpartitioned())
+            } else {
+                config.create.then_some(None).ok_or_else(|| ddl::missing(&name))
+            };
+        };
+        let (engine, incremental) = (table.engine().0, "write to another table, or make the job incremental");
+        if !engine.ends_with("MergeTree") || engine.starts_with("Replicated") {
+            return Err(unfit(
+                &name,
+                format!("a rebuild exchanges a MergeTree table on one server, and its engine is {engine}"),
+            )
+            .help(incremental));
+        }
+        if let Some((_, view)) = table.views.first() {
+            return Err(unfit(&name, format!("its materialized view `{view}` would keep the replaced rows"))
+                .help(incremental));
+        }
+        if config.existing == Some(Existing::ReplacePartitions)
+            && !table.columns.iter().any(|column| column.is_in_partition_key)
+        {
+            return Err(
+                unfit(&name, "it has no partitions").help("set `existing: replace` to replace all its rows")
+            );
+        }
+        if config.existing.is_none() {
+            replace::check_own(&name, ddl::count(client, &name).await?, &self.record()?.read().await?.entry)?;
+        }
+        Layout::of_rows(
+            config,
+            &context.schema,
+            Some(&table).filter(|table| !is_outdated(config, &context.schema, table)),
+        )?;
+        Ok(Some(table))
+    }
+
+    fn record(&self) -> Result<Ledger> {
+        Ledger::new(
+            self.0.client.clone(),
+            &self.0.config,
+            &SinkContext { name: replace::SINK.into(), ..self.0.context.clone() },
+        )
+    }
+
+    /// Records that the table has at most this many rows of the pipeline.
+    async fn record_rows(&self, rows: u64) -> Result<()> {
+        if self.0.config.existing.is_some() {
+            return Ok(());
+        }
+        let mut record = self.record()?;
+        record.read().await?;
+        record.write(&State { entry: replace::record(rows), ..State::default() }).await
+    }
+
+    /// Creates the empty table `new`, like the sink's or for the rows.
+    async fn create(&self, new: &TableName, old: Option<&Table>) -> Result<Table> {
+        let Publisher { config, client, context, .. } = &self.0;
+        let model = old.filter(|table| !is_outdated(config, &context.schema, table));
+        let statements = match model {
+            Some(_) => vec![format!("CREATE TABLE {new} AS {}", config.name()?)],
+            None => {
+                ddl::create_table(
+                    client,
+                    config,
+                    &Layout { table: new.clone(), ..Layout::of_rows(config, &context.schema, None)? },
+                )
+                .await?
+            }
+        };
+        ddl::run(client, &statements).await?;
+        let table = Table::describe(client, new).await?.ok_or_else(|| ddl::missing(new))?;
+        let comment = model.map_or_else(|| mark(&table), |model| model.comment.clone());
+        if comment != table.comment {
+            ddl::run(client, &[format!("ALTER TABLE {new} MODIFY COMMENT {}", literal(&comment))]).await?;
+        }
+        Ok(table)
+    }
+
+    async fn replace(&self, new: &TableName, staged: &[StagedRef]) -> Result<()> {
+        let (Publisher { config, client, staging, .. }, name) = (&self.0, self.0.config.name()?);
+        let table = self.create(new, self.table().await?.as_ref()).await?;
+        for (number, object) in staged.iter().enumerate() {
+            for rows in staging.get(object).await? {
+                let (rows, id) = (
+                    self.0.refitted(&Layout::of_staged(&rows)?, &table, &rows)?,
+                    format!("{}-{number}", new.name),
+                );
+                self.0
+                    .insert(new, &rows, None, [("query_id", &id), ("insert_deduplication_token", &id)])
+                    .await?;
+            }
+        }
+        let statements = match self.table().await? {
+            None => vec![format!("RENAME TABLE {new} TO {name}")],
+            Some(_) if config.existing == Some(Existing::ReplacePartitions) => {
+                let all =
+                    client.rows::<(String,)>(&format!("SELECT DISTINCT _partition_id FROM {new}")).await?;
+                all.iter()
+                    .map(|(id,)| {
+                        format!("ALTER TABLE {name} REPLACE PARTITION ID {} FROM {new}", literal(id))
+                    })
+                    .collect()
+            }
+            Some(_) => vec![format!("EXCHANGE TABLES {new} AND {name}")],
+        };
+        let rows = staged.iter().map(|object| object.rows).sum::<u64>();
+        self.record_rows(rows.max(ddl::count(client, &name).await?)).await?;
+        ddl::run(client, &statements).await?;
+        self.record_rows(rows).await
+    }
+
+    /// Drops the tables of this pipeline's attempts, also those of runs that were killed.
+    async fn drop_attempts(&self, prefix: &TableName) -> Result<()> {
+        let query = format!(
+            "SELECT name FROM system.tables WHERE database = {} AND startsWith(name, {})",
+            prefix.database_value(),
+            literal(&prefix.name)
+        );
+        let names = self.0.client.rows::<(String,)>(&query).await?;
+        let drops = Vec::from_iter(
+            names
+                .into_iter()
+                .map(|(name,)| format!("DROP TABLE IF EXISTS {}", TableName { name, ..prefix.clone() })),
+        );
+        ddl::run(&self.0.client, &drops).await
+    }
+}
+
+#[async_trait]
+impl Committer for Replacer {
+    /// There are no epochs. This only refuses a table that must not be replaced.
+    async fn ledger(&mut self) -> Result<Option<Epoch>> {
+        self.table().await.map(|_| None)
+    }
+
+    async fn clearable(&mut self) -> Result<Option<Clearable>> {
+        self.0.clearable().await
+    }
+
+    async fn can_resume(&mut self, _: &[StagedRef]) -> Result<bool> {
+        Ok(true)
+    }
+
+    fn set_waiting(&mut self, waiting: Waiting) {
+        self.0.set_waiting(waiting);
+    }
+
+    async fn commit(&mut self, _: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
+        let name = self.0.config.name()?;
+        let prefix = TableName {
+            name: format!("conveyor_rebuild_{:016x}_", fnv1a(format!("{} {name}", self.0.context.pipeline))),
+            ..name
+        };
+        loop {
+            let new = TableName {
+                name: format!("{}{}", prefix.name, uuid::Uuid::new_v4().simple()),
+                ..prefix.clone()
+            };
+            let replaced = self.replace(&new, staged).await;
+            if let Err(error) = self.drop_attempts(if replaced.is_ok() { &prefix } else { &new }).await {
+                tracing::warn!(%error, "{new} could not be dropped; the next run will retry");
+            }
+            let Err(error) = replaced else { break };
+            self.0.retry.pause(error).await?;
+        }
+        self.0.retry.done();
+        Ok(())
+    }
+}

@@ -1,0 +1,215 @@
+//! The file sink's committer in a rebuild. A single file is replaced by one rename, and a folder through its [`journal`].
+
+mod journal;
+mod replaced;
+
+use std::collections::BTreeSet;
+
+use async_trait::async_trait;
+use conveyor_model::manifest::StagedRef;
+use conveyor_model::rebuild::{Claim, Rebuild};
+use conveyor_model::sink::{Committer, Holdings};
+use conveyor_model::{Epoch, Error, Result};
+use conveyor_objects::Pieces;
+
+use self::journal::Change;
+use super::writers::Writer;
+use super::{FileCommitter, compact};
+use crate::codes;
+use crate::write::config::{Encoding, Existing, split_file};
+use crate::write::layout::{STAGING, within};
+use crate::write::rebuild_names::{RebuildNames, by_partition};
+use crate::write::target::{Target, aside};
+use crate::write::{checksum, encode};
+
+/// Replaces the output of one file sink.
+pub(crate) struct Replacer {
+    /// The sink's settings, names and target.
+    sink: FileCommitter,
+    rebuild: Rebuild,
+    names: RebuildNames,
+    /// What a repeated commit must know: the single file is in place, or the number of the journal entry that was tried last.
+    is_replaced: bool,
+    tried: Option<u64>,
+}
+
+impl Replacer {
+    pub(crate) fn new(sink: FileCommitter, rebuild: Rebuild) -> Self {
+        Self {
+            names: RebuildNames::new(&sink.context, &sink.plan, &rebuild.by),
+            sink,
+            rebuild,
+            is_replaced: false,
+            tried: None,
+        }
+    }
+
+    /// The paths of the staged objects whose names pass a test.
+    async fn staged_paths(&self, test: fn(&RebuildNames, &str) -> bool) -> Result<BTreeSet<String>> {
+        let folder = self.sink.layout.staging();
+        let names = self.sink.target.names(folder).await?;
+        Ok(names.iter().filter(|name| test(&self.names, name)).map(|name| within(folder, name)).collect())
+    }
+
+    /// Checks that the objects of this run are intact, and returns those that other runs have left.
+    async fn verify(&self, staged: &[StagedRef]) -> Result<BTreeSet<String>> {
+        let mut others = self.staged_paths(RebuildNames::is_superseded).await?;
+        for StagedRef { staged: path, .. } in staged {
+            if !others.remove(path) {
+                return Err(Error::runtime(
+                    codes::STAGED_OBJECT_LOST,
+                    "the new output is gone before it was published",
+                )
+                .because("it was deleted, or another run of this rebuild has finished first")
+                .in_split(self.sink.target.display(path))
+                .help("run the pipeline again"));
+            }
+            // Reading our own again would only test the page cache.
+            if self.names.incarnation_of(split_file(path).1) != Some(self.rebuild.by.incarnation) {
+                checksum::verify(&self.sink.target, path).await?;
+            }
+        }
+        Ok(others)
+    }
+
+    async fn replace_file(&mut self, name: &str, staged: &[StagedRef]) -> Result<()> {
+        let FileCommitter { target, plan, .. } = &self.sink;
+        if !self.is_replaced {
+            self.verify(staged).await?;
+            let mut ordered = staged.to_vec();
+            ordered.sort_by(|a, b| a.publish.cmp(&b.publish));
+            let parts = Vec::from_iter(ordered.into_iter().map(|part| part.staged));
+            let (size, scratch) = (staged.iter().map(|part| part.bytes).sum(), self.names.staged("whole"));
+            fail::fail_point!("file-join-before");
+            match plan.encoding {
+                Encoding::Text(..) => {
+                    target
+                        .concatenate(
+                            Pieces { head: encode::head(plan)?, parts, size, ..Pieces::default() },
+                            &scratch,
+                            name,
+                        )
+                        .await?
+                }
+                _ => compact::merge_parts(target, plan, &parts, size, &scratch, name).await?,
+            }
+            fail::fail_point!("file-join-after");
+            self.is_replaced = true;
+        }
+        journal::delete(target, &Vec::from_iter(self.staged_paths(RebuildNames::is_superseded).await?))
+            .await?;
+        for writer in self.replaced().await?.writers {
+            journal::delete(target, &writer.ledger.paths().await?).await?;
+            remove_empty_folders(target, &writer).await;
+        }
+        Ok(())
+    }
+
+    async fn replace_folder(&mut self, staged: &[StagedRef]) -> Result<()> {
+        let (target, by) = (self.sink.target.clone(), self.names.staged("whole"));
+        loop {
+            let next = journal::complete(&target).await?;
+            if let Some(number) = self.tried
+                && journal::confirm(&target, number, &by).await?
+            {
+                return Ok(());
+            }
+            let change = Change::new(by.clone(), staged, self.deletions(staged).await?);
+            if self.sink.plan.config.existing.is_by_partition() {
+                target.put_new(&by_partition(&self.sink.context.pipeline), Vec::new()).await?;
+            }
+            self.tried = Some(next);
+            journal::propose(&target, next, &change).await?;
+        }
+    }
+
+    /// The files that these objects replace in a folder, then their ledgers, and what other runs have staged.
+    async fn deletions(&self, staged: &[StagedRef]) -> Result<Vec<String>> {
+        let (left, mut replaced) = (self.verify(staged).await?, self.replaced().await?);
+        if self.sink.plan.config.existing.is_by_partition() {
+            let partitions =
+                BTreeSet::from_iter(staged.iter().map(|object| self.partition_of(&object.publish)));
+            replaced.files.retain(|path| partitions.contains(&self.partition_of(path)));
+            // Only its ledger tells whose files a replay has left in the other partitions.
+            replaced.writers.retain(|writer| !writer.pipeline.is_replay());
+        } else {
+            replaced.files.push(by_partition(&self.sink.context.pipeline));
+        }
+        for writer in replaced.writers {
+            replaced.files.extend(writer.ledger.paths().await?);
+        }
+        replaced.files.extend(left);
+        Ok(replaced.files)
+    }
+}
+
+/// Removes the folders of a deleted ledger, and those above it. One that has anything else stays.
+async fn remove_empty_folders(target: &Target, writer: &Writer) {
+    let Target::Local(root) = target else { return };
+    for folder in
+        writer.ledger.folders().into_iter().chain([STAGING, split_file(STAGING).0].map(str::to_owned))
+    {
+        drop(aside(root.join(folder), |folder| std::fs::remove_dir(folder)).await);
+    }
+}
+
+#[async_trait]
+impl Committer for Replacer {
+    /// There is no ledger. This only refuses output that must not be replaced.
+    async fn ledger(&mut self) -> Result<Option<Epoch>> {
+        let FileCommitter { target, plan, context, .. } = &self.sink;
+        let (why, help) = match &plan.single {
+            Some(name) if self.protected().covers(name) => {
+                ("the output file is also an input of this pipeline", "give the sink another path")
+            }
+            None if plan.config.existing == Existing::Error
+                && target.exists(&by_partition(&context.pipeline)).await?
+                && !self.replaced().await?.files.is_empty() =>
+            {
+                (
+                    "the folder has collected the partitions of earlier runs, which this one would delete",
+                    "OVERWRITE_OR_IGNORE (`existing: replacePartitions`) keeps them, and OVERWRITE (`existing: replace`) deletes them",
+                )
+            }
+            _ => return Ok(None),
+        };
+        Err(Error::bad_input(codes::TARGET_EXISTS, why)
+            .in_split(target.display(plan.single.as_deref().unwrap_or_default()))
+            .help(help))
+    }
+
+    /// Without a ledger, the number of rows is known only if there are none.
+    async fn holdings(&mut self) -> Result<Option<Holdings>> {
+        Ok(self.replaced().await?.files.is_empty().then(Holdings::default))
+    }
+
+    async fn claims(&mut self) -> Result<Vec<Claim>> {
+        let (replaced, mut claims) = (self.replaced().await?, Vec::new());
+        for writer in replaced.writers {
+            if !replaced.files.is_empty() && !writer.pipeline.is_replay() {
+                claims.push(Claim::new(writer.pipeline, writer.ledger.owner().await?));
+            }
+        }
+        Ok(claims)
+    }
+
+    async fn can_resume(&mut self, staged: &[StagedRef]) -> Result<bool> {
+        let there = self.staged_paths(RebuildNames::is_own).await?;
+        Ok(staged.iter().all(|object| there.contains(&object.staged)))
+    }
+
+    async fn discard(&mut self, _: &[StagedRef]) -> Result<()> {
+        if self.sink.plan.single.is_none() {
+            journal::complete(&self.sink.target).await?;
+        }
+        journal::delete(&self.sink.target, &Vec::from_iter(self.staged_paths(RebuildNames::is_own).await?))
+            .await
+    }
+
+    async fn commit(&mut self, _: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
+        match self.sink.plan.single.clone() {
+            Some(name) => self.replace_file(&name, staged).await,
+            None => self.replace_folder(staged).await,
+        }
+    }
+}

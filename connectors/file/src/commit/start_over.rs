@@ -1,0 +1,121 @@
+//! What an incremental job does with its earlier output when it starts over: after a reset, without its data directory, or after it
+//! was a rebuild.
+
+use conveyor_model::rebuild::reset_replaces;
+use conveyor_model::{Epoch, Error, Result};
+
+use super::writers::{Writer, tag_of, visible_files};
+use super::{FileCommitter, append_lock};
+use crate::codes;
+use crate::write::config::{Existing, split_file};
+use crate::write::layout::{Layout, STAGING, within};
+use crate::write::rebuild_names::{self, JOURNAL};
+
+impl FileCommitter {
+    /// Whether the run after a reset replaces what the sink has written.
+    pub(super) fn is_replaced_on_reset(&self) -> bool {
+        match self.plan.config.existing {
+            Existing::Error => reset_replaces(&self.context.config),
+            existing => existing == Existing::Replace,
+        }
+    }
+
+    /// Whether the first run, or the first after a reset, replaces the single file.
+    pub(super) async fn replaces_file(&self, name: &str) -> Result<bool> {
+        Ok(match self.plan.config.existing {
+            Existing::Error => {
+                self.is_replaced_on_reset()
+                    && self.context.forgotten.is_some()
+                    && self.is_only_writer(name).await? == Some(true)
+            }
+            existing => existing == Existing::Replace,
+        })
+    }
+
+    /// Whether no other pipeline has appended to the single file; `None` if this sink has not written it.
+    async fn is_only_writer(&self, name: &str) -> Result<Option<bool>> {
+        if self.ledger.last_file().await?.as_deref() != Some(name) {
+            return Ok(None);
+        }
+        let all = Writer::all(&self.target, &self.ledger, &self.plan).await?;
+        Ok(Some(
+            all.iter().all(|writer| {
+                !writer.has_written(name) || writer.pipeline.original() == self.context.pipeline
+            }),
+        ))
+    }
+
+    /// The files that the pipeline has published as a rebuild.
+    async fn rebuilt_files(&self) -> Result<Vec<String>> {
+        if self.layout.replays() || self.target.names(JOURNAL).await?.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (mut files, own) =
+            (visible_files(&self.target).await?, rebuild_names::hash(&self.context.pipeline));
+        files.retain(|path| rebuild_names::publisher(split_file(path).1) == Some(&own));
+        Ok(files)
+    }
+
+    /// Refuses to write the rows of those files a second time.
+    pub(super) async fn check_rebuilt(&self) -> Result<()> {
+        let are_replaced = self.is_replaced_on_reset() && self.context.forgotten.is_some();
+        if self.rebuilt_files().await?.is_empty()
+            || are_replaced
+                && !self.target.exists(&rebuild_names::by_partition(&self.context.pipeline)).await?
+        {
+            return Ok(());
+        }
+        Err(Error::bad_input(
+            codes::TARGET_EXISTS,
+            "the folder has files that this pipeline wrote as a rebuild",
+        )
+        .because("as an incremental job, it would add the same rows again")
+        .in_split(self.target.display(""))
+        .help("move them away, or set `laterRuns: rebuild`"))
+    }
+
+    /// Files from before a reset that the ledger lacks: those of a rebuild, and of a last epoch that was only partly published.
+    pub(super) async fn unlisted_files(&self, forgotten: Epoch) -> Result<Vec<String>> {
+        let (mut files, tag) =
+            (visible_files(&self.target).await?, Layout::tag(&self.context.pipeline, &self.context.name));
+        files.retain(|path| Layout::origin(split_file(path).1) == Some((&tag, forgotten)));
+        Ok([files, self.rebuilt_files().await?].concat())
+    }
+
+    /// The existing files of this sink, from any data directory; `None` if one may also have rows of others.
+    pub(super) async fn own_files(&self) -> Result<Option<Vec<String>>> {
+        let Some(name) = &self.plan.single else {
+            let (mut files, tag) =
+                (visible_files(&self.target).await?, Layout::tag(&self.context.pipeline, &self.context.name));
+            let replayed = self.replayed().await?;
+            files.retain(|path| tag_of(path) == Some(&tag) || replayed.iter().any(|file| file.path == *path));
+            return Ok(Some(files));
+        };
+        Ok(match self.is_only_writer(name).await? {
+            Some(is_alone) if self.target.exists(name).await? => {
+                (is_alone && self.plan.config.existing != Existing::Append).then(|| vec![name.clone()])
+            }
+            _ => Some(Vec::new()),
+        })
+    }
+
+    /// See [`Committer::clear`](conveyor_model::sink::Committer::clear).
+    pub(super) async fn delete_output(&self) -> Result<()> {
+        let mut paths = self.own_files().await?.unwrap_or_default();
+        let staged = self.target.names(STAGING).await?;
+        paths.extend(
+            staged
+                .iter()
+                .filter(|name| self.layout.incarnation_of(name).is_some())
+                .map(|name| within(STAGING, name)),
+        );
+        paths.extend(self.ledger.paths().await?);
+        if let Some(name) = &self.plan.single {
+            append_lock::end(&self.target, name, self.layout.owner()).await?;
+        }
+        for path in paths {
+            self.target.delete(&path).await?;
+        }
+        Ok(())
+    }
+}

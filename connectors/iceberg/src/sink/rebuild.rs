@@ -1,0 +1,226 @@
+//! The committer of a rebuild: one snapshot removes the table's files, adds the new ones, and changes the columns if need be.
+
+use std::collections::BTreeSet;
+
+use async_trait::async_trait;
+use conveyor_connector_sdk::replace::{self, Existing};
+use conveyor_model::manifest::StagedRef;
+use conveyor_model::rebuild::Clearable;
+use conveyor_model::sink::Committer;
+use conveyor_model::waits::Waiting;
+use conveyor_model::{Epoch, Result};
+
+use super::committer::{COLUMNS_MARK, Publisher, check_files, rows_of};
+use super::config::Config;
+use super::evolve::{self, Evolution};
+use super::expire;
+use super::ledger::Record;
+use super::staged::{Part, Step};
+use super::target::{Target, written_fields};
+use crate::catalog::Catalog;
+use crate::errors::unfit;
+use crate::snapshot::Edit;
+use crate::spec::manifest::DataFile;
+use crate::spec::types::{Field, Type};
+use crate::table::Table;
+
+/// Its publisher has the ledger of the sink [`replace::SINK`].
+pub(super) struct Replacer(pub(super) Publisher);
+
+/// A type without the ids of its members, which the catalog assigns.
+fn shape(kind: &Type) -> String {
+    let members = kind.members().iter().map(|member| format!("{}: {}", member.name, shape(&member.kind)));
+    if kind.members().is_empty() {
+        kind.to_string()
+    } else {
+        format!("<{}>", Vec::from_iter(members).join(", "))
+    }
+}
+
+fn mark(fields: &[Field]) -> String {
+    replace::mark(fields.iter().map(|field| (&field.name, shape(&field.kind))))
+}
+
+fn follows_rows(config: &Config, table: &Table) -> bool {
+    config.existing != Some(Existing::ReplacePartitions)
+        && table.metadata.properties.get(COLUMNS_MARK) == Some(&mark(&table.metadata.schema().fields))
+}
+
+/// The columns whose types inferred ones should follow.
+pub(super) async fn fixed_columns(config: &Config) -> Result<Vec<arrow::datatypes::Field>> {
+    if config.has_many() {
+        return Ok(Vec::new());
+    }
+    let table = Catalog::new(&config.connection)?
+        .find(&config.name()?)
+        .await?
+        .filter(|table| !follows_rows(config, table));
+    Ok(table.iter().flat_map(written_fields).map(|field| field.arrow()).collect())
+}
+
+/// Identifies the table, the columns and the partitions for which files are written.
+pub(super) fn label(table: &Table) -> String {
+    let layout = serde_json::json!([written_fields(table), table.metadata.default_spec_id]).to_string();
+    format!("{} {:016x}", table.metadata.table_uuid, conveyor_model::hash::fnv1a(layout))
+}
+
+/// The table as it is, and with the columns that the commit gives it. A missing one is created, because its location is needed.
+pub(super) async fn tables(target: &Target) -> Result<(Table, Table)> {
+    let name = target.config.name()?;
+    let table = match target.catalog.find(&name).await? {
+        Some(table) => table,
+        None => {
+            let (mut request, mut fields) = (target.own_creation()?, Vec::new());
+            Evolution { table: &name, alters: true, replaces: false, last_id: 0 }.members(
+                &mut fields,
+                &target.own_fields(None)?,
+                "",
+            )?;
+            request["properties"][COLUMNS_MARK] = mark(&fields).into();
+            target.catalog.create(&name, &request).await?
+        }
+    };
+    evolved(target, &table).map(|evolved| (table, evolved))
+}
+
+fn evolved(target: &Target, table: &Table) -> Result<Table> {
+    if !follows_rows(&target.config, table) || !target.alters() {
+        return target.fitted(table);
+    }
+    let (own, mut schema, mut reduced) =
+        (target.own_fields(Some(table))?, table.metadata.schema().clone(), table.clone());
+    let is_partition =
+        |field: &Field| table.metadata.default_spec().fields.iter().any(|of| of.source_id == field.id);
+    // A column of another type is added again, with a new id.
+    schema.fields.retain(|field| {
+        is_partition(field)
+            || own.iter().any(|new| new.name == field.name && shape(&new.kind) == shape(&field.kind))
+    });
+    evolve::set_schema(&mut reduced, schema, table.metadata.last_column_id);
+    let mut evolved = target.fitted(&reduced)?;
+    let (mut schema, last_id) = (evolved.metadata.schema().clone(), evolved.metadata.last_column_id);
+    schema.fields.sort_by_key(|field| own.iter().position(|new| new.name == field.name));
+    evolve::set_schema(&mut evolved, schema, last_id);
+    Ok(evolved)
+}
+
+impl Replacer {
+    async fn find(&self) -> Result<Option<Table>> {
+        self.0.target.catalog.find(&self.0.target.config.name()?).await
+    }
+
+    async fn files(&self, staged: &[StagedRef]) -> Result<Vec<DataFile>> {
+        let mut all = Vec::new();
+        for object in staged {
+            if let Step::Append(files) = Part::get(object, &*self.0.staging).await?.0.step {
+                all.extend(files);
+            }
+        }
+        Ok(all)
+    }
+
+    /// The edit that replaces a table's files with `added`, if it may be replaced.
+    async fn edit(&mut self, table: &Table, added: Vec<DataFile>) -> Result<Edit> {
+        let mut removed = self.0.live(table).await?;
+        match self.0.target.config.existing {
+            None => replace::check_own(
+                &table.name,
+                rows_of(&removed),
+                &self.0.ledger.read(table)?.unwrap_or_default().entry,
+            )?,
+            Some(Existing::ReplacePartitions) => {
+                let metadata = &table.metadata;
+                if metadata.default_spec().fields.is_empty()
+                    || removed.iter().any(|of| of.file.spec != metadata.default_spec_id)
+                {
+                    return Err(unfit(
+                        &table.name,
+                        "it has no partitions, or files of an earlier partition spec",
+                    )
+                    .help("partition all its files, or set `existing: replace` to replace all its rows"));
+                }
+                let partitions = BTreeSet::from_iter(added.iter().map(|file| &file.partition));
+                removed.retain(|of| partitions.contains(&of.file.partition));
+            }
+            Some(_) => {}
+        }
+        Ok(Edit { added, removed, ..Edit::default() })
+    }
+
+    /// `id` recognizes the snapshot of an earlier attempt whose answer was lost.
+    async fn replace(&mut self, staged: &[StagedRef], id: &str) -> Result<Table> {
+        const RUN: &str = "conveyor.run";
+        let (table, evolved) = tables(&self.0.target).await?;
+        if table
+            .metadata
+            .snapshots
+            .iter()
+            .any(|snapshot| snapshot.summary.get(RUN).is_some_and(|run| run == id))
+        {
+            return Ok(table);
+        }
+        let expected = label(&evolved);
+        if staged.iter().any(|object| object.publish != expected) {
+            return Err(
+                unfit(&table.name, "it was dropped or altered during the run").help("run the pipeline again")
+            );
+        }
+        let mut edit = self.edit(&table, self.files(staged).await?).await?;
+        check_files(&table, &edit).await?;
+        edit.summary.insert(RUN.to_owned(), id.to_owned());
+        if follows_rows(&self.0.target.config, &table) {
+            edit.summary.insert(COLUMNS_MARK.to_owned(), mark(&evolved.metadata.schema().fields));
+        }
+        let record = Record {
+            entry: replace::record(staged.iter().map(|object| object.rows).sum()),
+            ..Record::default()
+        };
+        self.0.send(&table, evolved, edit, record).await
+    }
+}
+
+#[async_trait]
+impl Committer for Replacer {
+    /// There are no epochs. This only refuses a table that must not be replaced.
+    async fn ledger(&mut self) -> Result<Option<Epoch>> {
+        let Some(table) = self.find().await? else { return Ok(None) };
+        self.edit(&table, Vec::new()).await.map(|_| None)
+    }
+
+    async fn clearable(&mut self) -> Result<Option<Clearable>> {
+        self.0.clearable().await
+    }
+
+    async fn can_resume(&mut self, staged: &[StagedRef]) -> Result<bool> {
+        let Some(table) = self.find().await? else { return Ok(false) };
+        let expected = label(&evolved(&self.0.target, &table)?);
+        Ok(staged.iter().all(|object| object.publish == expected))
+    }
+
+    async fn discard(&mut self, staged: &[StagedRef]) -> Result<()> {
+        if !staged.is_empty()
+            && let Some(table) = self.find().await?
+        {
+            expire::remove(&table, self.files(staged).await?.into_iter().map(|file| file.path).collect())
+                .await;
+        }
+        Ok(())
+    }
+
+    fn set_waiting(&mut self, waiting: Waiting) {
+        self.0.set_waiting(waiting);
+    }
+
+    async fn commit(&mut self, _: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
+        let id = uuid::Uuid::new_v4().to_string();
+        let table = loop {
+            match self.replace(staged, &id).await {
+                Ok(table) => break table,
+                Err(error) => self.0.retry.pause(error).await?,
+            }
+        };
+        self.0.retry.done();
+        self.0.maintain(table).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,112 @@
+//! The columns of a table after a rebuild. They follow the rows if a rebuild has created the table, and nobody has altered them since.
+
+use arrow::datatypes::{Field, Schema};
+use conveyor_connector_sdk::replace;
+use conveyor_model::Result;
+
+use crate::catalog::Table;
+use crate::connection::Connection;
+use crate::sink::Settings;
+use crate::sink::target::{Target, check_capitals, create};
+use crate::sql::{TableName, list, literal, quoted};
+
+fn mark(table: &Table) -> String {
+    replace::mark(table.columns.iter().map(|column| (&column.name, &column.sql)))
+}
+
+async fn follows_rows(connection: &Connection, settings: &Settings, table: &Table) -> Result<bool> {
+    let is_marked =
+        format!("obj_description({}, 'pg_class') IS NOT DISTINCT FROM {}", table.oid, literal(&mark(table)));
+    Ok(settings.create && connection.is(&is_marked).await?)
+}
+
+/// The columns whose types inferred ones should follow. The server itself parses text for the others.
+pub(in crate::sink) async fn fixed(settings: &Settings) -> Result<Vec<Field>> {
+    let connection = settings.connect().await?;
+    let Some(table) = Table::find(&connection, &settings.table).await? else { return Ok(Vec::new()) };
+    if follows_rows(&connection, settings, &table).await? {
+        return Ok(Vec::new());
+    }
+    let all = table.columns.iter().map(|column| column.base.field(&column.name));
+    Ok(all.filter(|field| field.data_type().is_string() || field.data_type().is_numeric()).collect())
+}
+
+/// The name of the temporary table on which rows are tried.
+fn temporary() -> TableName {
+    TableName { schema: "pg_temp".into(), name: "conveyor_rebuilt".into() }
+}
+
+/// The statement that creates that table as the sink would create its own.
+fn as_created(settings: &Settings, schema: &Schema) -> Result<String> {
+    create(&Settings { table: temporary(), ..settings.clone() }, schema, "PRIMARY KEY")
+}
+
+/// Describes the temporary table that these statements create, and rolls them back.
+async fn describe(
+    connection: &Connection,
+    settings: &Settings,
+    schema: &Schema,
+    statements: String,
+) -> Result<Target> {
+    connection.run(&format!("SAVEPOINT describe; {statements}")).await?;
+    let namespace = connection.value("SELECT pg_my_temp_schema()::regnamespace").await?.unwrap_or_default();
+    let settings = Settings { table: TableName { schema: namespace, ..temporary() }, ..settings.clone() };
+    let mut target = Target::open(connection, &settings, schema).await?;
+    connection.run("ROLLBACK TO describe; RELEASE describe").await?;
+    (target.table.name, target.empty_copy) = (temporary(), Some(statements));
+    Ok(target)
+}
+
+/// The clauses of an `ALTER TABLE` that give the emptied table the columns of the rows; `None` if it keeps its own.
+async fn alterations(
+    connection: &Connection,
+    settings: &Settings,
+    schema: &Schema,
+    table: &Table,
+) -> Result<Option<String>> {
+    if !follows_rows(connection, settings, table).await? {
+        return Ok(None);
+    }
+    let plain = Settings { mode: crate::sink::WriteMode::Append, key: Vec::new(), ..settings.clone() };
+    let wanted = describe(connection, &plain, schema, as_created(&plain, schema)?).await?.table;
+    let dropped = table.columns.iter().filter(|column| wanted.column(&column.name).is_none());
+    let mut all = Vec::from_iter(dropped.map(|column| format!("DROP {}", quoted(&column.name))));
+    all.extend(wanted.columns.iter().filter_map(|new| match table.column(&new.name) {
+        None => Some(format!("ADD {} {}", quoted(&new.name), new.sql)),
+        Some(old) => {
+            (old.sql != new.sql).then(|| format!("ALTER {} TYPE {} USING NULL", quoted(&new.name), new.sql))
+        }
+    }));
+    Ok((!all.is_empty()).then(|| list(all)))
+}
+
+/// The table as the commit will find it, after deleting its rows. Nothing is changed. Call it within a transaction.
+pub(in crate::sink) async fn as_replaced(
+    connection: &Connection,
+    settings: &Settings,
+    schema: &Schema,
+) -> Result<Target> {
+    if settings.create && !connection.is(&settings.table.exists()).await? {
+        check_capitals(connection, settings).await?;
+        return describe(connection, settings, schema, as_created(settings, schema)?).await;
+    }
+    let (table, copy) = (Table::get(connection, &settings.table).await?, temporary().sql());
+    let like = format!("CREATE TABLE {copy} (LIKE {} INCLUDING ALL)", table.name.sql());
+    if let Some(clauses) = alterations(connection, settings, schema, &table).await? {
+        return describe(connection, settings, schema, format!("{like}; ALTER TABLE {copy} {clauses}")).await;
+    }
+    let target = Target::open(connection, settings, schema).await?;
+    // New rows would conflict with those that they replace.
+    if target.rows_interact() { describe(connection, settings, schema, like).await } else { Ok(target) }
+}
+
+/// Creates the table, or alters the emptied one.
+pub(super) async fn adapt(connection: &Connection, settings: &Settings, schema: &Schema) -> Result<()> {
+    let name = settings.table.sql();
+    if let Some(table) = Table::find(connection, &settings.table).await? {
+        let Some(clauses) = alterations(connection, settings, schema, &table).await? else { return Ok(()) };
+        connection.run(&format!("ALTER TABLE {name} {clauses}")).await?;
+    }
+    let table = Target::open(connection, settings, schema).await?.table;
+    Ok(connection.run(&format!("COMMENT ON TABLE {name} IS {}", literal(&mark(&table)))).await?)
+}

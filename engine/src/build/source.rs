@@ -1,0 +1,92 @@
+//! Opens the source of a task.
+
+use std::sync::Arc;
+
+use conveyor_epoch::Backoff;
+use conveyor_model::plan::{Node, SourcePlan};
+use conveyor_model::source::{Source, SourceContext};
+use conveyor_model::{Error, Result, TaskId, level};
+
+use super::Builder;
+use crate::corrections::RecordCorrector;
+use crate::event_time::first_time;
+use crate::operators::time_reader::TimeReader;
+use crate::task::source::dropped::DroppedValues;
+use crate::{codes, topology};
+
+impl Builder<'_> {
+    fn source_context(&self, node: &Node, source: &SourcePlan, id: TaskId) -> SourceContext {
+        SourceContext {
+            pipeline: self.plan().pipeline.clone(),
+            name: source.name.as_str().into(),
+            config: source.config.clone(),
+            full_schema: DroppedValues::new(self.plan(), source, &self.components.registry).schema,
+            projection: source.projection.clone(),
+            predicate: source.predicate.clone(),
+            mode: self.plan().mode,
+            ordered: source.event_time.is_some(),
+            subtask: id.subtask,
+            parallelism: node.parallelism,
+            batch_rows: self.shared.config.batch_rows,
+            restore: self.restored.positions(&node.name),
+            clock: self.shared.clock.clone(),
+        }
+    }
+
+    pub(super) fn record_corrector(
+        &self,
+        node: &Node,
+        source: &SourcePlan,
+        id: TaskId,
+    ) -> Option<RecordCorrector> {
+        let connector = self.components.registry.sources.get(source.connector.as_str())?;
+        Some(RecordCorrector::new(
+            self.corrections.clone()?,
+            connector.clone(),
+            self.source_context(node, source, id),
+        ))
+    }
+
+    pub(super) async fn source(
+        &self,
+        node: &Node,
+        source: &SourcePlan,
+        id: TaskId,
+    ) -> Result<Box<dyn Source>> {
+        let connector = self.components.registry.sources.get(source.connector.as_str()).ok_or_else(|| {
+            Error::bad_input(
+                codes::CONNECTOR_MISSING,
+                format!("there is no source connector {}", source.connector),
+            )
+            .at(&source.name)
+        })?;
+        let waits = self.metrics.node(node.id).waits().clone();
+        let mut backoff = Backoff::new(source.retry).told(waits.place());
+        loop {
+            let context = self.source_context(node, source, id);
+            let opened = match self.part.level >= level::THIRD {
+                true => connector.open_with_records(context, self.restored.records(&node.name)).await,
+                false => connector.open(context).await,
+            };
+            match opened {
+                Ok(mut opened) => {
+                    if let Some(keys) = topology::applied_by(self.plan(), node.id, &self.components.registry)
+                    {
+                        opened.set_applied(keys);
+                    }
+                    opened.set_waiting(waits.place());
+                    if let Some(event_time) = &source.event_time {
+                        let reader = Arc::new(TimeReader::new(self.plan(), node)?);
+                        opened.set_first_event_time(first_time(
+                            event_time,
+                            reader,
+                            self.shared.clock.clone(),
+                        ));
+                    }
+                    return Ok(opened);
+                }
+                Err(error) => tokio::time::sleep(backoff.after(error.at(&source.name))?).await,
+            }
+        }
+    }
+}

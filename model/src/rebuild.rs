@@ -1,0 +1,158 @@
+//! What sinks need to know about rebuilds: jobs whose every run reads all input and replaces the output (ADR 46).
+//!
+//! The writers of a rebuild stage rows as usual. Its committer gets one [`commit`](crate::sink::Committer::commit), with the staged
+//! objects of the whole run, and only if the run has succeeded. A later start never repeats that call, so the sink needs no ledger.
+
+use arrow_array::RecordBatch;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::connector::Registry;
+use crate::life::Holder;
+use crate::plan::{Mode, Plan, SinkPlan};
+use crate::plan_options::PlanOption;
+use crate::runs::WriteMode;
+use crate::{PipelineId, Result, RowRef};
+
+/// The keys that [`sink_config`] adds.
+const REBUILD: &str = "#rebuild";
+const RESET_REPLACES: &str = "#resetReplaces";
+
+/// Whether a plan is a rebuild.
+pub fn is_rebuild(plan: &Plan) -> bool {
+    PlanOption::Rebuild.is_set(plan)
+}
+
+/// How a sink with given settings takes part in a rebuild.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Support {
+    /// It cannot replace rows, so a rebuild is refused.
+    #[default]
+    Never,
+    /// It keeps no rows, as standard output does.
+    KeepsNothing,
+    /// In a rebuild, it replaces what this pipeline has written.
+    OwnOutput,
+    /// Its settings order it to replace its target. They also have a meaning in an incremental job.
+    Target,
+    /// Its settings order it to replace its target, which it can do only in a rebuild.
+    TargetInRebuild,
+    /// The same for the partitions that get rows.
+    Partitions,
+}
+
+impl Support {
+    /// That of a planned sink.
+    pub fn of(sink: &SinkPlan, registry: &Registry) -> Self {
+        registry.sinks.get(sink.connector.as_str()).map_or(Self::Never, |of| of.rebuild_support(&sink.config))
+    }
+
+    /// Whether the sink can replace stored rows.
+    pub fn can_replace(self) -> bool {
+        !matches!(self, Self::Never | Self::KeepsNothing)
+    }
+}
+
+/// What the writers and the committer of a sink learn about a rebuild.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Rebuild {
+    /// The current start of the pipeline.
+    pub by: Holder,
+    /// The settings of the sources and lookups that use the same connector. Their input must not be replaced.
+    pub inputs: Vec<Value>,
+    /// The name and the settings of each other sink of the same connector.
+    pub siblings: Vec<(String, Value)>,
+}
+
+impl Rebuild {
+    /// Reads it from [`SinkContext::config`](crate::sink::SinkContext::config); `None` outside a rebuild.
+    pub fn of(config: &Value) -> Option<Self> {
+        Self::deserialize(config.get(REBUILD)?).ok()
+    }
+}
+
+/// Whether [`SinkContext::config`](crate::sink::SinkContext::config) is that of a job with `onReset: replace`.
+pub fn reset_replaces(config: &Value) -> bool {
+    config[RESET_REPLACES] == true
+}
+
+/// Whether a plan has a sink whose earlier rows a reset replaces only with `onReset: replace`.
+pub fn depends_on_reset_setting(plan: &Plan, registry: &Registry) -> bool {
+    let appends = |sink: &SinkPlan| {
+        registry.sinks[sink.connector.as_str()].write_mode(&sink.config, sink.delivery) == WriteMode::Append
+    };
+    plan.mode == Mode::Job
+        && plan.sinks().any(|(_, sink)| Support::of(sink, registry).can_replace() && appends(sink))
+}
+
+/// The settings with which a sink is opened. Only a sink that can replace rows gets further keys.
+pub fn sink_config(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder) -> Value {
+    let (mut config, can_replace) = (sink.config.clone(), Support::of(sink, registry).can_replace());
+    if can_replace && is_rebuild(plan) {
+        let sources = plan.sources().map(|(_, source)| (&source.connector, &source.config));
+        let all = sources.chain(plan.lookups.values().map(|lookup| (&lookup.connector, &lookup.config)));
+        let inputs = all.filter(|(connector, _)| **connector == sink.connector).map(|(_, of)| of.clone());
+        let siblings =
+            plan.sinks().filter(|(_, other)| other.name != sink.name && other.connector == sink.connector);
+        let siblings = siblings.map(|(_, other)| (other.name.clone(), other.config.clone())).collect();
+        config[REBUILD] = json!(Rebuild { by, inputs: inputs.collect(), siblings });
+    } else if can_replace && PlanOption::ResetReplaces.is_set(plan) {
+        config[RESET_REPLACES] = true.into();
+    }
+    config
+}
+
+/// An incremental job whose output a rebuild would replace.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Claim {
+    /// The job.
+    pub pipeline: PipelineId,
+    /// Its life id, if its ledger has one.
+    pub life: Option<String>,
+}
+
+impl Claim {
+    /// A claim with these fields.
+    pub fn new(pipeline: PipelineId, life: Option<String>) -> Self {
+        Self { pipeline, life }
+    }
+}
+
+/// The number of rows that [`Committer::clear`](crate::sink::Committer::clear) would delete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Clearable {
+    /// The sink's ledger lists them.
+    Listed(u64),
+    /// All rows of a table, whoever has written them.
+    Table(u64),
+}
+
+/// The corrections of a rebuild's dead letters. Each run applies them to the rows that fail with the same content.
+pub trait Corrections: Send + Sync {
+    /// What replaces a record or row that has failed in the step with the id `operator`. Unless it `is_whole`, other input may have
+    /// the same content, so its position must be unchanged too.
+    ///
+    /// # Errors
+    /// If the stored correction is damaged.
+    fn find(
+        &self,
+        operator: &str,
+        place: &RowRef,
+        failed: &Content,
+        is_whole: bool,
+    ) -> Result<Option<Content>>;
+}
+
+/// The content of a dead letter.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum Content {
+    /// A record that is not parsed.
+    Record(Vec<u8>),
+    /// One row.
+    Row(RecordBatch),
+}

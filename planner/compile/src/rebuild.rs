@@ -1,0 +1,97 @@
+//! Decides before each start of a rebuild whether it continues an interrupted run or starts from the beginning (ADR 46).
+
+use conveyor_model::connector::Registry;
+use conveyor_model::log::{Command, Log, Outcome, Phase, PipelineState};
+use conveyor_model::manifest::{Manifest, Manifests};
+use conveyor_model::plan::Plan;
+use conveyor_model::rebuild::is_rebuild;
+use conveyor_model::transform::RemoteStep;
+use conveyor_model::{Error, Kind, Result};
+use conveyor_store::Store;
+
+use crate::codes;
+use crate::targets::Targets;
+
+/// Resets a rebuild unless it can continue, and returns whether it starts from the beginning. It does nothing for other plans.
+///
+/// # Errors
+/// Those of the log and the store.
+pub async fn prepare_start(
+    log: &dyn Log,
+    store: &Store,
+    targets: Targets<'_>,
+    plan: &Plan,
+    version: u64,
+) -> Result<bool> {
+    if !is_rebuild(plan) {
+        return Ok(false);
+    }
+    let id = &plan.pipeline;
+    let state = conveyor_epoch::read(log, id).await?;
+    // Such a start only pauses the pipeline.
+    if state.phase == Phase::Draining {
+        return Ok(false);
+    }
+    let input = input_version(plan, targets.registry).await;
+    if state.committed.is_some() {
+        if let Some(input) = &input
+            && let Some(checkpoint) = interrupted(store, &state, plan).await?
+            && checkpoint.plan_version == version
+            && store.has_input_version(id, input).await?
+            && sinks_can_resume(targets, plan, &state, &checkpoint).await
+        {
+            return Ok(false);
+        }
+        let (expect, at_us) = (state.incarnation, targets.clock.wall_us());
+        let reset = Command::Reset { pipeline: id.clone(), expect, expect_version: Some(version), at_us };
+        if let Outcome::Refused(why) = log.propose(reset).await? {
+            return Err(Error::fenced(codes::STALE_PLAN, "the pipeline was changed or started meanwhile")
+                .because(why)
+                .help("start it again"));
+        }
+    }
+    // After the reset, so that an earlier checkpoint is never taken for one of this input.
+    store.put_input_version(id, input).await.map(|()| true)
+}
+
+/// The last checkpoint, unless it ends a run or is damaged. A run that was interrupted while it published is done again.
+pub(crate) async fn interrupted(
+    store: &Store,
+    state: &PipelineState,
+    plan: &Plan,
+) -> Result<Option<Manifest>> {
+    let Some(committed) = &state.committed else { return Ok(None) };
+    match store.read(&plan.pipeline, &committed.manifest).await {
+        Err(error) if error.kind() == Kind::Corrupt => Ok(None),
+        read => Ok(Some(read?).filter(|checkpoint| !checkpoint.finished)),
+    }
+}
+
+/// The versions of all sources and lookups. Users' code has none.
+async fn input_version(plan: &Plan, registry: &Registry) -> Option<String> {
+    if plan.nodes.iter().flat_map(|node| &node.steps).any(|step| step.op.keyword() == RemoteStep::KEYWORD) {
+        return None;
+    }
+    let mut inputs = Vec::from_iter(plan.sources().map(|(_, source)| (&source.connector, &source.config)));
+    inputs.extend(plan.lookups.values().map(|lookup| (&lookup.connector, &lookup.config)));
+    let mut versions = Vec::new();
+    for (connector, config) in inputs {
+        versions.push(registry.sources.get(connector.as_str())?.input_version(config).await?);
+    }
+    Some(versions.join("\n"))
+}
+
+async fn sinks_can_resume(
+    targets: Targets<'_>,
+    plan: &Plan,
+    state: &PipelineState,
+    checkpoint: &Manifest,
+) -> bool {
+    for (node, sink) in plan.sinks() {
+        let Ok(mut committer) = targets.open(plan, (node, sink), state).await else { return false };
+        if !committer.can_resume(&checkpoint.staged(&node.name)).await.unwrap_or(false) {
+            return false;
+        }
+    }
+    true
+}

@@ -92,3 +92,11 @@ def lake(server):
     from lake import Lake
 
     return Lake(server("iceberg").port)
+
+
+@pytest.fixture
+def out(request, job):
+    """Its parameter is a kind of `outputs.py`."""
+    from outputs import output
+
+    return output(request.param, job.folder, request.getfixturevalue)

@@ -208,7 +208,7 @@ class Pipeline:
         return sorted(row["n"] for row in self.rows())
 
     def dead_letters(self) -> list[Json]:
-        return [row for file in self.folder.glob("dlq/**/*.parquet") for row in pyarrow.parquet.ParquetFile(file).read().to_pylist()]
+        return [row for file in self.folder.glob("dlq/pipeline=*/**/*.parquet") for row in pyarrow.parquet.ParquetFile(file).read().to_pylist()]
 
     def mebibytes(self) -> float:
         return int(Path(f"/proc/{self.started[-1].pid}/status").read_text().split("RssAnon:")[1].split()[0]) / 1024

@@ -110,3 +110,30 @@ def test_a_failed_script_keeps_its_output(query, target, files):
     today((1, "a", 5))
     succeeds(sql)
     assert duckdb.sql(f"SELECT v FROM '{files}'").fetchall() == [(5,)]
+
+
+def test_a_failed_row_stops_a_total_but_not_a_copy():
+    today(*[(1, "a", 1)] * 99, (1, "a", "pending"))
+    total = "COPY (SELECT sum(v::int) FROM {}) TO 'out.csv'"
+    done = run(total.format("'today.csv'"))
+    assert done.returncode == 1 and "ignore_errors = true" in done.stderr and not Path("out.csv").exists(), done.stderr
+    succeeds(total.format("read_csv('today.csv', ignore_errors = true)"))
+    assert duckdb.sql("FROM 'out.csv'").fetchall() == [(99,)]
+    assert "source today.csv" in run("COPY (SELECT v::int FROM 'today.csv') TO 'out.csv'").stderr
+    assert "dead letters 1 " in subprocess.run([PROGRAM, "run", "daily.sql", "--quiet"], capture_output=True, text=True, check=True).stderr
+
+
+def test_a_dry_run_shows_the_result_although_a_row_fails():
+    today((1, "a", 4711), (1, "a", "pending"))
+    Path("q.sql").write_text("COPY (SELECT sum(v::int) FROM 'today.csv') TO 'out.csv'")
+    assert "4711" in subprocess.check_output([PROGRAM, "run", "q.sql", "--dry-run"], text=True)
+    assert sorted(os.listdir()) == ["q.sql", "today.csv"]
+
+
+def test_a_renamed_script_does_not_double_its_partitions():
+    today((1, "a", 1))
+    succeeds(DAILY.format("lake", "csv", ""))
+    assert "add OVERWRITE" in run(DAILY.format("lake", "csv", ""), "new.sql").stderr
+    assert subprocess.call([PROGRAM, "run", "new.sql", "--reset"]) == 2
+    succeeds(DAILY.format("lake", "csv", ", OVERWRITE"), "new.sql")
+    assert len(rows("lake", "csv")) == 1

@@ -42,10 +42,16 @@ fn clickhouse_examples_and_grpc() {
         "--ignore=test_queues.py",
         "--ignore=test_level_4.py",
         "--ignore=test_resets.py",
+        "--ignore-glob=test_rebuild*",
         "--ignore-glob=test_repair*",
         "--ignore-glob=test_sql*",
         "--ignore-glob=test_iceberg*",
     ]);
+}
+
+#[test]
+fn rebuilds() {
+    pytest(&["test_rebuild_inputs.py", "test_rebuild_outputs.py", "test_rebuild_sequences.py"]);
 }
 
 #[test]

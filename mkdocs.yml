@@ -56,6 +56,7 @@ nav:
           - tasks/schedule.md
           - tasks/orchestrators.md
           - tasks/run-a-job-again.md
+          - tasks/incremental-reports.md
           - tasks/change-a-running-pipeline.md
           - repair.md
           - dashboard.md
@@ -87,6 +88,7 @@ nav:
       - sql.md
       - changes.md
       - concepts/guarantees.md
+      - concepts/rebuilds.md
       - concepts/deletion.md
       - concepts/event-time.md
       - schemas.md
@@ -112,6 +114,7 @@ nav:
       - flight.md
       - flight-sql.md
       - storage.md
+      - editions.md
       - compatibility.md
       - repository/CHANGELOG.md
       - repository/SECURITY.md

@@ -3,7 +3,9 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: nightly}
 spec:
+  edition: 2
   mode: job
+  laterRuns: incremental
   params: {day: {type: date}, stage: {default: dev}}
   source: {name: in, file: {path: 'examples/nightly/in/${params.day}/*.csv'}}
   steps: [{filter: 'stage = ${params.stage}'}]

@@ -144,3 +144,13 @@ def test_a_reset_keeps_the_rows_of_a_table_that_does_not_fit(out, job):
     job.define(sink=out.sink, edition=2).run()
     job.define(sink=out.sink, edition=2, steps=[{"compute": {"more": "n"}}]).fails("misfit", "run", "--reset")
     assert out.numbers() == [0, 1]
+
+
+@outputs("csv")
+def test_a_reset_replaces_a_file_that_a_killed_run_has_not_recorded(out, job, monkeypatch):
+    export(job, numbered(0, 2))
+    with monkeypatch.context() as patch:
+        patch.setenv("CONVEYOR_CRASH_AT", "file-join-after")
+        assert job.define(sink=out.sink, edition=2, laterRuns="incremental").start().wait(120) != 0
+    job.run("run", "--reset")
+    assert out.numbers() == [0, 1]

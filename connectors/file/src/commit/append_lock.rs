@@ -47,11 +47,12 @@ pub(crate) async fn take(target: &Target, file: &str, owner: &str) -> Result<boo
 
 /// Releases the lock if `owner` holds it.
 pub(crate) async fn end(target: &Target, file: &str, owner: &str) -> Result<()> {
-    let turn = Layout::turn(file);
-    match holder(target, &turn).await? {
-        Some(holder) if holder == owner => target.delete(&turn).await,
-        _ => Ok(()),
-    }
+    if is_held(target, file, owner).await? { target.delete(&Layout::turn(file)).await } else { Ok(()) }
+}
+
+/// Whether `owner` holds the lock.
+pub(crate) async fn is_held(target: &Target, file: &str, owner: &str) -> Result<bool> {
+    Ok(holder(target, &Layout::turn(file)).await?.as_deref() == Some(owner))
 }
 
 async fn holder(target: &Target, turn: &str) -> Result<Option<String>> {

@@ -34,7 +34,7 @@ impl FileCommitter {
 
     /// Whether no other pipeline has appended to the single file; `None` if this sink has not written it.
     async fn is_only_writer(&self, name: &str) -> Result<Option<bool>> {
-        if self.ledger.last_file().await?.as_deref() != Some(name) {
+        if self.ledger.last_file().await?.as_deref() != Some(name) && !self.was_assembling(name).await? {
             return Ok(None);
         }
         let all = Writer::all(&self.target, &self.ledger, &self.plan).await?;
@@ -43,6 +43,13 @@ impl FileCommitter {
                 !writer.has_written(name) || writer.pipeline.original() == self.context.pipeline
             }),
         ))
+    }
+
+    /// Whether a run has died before its ledger recorded the single file. It saves a base only after it has checked that file.
+    async fn was_assembling(&self, name: &str) -> Result<bool> {
+        let has_base =
+            self.target.names(&self.layout.parts()).await?.iter().any(|part| part.starts_with("base-"));
+        Ok(has_base && append_lock::is_held(&self.target, name, self.layout.owner()).await?)
     }
 
     /// The files that the pipeline has published as a rebuild.

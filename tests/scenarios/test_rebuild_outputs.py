@@ -5,6 +5,8 @@ import os
 import shutil
 import subprocess
 
+import pyarrow.fs
+import pyarrow.parquet
 import pytest
 from outputs import TABLES
 from rigs import PROGRAM, numbered, until
@@ -154,3 +156,17 @@ def test_a_reset_replaces_a_file_that_a_killed_run_has_not_recorded(out, job, mo
         assert job.define(sink=out.sink, edition=2, laterRuns="incremental").start().wait(120) != 0
     job.run("run", "--reset")
     assert out.numbers() == [0, 1]
+
+
+@pytest.mark.parametrize("path", ["one/t.parquet", "many/out/"])
+def test_output_in_a_bucket_is_replaced_without_the_data_directory(path, server, job, monkeypatch):
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    endpoint, bucket = f"http://127.0.0.1:{server('moto').port}", path.split("/")[0]
+    s3 = pyarrow.fs.S3FileSystem(endpoint_override=endpoint, region="us-east-1", access_key="testing", secret_key="testing", allow_bucket_creation=True)
+    s3.create_dir(bucket)
+    job.define(sink={"file": {"path": f"s3://{path}", "format": "parquet", "endpoint": endpoint, "region": "us-east-1", "allowHttp": True}}, laterRuns="rebuild")
+    for n in range(2):
+        export(job, [{"n": n}])
+        job.run()
+        shutil.rmtree(job.folder / ".conveyor")
+        assert pyarrow.parquet.read_table(bucket, filesystem=s3).to_pylist() == [{"n": n}]

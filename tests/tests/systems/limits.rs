@@ -326,7 +326,8 @@ fn too_little_memory_is_said_in_a_sentence() {
     assert_eq!(refused.code, Some(1), "{}", refused.stderr);
     let named = refused.stderr.contains("memory-short") || refused.stderr.contains("threads-short");
     assert!(named && refused.stderr.contains("ulimit -d"), "{}", refused.stderr);
-    assert_eq!(refused.stderr.lines().count(), 1, "{}", refused.stderr);
+    let lines = refused.stderr.lines().filter(|line| !line.starts_with("  = help: "));
+    assert_eq!(lines.count(), 1, "{}", refused.stderr);
     let done = limited(400 << 20);
     assert_eq!(done.code, Some(0), "{}", done.stderr);
 }

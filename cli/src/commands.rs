@@ -63,14 +63,10 @@ pub async fn execute(args: Args, registry: &Registry) -> u8 {
 
 pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registry) -> u8 {
     let global = &args.global;
-    let telemetry = telemetry(&args.command);
+    let (telemetry, is_run) = (telemetry(&args.command), matches!(args.command, Command::Run(_)));
     let done = match args.command {
         Command::New(args) => new::run(global, &args).map_err(Failure::from),
-        Command::Run(args) => {
-            return run::run(global, &args, &more.frames, registry)
-                .await
-                .map_or_else(|failure| report_run(global, failure), |()| exit::OK);
-        }
+        Command::Run(args) => run::run(global, &args, &more.frames, registry).await,
         Command::Validate(args) => validate::run(global, &args, registry).await,
         Command::Test(args) => test::run(global, args, registry).await,
         Command::Plan(args) => return plan::run(global, &args, registry).await,
@@ -111,6 +107,7 @@ pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registr
     }
     match done {
         Ok(()) => exit::OK,
+        Err(Failure::Error(error)) if is_run => exit::report_in_lines(&error),
         Err(failure) => report(global, failure),
     }
 }
@@ -167,13 +164,6 @@ const LOSS_FLAGS: &str = "if this is a new pipeline, give it another name and it
 /// Adds the relevant flags to an error in which a router asks for consent.
 fn with_flags(error: Error) -> Error {
     if error.code() == codes::STATE_WOULD_BE_LOST { error.help(LOSS_FLAGS) } else { error }
-}
-
-fn report_run(global: &Global, failure: Failure) -> u8 {
-    match failure {
-        Failure::Error(error) => exit::report_in_lines(&error),
-        other => report(global, other),
-    }
 }
 
 /// Shows what went wrong and returns the exit code.

@@ -170,3 +170,13 @@ def test_output_in_a_bucket_is_replaced_without_the_data_directory(path, server,
         job.run()
         shutil.rmtree(job.folder / ".conveyor")
         assert pyarrow.parquet.read_table(bucket, filesystem=s3).to_pylist() == [{"n": n}]
+
+
+@outputs("csv")
+def test_the_advised_reset_writes_a_deleted_file_again_in_edition_1(out, job):
+    export(job, numbered(0, 2))
+    job.define(sink=out.sink).run()
+    out.delete()
+    job.fails("--reset")
+    job.run("run", "--reset")
+    assert out.numbers() == [0, 1]

@@ -24,12 +24,18 @@ impl FileCommitter {
     pub(super) async fn replaces_file(&self, name: &str) -> Result<bool> {
         Ok(match self.plan.config.existing {
             Existing::Error => {
-                self.is_replaced_on_reset()
-                    && self.context.forgotten.is_some()
+                self.context.forgotten.is_some()
+                    && (self.is_replaced_on_reset() || self.had_no_rows().await?)
                     && self.is_only_writer(name).await? == Some(true)
             }
             existing => existing == Existing::Replace,
         })
+    }
+
+    /// Whether the ledger lists no row from before the reset. A run that finds its output folder deleted leaves such an empty file.
+    async fn had_no_rows(&self) -> Result<bool> {
+        let is_empty = self.named(self.context.forgotten).await?.iter().all(|(_, file)| file.rows == 0);
+        Ok(is_empty && self.ledger.last_file().await?.is_some() && self.replayed().await?.is_empty())
     }
 
     /// Whether no other pipeline has appended to the single file; `None` if this sink has not written it.

@@ -37,7 +37,8 @@ PATHS = {
     "postgres::failover": POSTGRES,
     "postgres::kills": POSTGRES,
     "scenarios::kills_and_outages": f"{SERVERS} connectors/clickhouse connectors/nats connectors/rabbitmq connectors/sqs tests/scenarios",
-    "simulation::planted_bugs_are_found": f"{CLUSTER} tests/src/bin/simulate*",
+    "simulation": f"{CLUSTER} engine/operators tests/src/bin/simulate*",
+    "upgrade": f"{CLUSTER} api model proto tests/src/upgrade*",
 }
 
 

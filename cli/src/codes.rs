@@ -122,3 +122,5 @@ pub(crate) const UNWRITABLE_PAGE: &str = "unwritable-page";
 pub(crate) const VALUES_UNUSED: &str = "values-unused";
 /// The file of an export cannot be written, or its format is unknown. Name another, or give `--format`. (input)
 pub(crate) const EXPORT_FILE: &str = "export-file";
+/// Rows failed in `conveyorctl sql`, which keeps no dead letters. Fix them, or run the text as a script. (failed)
+pub(crate) const ROWS_LEFT_OUT: &str = "rows-left-out";

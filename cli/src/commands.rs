@@ -27,6 +27,7 @@ mod router;
 mod run;
 mod schema;
 mod sidecar;
+mod sql;
 mod tap;
 mod test;
 mod test_service;
@@ -115,6 +116,9 @@ pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registr
 /// Like [`execute`].
 pub(crate) async fn execute_added(global: Global, command: AddedCommand, registry: &Registry) -> u8 {
     let done = match command {
+        AddedCommand::Sql(args) => {
+            return sql::run(args, global.quiet).await.unwrap_or_else(|error| exit::report(&error));
+        }
         AddedCommand::Verify(args) => verify::run(&args, registry).await,
         AddedCommand::Export(args) => dlq::export::run(&args, registry).await.map_err(Failure::from),
         AddedCommand::Cutover(files, args) => cutover::run(&files, &args, registry).await,

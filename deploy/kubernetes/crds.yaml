@@ -683,6 +683,17 @@ spec:
                     - target
                     - data
                   nullable: true
+                dialect:
+                  description: "The rules of all SQL in the pipeline. The default is `duckdb` in edition 2."
+                  type: string
+                  enum:
+                    - duckdb
+                    - datafusion
+                  nullable: true
+                timeZone:
+                  description: "On Kubernetes: the time zone of `schedule`, such as Europe/Berlin; UTC by default."
+                  type: string
+                  nullable: true
                 params:
                   description: "Parameters, used as `${params.NAME}`."
                   type: object
@@ -10470,6 +10481,13 @@ spec:
                       description: "The pipeline stops if more than this fraction of rows fails within a minute; 0.05 by default. A row counts once, even if it fails in several branches; 1.0 never stops."
                       type: number
                       nullable: true
+                    ratioOf:
+                      description: "With `step`, a job also applies `maxRatio` to the rows that reach each step, and fails again until those rows are repaired. That is the default in edition 2."
+                      type: string
+                      enum:
+                        - step
+                        - input
+                      nullable: true
                     strictSources:
                       description: "A rebuild fails if a row of these sources fails on its way into a join, an aggregate or a window."
                       type: array
@@ -10621,10 +10639,6 @@ spec:
                   nullable: true
                 schedule:
                   description: "On Kubernetes: when a job runs, as a cron expression; once by default."
-                  type: string
-                  nullable: true
-                timeZone:
-                  description: "On Kubernetes: the time zone of `schedule`, such as Europe/Berlin; UTC by default."
                   type: string
                   nullable: true
                 scheduleFrom:

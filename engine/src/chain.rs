@@ -30,6 +30,8 @@ pub(crate) struct Flow {
     pub(crate) failed: Vec<(StepInfo, Failed)>,
     /// What the steps have counted, apart from those rows.
     pub(crate) counters: RowCounters,
+    /// The rows that have reached a step, with its id.
+    pub(crate) reached: Vec<(Arc<str>, u64)>,
 }
 
 /// A call that every step gets, such as [`Operator::on_barrier`].
@@ -121,6 +123,11 @@ impl Chain {
     /// Whether rows pass unchanged.
     pub(crate) fn is_empty(&self) -> bool {
         self.links.is_empty()
+    }
+
+    /// Whether a step would drop all further rows.
+    pub(crate) fn has_enough(&self) -> bool {
+        self.links.iter().any(|link| link.operator.has_enough())
     }
 
     /// How many rows an input batch should have for the steps that fetch; 0 if none does.
@@ -278,6 +285,7 @@ impl Chain {
         let Link { info, operator, meter, projection, holds_rows, .. } = &self.links[at];
         let counters = out.take_counters();
         flow.counters.add(&counters);
+        flow.reached.push((info.id.clone(), rows_in));
         meter.count_late(counters.late);
         if operator.has_more() {
             self.under_way.push((at, Work::NextPart));

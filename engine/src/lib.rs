@@ -29,6 +29,7 @@ mod restore;
 mod results;
 mod rewind;
 mod run;
+mod run_start;
 mod runtime;
 mod source_records;
 mod staging;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use conveyor_epoch::{Backoff, Start};
+use conveyor_epoch::{Backoff, Start, step_ratio};
 use conveyor_model::life::Holder;
 use conveyor_model::log::Committed;
 use conveyor_model::manifest::Manifest;
@@ -163,6 +163,8 @@ impl Member {
         let manifest = self.committed().await?;
         let unpublished = manifest.as_ref().filter(|_| !self.part.settled);
         let recovered = self.recover(unpublished).await?;
+        self.check_last_run(manifest.as_ref()).await?;
+        self.part.plan = crate::run_start::filled(&self.part.plan, &self.components).await?;
         self.report(Report::Recovered { member });
         let first = wait_for(&mut self.place.progress, |p| p.start).await;
         let publisher = match recovered {
@@ -201,6 +203,16 @@ impl Member {
         let publishing = publisher.map(|p| self.follow_commits(p));
         self.report(Report::Running { member });
         Ok(MemberTasks { shared, metrics: self.metrics.clone(), tasks, inner, publishing })
+    }
+
+    /// Fails while too many dead letters of the job's last run are open.
+    async fn check_last_run(&self, last: Option<&Manifest>) -> Result<()> {
+        let (plan, last) = (&self.part.plan, last.filter(|_| self.part.publishes_dead_letters));
+        let Some((last, since)) = last.zip(last.and_then(|last| step_ratio::failed_since(plan, last))) else {
+            return Ok(());
+        };
+        let open = self.components.dlq.count_open(&plan.pipeline, &self.part.life, since).await?;
+        step_ratio::still_failing(plan, last, open).map_or(Ok(()), Err)
     }
 
     /// The manifest of the epoch that we start from.

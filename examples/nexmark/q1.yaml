@@ -10,7 +10,7 @@ spec:
     - name: bids
       generator: {kind: nexmark-bid, rows: 46000}
   steps:
-    - sql: SELECT auction, bidder, 0.908 * price AS price, date_time, extra FROM input
+    - sql: SELECT auction, bidder, 0.908e0 * price AS price, date_time, extra FROM input
   sink:
     name: out
     file: {path: out/nexmark/q1, format: parquet}

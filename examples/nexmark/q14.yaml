@@ -11,12 +11,12 @@ spec:
       generator: {kind: nexmark-bid, rows: 46000}
   steps:
     - sql: >-
-        SELECT auction, bidder, 0.908 * price AS price,
+        SELECT auction, bidder, 0.908e0 * price AS price,
           CASE WHEN extract(hour FROM date_time) BETWEEN 8 AND 18 THEN 'dayTime'
                WHEN extract(hour FROM date_time) NOT BETWEEN 7 AND 19 THEN 'nightTime'
                ELSE 'otherTime' END AS time_of_day,
           date_time, extra, length(extra) - length(replace(extra, 'c', '')) AS c_count
-        FROM input WHERE 0.908 * price > 1000000 AND 0.908 * price < 50000000
+        FROM input WHERE 0.908e0 * price > 1000000 AND 0.908e0 * price < 50000000
   sink:
     name: out
     file: {path: out/nexmark/q14, format: parquet}

@@ -35,7 +35,7 @@ spec:
     - name: all-orders
       from: [web-orders, store-orders]
       validate:
-        rules: {some: quantity > 0, recent: "placed >= TIMESTAMP '2025-04-01T00:00:00Z'"}
+        rules: {some: quantity > 0, recent: "placed >= TIMESTAMPTZ '2025-04-01T00:00:00Z'"}
     - lookup: {table: products, on: [sku], select: [title, price], onMiss: dlq}
     - compute: {total: price * quantity}
     - select: [order_id, placed, channel, customer_name, country, till, sku, title, quantity, price, total]

@@ -142,6 +142,14 @@ pub trait DeadLetterQueue: Send + Sync {
         Ok(())
     }
 
+    /// The number of dead letters of the epochs after `since` that are neither replayed nor purged.
+    ///
+    /// # Errors
+    /// If they cannot be read.
+    async fn count_open(&self, _pipeline: &PipelineId, _life: &Life, _since: Epoch) -> Result<u64> {
+        Ok(0)
+    }
+
     /// The corrections that a rebuild applies again; `None` if it has none.
     ///
     /// # Errors

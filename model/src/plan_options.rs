@@ -18,9 +18,26 @@ pub enum PlanOption {
     RefusesRedelivery,
     /// No row of these sources may fail on its way into a join, an aggregate or a window.
     StrictSources,
+    /// A job applies `dlq.maxRatio` to the rows that reach each step.
+    RatioOfStep,
+    /// SQL that comes from outside the plan, such as a correction, has DuckDB's rules.
+    DuckDbDialect,
+    /// An expression uses the time at which the run has started.
+    RunStart,
 }
 
 const PREFIX: char = '#';
+const TIME_ZONE: &str = "#timeZone: ";
+
+/// The time zone of a plan's SQL; `None` for UTC.
+pub fn time_zone(plan: &Plan) -> Option<&str> {
+    plan.schemas.keys().find_map(|key| key.strip_prefix(TIME_ZONE))
+}
+
+/// Stores the [`time_zone`] of a plan that has none.
+pub fn set_time_zone(plan: &mut Plan, zone: &str) {
+    plan.schemas.insert(format!("{TIME_ZONE}{zone}"), Default::default());
+}
 
 impl PlanOption {
     /// Its stored key: the prefix, and the setting as a manifest has it.
@@ -30,6 +47,9 @@ impl PlanOption {
             Self::ResetReplaces => "#onReset: replace",
             Self::RefusesRedelivery => "#onRedelivery: error",
             Self::StrictSources => "#dlq.strictSources",
+            Self::RatioOfStep => "#dlq.ratioOf: step",
+            Self::DuckDbDialect => "#dialect: duckdb",
+            Self::RunStart => "#now()",
         }
     }
 

@@ -17,6 +17,8 @@ pub const OVER: &str = "over";
 pub const TABLE: &str = "table";
 /// The keyword of the step that turns those into updates and deletes for a sink.
 pub const CONSOLIDATE: &str = "consolidate";
+/// The keyword of the step that passes only the first rows of each subtask. Its settings are their number.
+pub const HEAD: &str = "head";
 
 /// The [mark](crate::Origin::marks) of a row that retracts an equal one. Changes have no event time, so no other marks.
 pub const RETRACTION: i64 = i64::MAX;
@@ -26,6 +28,8 @@ pub const RESULT: &str = "conveyor.result";
 
 /// In the metadata of a discovered schema: a JSON object with the [`TextOf`] of each column that has one.
 pub const AS_TEXT: &str = "conveyor.as-text";
+/// In the metadata of a discovered schema: the time zone in which its database computes days.
+pub const TIME_ZONE: &str = "conveyor.time-zone";
 /// In the metadata of a discovered schema of changes: a JSON list of each table's key, which is empty if it has none.
 pub const KEYS: &str = "conveyor.keys";
 /// In the metadata of a planned source's schema: only `table` steps get its changes, so an update may come as a delete and an insert.

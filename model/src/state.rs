@@ -61,6 +61,14 @@ pub trait StateStore: Send + Sync {
     /// `Corrupt` if they differ.
     async fn get(&self, reference: &StateRef) -> Result<Bytes>;
 
+    /// The recorded start of a job's current run, in microseconds since 1970.
+    ///
+    /// # Errors
+    /// If the store is unavailable, or the record is damaged.
+    async fn run_start(&self, _pipeline: &PipelineId) -> Result<Option<i64>> {
+        Ok(None)
+    }
+
     /// What a finished replay has added to a pipeline's state. Replays are numbered from 0, without gaps.
     ///
     /// # Errors

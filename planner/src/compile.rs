@@ -3,6 +3,7 @@
 mod capacity;
 pub(crate) mod changes;
 mod data_warnings;
+mod dialect;
 pub(crate) mod dlq_sink;
 pub(crate) mod emit;
 pub(crate) mod flow;

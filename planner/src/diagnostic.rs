@@ -215,8 +215,18 @@ impl Files {
                     line + before.matches('\n').count(),
                     column + before.rsplit('\n').next()?.chars().count(),
                 );
-                return Some(At { line, column, length, ..at.clone() }).filter(|found| {
-                    self.line(found).is_some_and(|of| of.contains(rest.lines().next().unwrap_or_default()))
+                let found = At { line, column, length, ..at.clone() };
+                let written = self.line(&found)?;
+                if !written.contains('$') {
+                    return written.contains(rest.lines().next().unwrap_or_default()).then_some(found);
+                }
+                // The values of parameters may have moved the word within its line.
+                let word = String::from_iter(rest.chars().take(length));
+                let columns =
+                    written.match_indices(&word).map(|(start, _)| written[..start].chars().count() + 1);
+                return Some(At {
+                    column: columns.min_by_key(|one| one.abs_diff(column)).unwrap_or(1),
+                    ..found
                 });
             }
             let lines = self.0.get(at.file)?.text.lines().zip(1..).skip(at.line.checked_sub(1)?);
@@ -239,7 +249,7 @@ impl Files {
 }
 
 /// Collects diagnostics.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Diagnostics {
     files: Files,
     list: Vec<Diagnostic>,
@@ -304,17 +314,20 @@ impl Diagnostics {
             line.filter(|l| l.chars().count() <= SNIPPET_SHOWN).map(|l| masked(&l.replace('\t', " ")));
         let rest =
             snippet.as_ref().map_or(1, |s| s.chars().count().saturating_sub(at.column - at.column.min(1)));
+        let shown = |text: &str| {
+            if at.path.script().is_some() { harmless(&crate::for_script(text)) } else { harmless(text) }
+        };
         self.list.push(Diagnostic {
             severity,
             code,
-            message: harmless(&message),
+            message: shown(&message),
             file: harmless(&file),
             line: at.line.max(1),
             column: at.column.max(1),
             length: at.length.min(rest).max(1),
             path: harmless(&at.path.to_string()),
             snippet: snippet.map(|line| harmless(&line)),
-            help: help.map(|help| harmless(&help)),
+            help: help.map(|help| shown(&help)),
         });
     }
 

@@ -43,6 +43,7 @@ pub(crate) struct Graph {
     pub(crate) settings: edition::Settings,
     pub(crate) newest_settings: edition::Settings,
     pub(crate) strict_sources: Vec<Located<String>>,
+    pub(crate) time_zone: Option<Located<String>>,
     /// The sinks whose rows go to data frames.
     pub(crate) frame_sinks: Vec<String>,
     pub(crate) parallelism: Option<u32>,
@@ -178,6 +179,7 @@ pub(crate) fn resolve(def: &PipelineDef, objects: &Shared, diags: &mut Diagnosti
         settings: def.settings,
         newest_settings: def.newest_settings,
         strict_sources: def.strict_sources.clone(),
+        time_zone: def.time_zone.clone(),
         frame_sinks: Vec::new(),
         parallelism: def.parallelism,
         dlq: def.dlq.clone(),
@@ -347,7 +349,12 @@ impl Resolver<'_> {
                 );
                 None
             }
-            Link::None | Link::Query(_) | Link::Right(_) | Link::Branches(_) | Link::Unknown => None,
+            Link::None
+            | Link::Query(_)
+            | Link::Select(_)
+            | Link::Right(_)
+            | Link::Branches(_)
+            | Link::Unknown => None,
         };
         let index = self.pending.len();
         let step = GraphStep {

@@ -37,7 +37,9 @@ mod readded_sources;
 mod rebuild;
 mod reference;
 pub mod schemas;
+mod script_manifest;
 mod settings;
+mod sql_tokens;
 mod state_loss;
 mod steps;
 mod text;
@@ -46,6 +48,7 @@ mod yaml;
 
 pub use compile::services::{Answers, Question, questions};
 pub use compile::{Catalog, Compiled, Options, compile, compile_with};
+pub use conveyor_query::read_options::for_script;
 pub use diagnostic::{Diagnostic, Document, Severity, masked as mask_urls};
 pub use diff::{Action, FieldChange, ObjectChange, ObjectKind, PlanDiff, StateChange, StateVerdict, diff};
 pub use documents::ManifestText;

@@ -63,6 +63,8 @@ pub struct Objects {
     pub(crate) definitions: Vec<PipelineDef>,
     pub(crate) tests: Vec<Unchecked>,
     pub(crate) bound: Vec<Bound>,
+    /// The documents that were made of scripts.
+    pub(crate) scripts: Vec<Node>,
     ids: BTreeMap<ObjectId, Meta>,
 }
 
@@ -250,6 +252,7 @@ pub(crate) fn read_objects(
         objects.graphs.insert(id, graph);
     }
     objects.definitions = pipelines;
+    objects.scripts = filled.into_iter().filter(|root| root.at.path.script().is_some()).collect();
     params::check_objects(&roots, &objects, &mut diags);
     // Last, so that warnings do not use up the limit on diagnostics before the errors are found.
     let without_data =

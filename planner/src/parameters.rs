@@ -23,7 +23,7 @@ use crate::manifest::params::{PARAM, PARAMS, TYPES, VALUES};
 use crate::manifest::read::word;
 use crate::manifest::resource::{kind, take};
 use crate::manifest::tables::TEST;
-use crate::yaml::{Entry, Node, Value, shown};
+use crate::yaml::{Entry, Node, Value, script, shown};
 
 /// The kind of document whose spec has values for the pipeline of its name.
 pub(crate) const KIND: &str = "Values";
@@ -131,6 +131,12 @@ pub(crate) fn expand(
         let missing = if diags.errors() == before { require(&params, test, diags) } else { Vec::new() };
         let spec = child(&mut root, "spec").expect("it has `params`");
         take(spec, |key| key == PARAMS.name || key == VALUES.name);
+        if spec.at.path.script().is_some() && diags.errors() == before {
+            let text = script::references::filled(word(spec, script::TEXT), |name| {
+                params[name].value.as_deref().unwrap_or_default()
+            });
+            *spec = script::spec(&spec.at, &text, diags).unwrap_or_else(|| spec.clone());
+        }
         let uses = fill::fill(spec, &params, registry, diags);
         let named_by = document.and_then(|root| in_spec(root, NAMED_BY)?.scalar());
         let instance = (word(spec, "mode") == "job" && test.is_none() && diags.errors() == before)
@@ -210,9 +216,12 @@ fn require(params: &Params, test: Option<&Node>, diags: &mut Diagnostics) -> Vec
         let (example, colon) = (param.of.example(), if param.description.is_empty() { "" } else { ": " });
         let message = format!("the parameter `{name}` has no value{colon}{}", param.description);
         let owner = if test.is_some() { "Test" } else { "pipeline" };
-        let help = format!(
-            "give `--set {name}={example}`, or `values: {{{name}: {example}}}` in the {owner}'s spec"
-        );
+        let help = match param.at.path.script() {
+            Some(_) => format!("give `--set {name}=VALUE`"),
+            None => format!(
+                "give `--set {name}={example}`, or `values: {{{name}: {example}}}` in the {owner}'s spec"
+            ),
+        };
         diags.error_help(codes::MISSING_PARAM, test.map_or(&param.at, |test| &test.at), message, help);
         missing.push(param.at.clone());
     }

@@ -126,6 +126,9 @@ pub(crate) fn check(graph: &Graph, at: &At, registry: &Registry, diags: &mut Dia
 
 /// Stores the options of a plan, and returns the value of `laterRuns` for its steps.
 pub(crate) fn store<'g>(plan: &mut Plan, graph: &'g Graph, registry: &Registry) -> &'g str {
+    if graph.settings.ratio_of_step && plan.mode == Mode::Job && plan.dlq.max_ratio < 1.0 {
+        PlanOption::RatioOfStep.set(plan, &[]);
+    }
     if !is_wanted(graph, graph.settings, registry) {
         incremental_options(plan, graph, graph.settings, registry)
             .iter()

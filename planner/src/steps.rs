@@ -9,6 +9,7 @@ mod dedupe;
 mod drop;
 mod filter;
 mod flatten;
+pub(crate) mod head;
 pub(crate) mod join;
 pub(crate) mod lookup;
 mod mask;
@@ -118,6 +119,8 @@ pub(crate) enum Link<'a> {
     Right(&'a Located<String>),
     /// It is SQL that names its own tables.
     Query(&'a sql::Query),
+    /// It is a single SELECT from its input.
+    Select(&'a Located<String>),
     /// It expands to the steps of a Transform.
     Transform(&'a Located<String>),
     /// It defines branches: `(name, condition)`.
@@ -219,7 +222,8 @@ pub(crate) fn operation(op: &Op) -> Box<dyn Operation + '_> {
             {
                 return Box::new(settings);
             }
-            let kind = KINDS.iter().find(|kind| kind.key.name == extension.keyword);
+            let head = head::KIND;
+            let kind = KINDS.iter().chain([&head]).find(|kind| kind.key.name == extension.keyword);
             match kind.and_then(|kind| (kind.load)(extension)) {
                 Some(known) => known,
                 None => Box::new(extension),

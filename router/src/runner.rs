@@ -200,7 +200,7 @@ impl Job {
                 } else {
                     too_many_failed(&self.plan, driver.counters())
                 };
-                match failure {
+                match failure.or_else(|| conveyor_epoch::step_ratio::failure(&self.plan, driver.totals())) {
                     Some(error) => driver.set_failed_at_end(&error).await,
                     None => driver.set_phase(Phase::Finished, FINISHED).await,
                 }

@@ -17,6 +17,7 @@ mod newest;
 mod objects;
 mod paths;
 mod repairs;
+mod run_start;
 mod sites;
 mod store;
 mod tickets;

@@ -139,6 +139,10 @@ pub(crate) fn instance(id: &PipelineId) -> String {
     format!("{}/instance.json", pipeline(id))
 }
 
+pub(crate) fn run_start(id: &PipelineId) -> String {
+    format!("{}/run-start", pipeline(id))
+}
+
 pub(crate) fn input_version(id: &PipelineId) -> String {
     format!("{}/input-version", pipeline(id))
 }

@@ -273,6 +273,10 @@ impl StateStore for Store {
         self.upload(pipeline, incarnation, task, step, crc32(&rows), rows).await
     }
 
+    async fn run_start(&self, pipeline: &PipelineId) -> Result<Option<i64>> {
+        self.get_run_start(pipeline).await
+    }
+
     async fn replay_state(&self, pipeline: &PipelineId, number: u64) -> Result<Option<ReplayState>> {
         self.read_replay_state(pipeline, number).await
     }

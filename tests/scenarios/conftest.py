@@ -8,6 +8,7 @@ import urllib.error
 import urllib.request
 import uuid
 
+import duckdb
 import pytest
 from rigs import PASSWORD, PROGRAM, Pipeline, Server
 
@@ -31,6 +32,12 @@ def server(certs):
 def job(tmp_path):
     yield (pipeline := Pipeline(tmp_path / "job"))
     pipeline.kill()
+
+
+@pytest.fixture
+def db(job, monkeypatch):
+    monkeypatch.chdir(job.folder)
+    return duckdb.connect(config={"threads": 1})
 
 
 @pytest.fixture

@@ -50,7 +50,7 @@ class Queries(random.Random):
 
     def query(self, depth: int) -> str:
         forms = [self.plain, self.join, self.join, self.grouped, self.nested, self.nested, self.sets, self.top, self.shared]
-        return self.choice(forms + [self.over, self.over] * (not self.for_changes))(self.source(depth), self.source(depth))
+        return self.choice(forms + [self.over, self.over, self.keyless, self.keyless, self.rolled_up] * (not self.for_changes))(self.source(depth), self.source(depth))
 
     def plain(self, x: str, _: str) -> str:
         return f"SELECT {self.pick('', 'DISTINCT ')}{self.number('x')} AS k, {self.pick('v', '1')} AS v, s, d FROM {x} x WHERE {self.condition('x')}"
@@ -64,6 +64,21 @@ class Queries(random.Random):
             f", {third}, {y} y WHERE {self.match()} AND z.v = y.v",
             f" {kind} JOIN {y} y ON {self.match()} {self.pick('', 'LEFT')} JOIN {third} ON z.v = y.v{where}",
         )
+
+    def keyless(self, x: str, y: str) -> str:
+        on = self.pick(
+            "true", f"x.v {self.comparison()} y.k + 1 - x.k", "x.v BETWEEN y.k AND y.v", "y.d >= x.k - 1 AND y.d < x.v", "x.k <= y.v AND y.k < x.v", "x.s BETWEEN y.s AND y.s || 'b'",
+            "x.d / 2 BETWEEN y.k / 4 AND y.v", *[f"({self.match()} OR {self.match()})"] * 3, f"(x.k = y.k OR {self.condition('y')})",
+        ) + self.pick("", "", f" AND {self.condition(self.pick('x', 'y'))}")
+        return self.pick(
+            *[f"SELECT x.k, y.v, y.s, x.d FROM {x} x {self.pick('', 'LEFT', 'RIGHT', 'FULL')} JOIN {y} y ON {on}"] * 3,
+            f"SELECT k, v, s, d FROM {x} x WHERE {self.pick('', 'NOT ')}EXISTS (SELECT 1 FROM {y} y WHERE {on})",
+        )
+
+    def rolled_up(self, x: str, _: str) -> str:
+        sets = self.pick("ROLLUP (x.k, x.s)", "CUBE (x.s, x.k)", "x.k, ROLLUP (x.s)", "GROUPING SETS ((x.k, x.s), x.s, (), ())", "ROLLUP ((x.k, x.s), x.v % 2)")
+        value, having = f"{self.aggregate('x')} + grouping(x.s, x.k)", self.pick("", "", " HAVING x.k IS NULL")
+        return f"SELECT x.k, CAST({value} AS bigint) AS v, x.s, max(d) AS d FROM {x} x GROUP BY {sets}{having}"
 
     def grouped(self, x: str, _: str) -> str:
         key, group = self.choice([(self.number("x"), " GROUP BY 1"), ("x.k", " GROUP BY x.k, x.s"), ("count(*)", "")])

@@ -2,27 +2,15 @@
 
 import os
 import random
-import subprocess
 import time
 
-import duckdb
 import pytest
 from answers import difference
 from queries import COLUMNS, Queries
-from rigs import PROGRAM, ROOT, SEED, until
+from rigs import ROOT, SEED, until
+from scripts import script
 
 BATCH = 10
-
-
-@pytest.fixture
-def db(job, monkeypatch):
-    monkeypatch.chdir(job.folder)
-    return duckdb.connect(config={"threads": 1})
-
-
-def script(job, text, *flags):
-    (job.folder / "report.sql").write_text(text)
-    return subprocess.run([PROGRAM, "run", "report.sql", *flags], capture_output=True, text=True, timeout=600)
 
 
 def tables(db, dice):
@@ -57,9 +45,11 @@ def test_written_queries(job, db):
     ("SELECT k FROM a\n JOIN missing USING (k)", "5:7"),
     ("SELECT k FROM a JOIN b ON a.k = b.k", "4:8"),
     ("SELECT k, v FROM a GROUP BY k", "4:11"),
-    ("SELECT a.k FROM a JOIN b ON a.k < b.k", "4:"),
-    ("SELECT k FROM a LIMIT 3", "4:"),
-    ("SELECT k FROM a GROUP BY ROLLUP (k)", "4:"),
+    ("PIVOT a ON s USING sum(v)", "4:1"),
+    ("SELECT strptime(s, 'YYYY') FROM a", "4:8"),
+    ("SELECT date_trunc('monht', s::DATE) FROM a", "4:8"),
+    ("SELECT grouping(v) FROM a GROUP BY ROLLUP (k)", "4:17"),
+    ("SELECT rank() OVER (ORDER BY COLUMNS('k')) FROM a", "4:30"),
     ("WITH RECURSIVE r AS (SELECT k FROM a UNION SELECT k + 1 FROM r) FROM r", "4:"),
     ("SELECT 2 * k ^ 2 FROM a", "4:"),
     ("SELECT lag(v) OVER () FROM (FROM a ORDER BY k)", "4:8"),
@@ -69,6 +59,13 @@ def test_written_queries(job, db):
 def test_a_refusal_has_its_place_and_help(sql, place, job, db):
     done = script(job, tables(db, Queries(1, [])) + sql)
     assert done.returncode == 2 and f"report.sql:{place}" in done.stderr and "help: " in done.stderr, done.stderr
+
+
+def test_bands_and_alternatives_do_not_test_every_pair(job, db):
+    """There are 900 million pairs, which would exceed the time limit of a script."""
+    db.execute("COPY (SELECT nullif(range * 7919 % 30000, 5) AS x, range AS low, range + if(range = 9, 20000, range % 3) AS high FROM range(30000)) TO 't.parquet'")
+    totals = "SELECT count(*), sum(a.low), sum(b.low) FROM 't.parquet' a {} JOIN 't.parquet' b ON {}"
+    compare(job, db, "", [(totals.format("FULL", "a.x > b.low AND a.x < b.high + 0.5"), False), (totals.format("LEFT", "a.x = b.low OR a.x = b.high"), False)])
 
 
 def test_each_run_of_a_script_covers_its_current_input(job, db):

@@ -300,3 +300,16 @@ def test_a_table_without_a_key_and_the_order_of_a_list_of_enums_are_refused(sour
     source.execute("CREATE TYPE mood AS ENUM ('sad', 'ok'); ALTER TABLE a ADD moods mood[]; ALTER TABLE b DROP CONSTRAINT b_pkey, REPLICA IDENTITY FULL")
     define(job, source, {"out": ("SELECT k, max(moods) AS m FROM a GROUP BY k", target(source, "out", "k"))}).fails("read-as-text", "plan")
     define(job, source, {"out": ("SELECT k, max(v) AS v FROM b GROUP BY k", target(source, "out", "k"))}, "b").fails("give the table a primary key", "plan")
+
+
+def test_days_and_plain_numbers_are_the_databases(job, source):
+    source.execute(f"ALTER DATABASE {source.info.dbname} SET timezone = 'America/New_York'; SET timezone = 'America/New_York'")
+    source.execute("ALTER TABLE a ADD placed timestamptz, ADD amount numeric, ADD ratio numeric")
+    source.execute("""INSERT INTO a (id, placed, amount, ratio)
+        SELECT i, timestamptz '2026-03-07 00:30+00' + i * interval '1 hour', i * 1.01, i / 7.0 FROM generate_series(1, 72) i""")
+    sql = "SELECT placed::date AS day, sum(amount) AS total, round(avg(amount), 2) AS mean, count(ratio) AS n FROM a GROUP BY 1"
+    define(job, source, {"days": (sql, target(source, "days", ["day"]))}, edition=2, mode="job")
+    for _ in range(2):
+        job.run()
+        assert not difference(table_rows(source, "days")(), source.execute(sql).fetchall())
+        source.execute("UPDATE a SET amount = amount + 0.005, placed = placed + interval '3 hours' WHERE id % 5 = 0")

@@ -38,3 +38,9 @@ SELECT t::text FROM (SELECT DATE '2024-01-01' + k::int AS t FROM a UNION ALL SEL
 SELECT n, count(v) FROM generate_series(1, (SELECT max(v) FROM a)) g(n) LEFT JOIN a ON v = n GROUP BY n;
 SELECT r::text, list_contains([0.25, 2.5], d) FROM a JOIN (VALUES (1, 1), (2, -12.125), (3, NULL)) x(k, r) USING (k);
 SELECT coalesce(r, 0.0) = 0.1, r * 100.0 > 10, r + 0.1 <= 0.2, ceil(r * 10.0), DATE '2024-01-01' + INTERVAL (v) HOUR FROM (SELECT (k / 10)::float AS r FROM a) x JOIN b ON r = b.k * 0.1;
+PIVOT a ON s IN ('a', 'ab' AS two) USING sum(v), count(*) AS n GROUP BY k ORDER BY k;
+SELECT s, "1" + "2" FROM (SELECT k, v, s FROM a) PIVOT (max(v) FOR k IN (1, 2)) p;
+WITH p AS MATERIALIZED (FROM a PIVOT (count(v) FOR k IN (1, NULL) GROUP BY s)) FROM p;
+WITH o AS (SELECT s, k FROM a ORDER BY v DESC, k, s) SELECT s FROM o WHERE k > 1 LIMIT 4 OFFSET 1;
+SELECT k, (SELECT count(*) FROM b WHERE b.k = a.k AND b.v > 3 OR b.k = a.k AND b.s = 'a') FROM a;
+SELECT 1234567890123456789012345 = 1234567890123456789012346, date_trunc('millisecond', TIMESTAMP '1969-12-31 23:59:59.1237'), 1_000.5, '2026-03-05T22:30:00-05:00'::DATE;

@@ -13,6 +13,7 @@ use crate::servers::service::{Kind, PASSWORD, Service};
 use crate::workspace::root;
 
 pub mod codes;
+mod functions;
 
 /// Folder of the examples, one file per page: a manifest that is run, or the example's full text.
 const EXAMPLES: &str = "examples/reference";
@@ -52,7 +53,7 @@ pub fn print() -> Result<BTreeMap<String, String>> {
     for (connector, page) in OWN_PAGES {
         merge(&mut pages, connector, page)?;
     }
-    pages.insert("functions.md".to_owned(), functions()?);
+    pages.insert("functions.md".to_owned(), functions::page()?);
     pages.insert("errors.md".to_owned(), errors()?);
     Ok(pages)
 }
@@ -213,29 +214,6 @@ fn errors() -> Result<String> {
             "`{code}` has an unknown kind"
         );
         writeln!(text, "- <code id=\"{code}\">{code}</code> ({kinds}): {description}")?;
-    }
-    Ok(text)
-}
-
-/// The functions of row expressions, by family.
-fn functions() -> Result<String> {
-    let mut text = String::from(
-        "# Functions\n\nThe functions that an [expression](../manifests.md#expressions) can call, with their other names. That section has the \
-         differences from\n[DataFusion's functions](https://datafusion.apache.org/user-guide/sql/scalar_functions.html), whose signatures these are. \
-         See also the\n[aggregate functions](steps/aggregate.md).\n",
-    );
-    let mut all = conveyor_expr::function_list();
-    all.sort();
-    for family in all.chunk_by(|a, b| a.0 == b.0) {
-        writeln!(text, "\n## {}\n", family[0].0)?;
-        for (_, syntax, aliases) in family {
-            let names = syntax
-                .lines()
-                .chain(aliases.iter().map(String::as_str))
-                .map(str::trim)
-                .filter(|name| !name.is_empty());
-            writeln!(text, "- `{}`", Vec::from_iter(names).join("`, `"))?;
-        }
     }
     Ok(text)
 }

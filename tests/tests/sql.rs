@@ -17,3 +17,13 @@ fn written_queries() -> Result<()> {
 fn outputs_of_scripts() -> Result<()> {
     scenarios(COMMON, &["test_sql_outputs.py"])
 }
+
+#[test]
+fn one_dialect() -> Result<()> {
+    scenarios(COMMON, &["test_sql_dialect.py"])
+}
+
+#[test]
+fn statements_and_options_of_scripts() -> Result<()> {
+    scenarios(COMMON, &["test_sql_scripts.py"])
+}

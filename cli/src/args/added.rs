@@ -1,4 +1,4 @@
-//! `verify`, `dlq export`, and the options of `cutover`. They are parsed apart, so that [`Command`](super::Command) stays as released.
+//! `sql`, `verify`, `dlq export`, and the options of `cutover`. They are parsed apart, so that [`Command`](super::Command) stays as released.
 
 use std::ffi::OsString;
 
@@ -9,6 +9,7 @@ use super::embedding::ProcessArgs;
 use super::{Files, Format, Global, help};
 
 pub(crate) enum AddedCommand {
+    Sql(SqlArgs),
     Verify(VerifyArgs),
     Export(Box<ExportArgs>),
     Cutover(Files, CutoverArgs),
@@ -35,6 +36,15 @@ pub(crate) struct VerifyArgs {
     pub(crate) output: Format,
 }
 
+#[derive(ClapArgs)]
+pub(crate) struct SqlArgs {
+    /// A query or a whole script, or `-` to read it from standard input.
+    #[arg(value_name = "SQL")]
+    pub(crate) text: String,
+    #[command(flatten)]
+    pub(crate) values: super::Values,
+}
+
 #[derive(Default, ClapArgs)]
 pub(crate) struct CutoverArgs {
     /// Accepts other types, defaults, constraints and large objects in the copy, if its rows are equal.
@@ -54,15 +64,20 @@ impl AddedCommand {
             .about("Writes dead letters with the fields of their rows as CSV, NDJSON or Parquet");
         command
             .mut_subcommand("dlq", |dlq| dlq.subcommand(export))
+            .subcommand(
+                SqlArgs::augment_args(Command::new("sql"))
+                    .about("Runs SQL over files, and prints a table on a terminal or CSV in a pipe"),
+            )
             .subcommand(verify)
             .mut_subcommand("cutover", CutoverArgs::augment_args)
     }
 
     /// `None` for any other command, and for a line with a mistake.
     pub(crate) fn parse(line: &[OsString]) -> Option<(Global, ProcessArgs, Self)> {
-        line.iter().find(|word| *word == "verify" || *word == "cutover" || *word == "export")?;
+        line.iter().find(|word| ["sql", "verify", "cutover", "export"].iter().any(|added| word == added))?;
         let matches = help::command().try_get_matches_from(line).ok()?;
         let command = match matches.subcommand()? {
+            ("sql", of) => Self::Sql(SqlArgs::from_arg_matches(of).ok()?),
             ("verify", of) => Self::Verify(VerifyArgs::from_arg_matches(of).ok()?),
             ("cutover", of) => {
                 Self::Cutover(Files::from_arg_matches(of).ok()?, CutoverArgs::from_arg_matches(of).ok()?)

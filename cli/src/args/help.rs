@@ -17,6 +17,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
         &[
             "new",
             "run",
+            "sql",
             "validate",
             "test",
             "plan",

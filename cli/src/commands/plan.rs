@@ -194,6 +194,9 @@ async fn show(args: &PlanArgs, registry: &Registry) -> Result<bool, Failure> {
             };
             output::line(words.trim_end())?;
             output::line("")?;
+            if let Some(manifest) = loaded.objects.manifest_of_script(plan) {
+                output::line(&format!("# The same job as a manifest:\n{manifest}"))?;
+            }
             output::line(diff.to_string().trim_end())?;
         } else {
             let plan = serde_json::to_value(plan)

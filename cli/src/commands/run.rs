@@ -19,6 +19,7 @@ use conveyor_engine::{Shutdown, Summary, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{NodeInput, NodeOutput};
 use conveyor_model::rebuild::is_rebuild;
+use conveyor_model::relational::is_script;
 use conveyor_model::{Error, Result};
 use conveyor_net::{Tls, Tokens};
 use conveyor_planner::Compiled;
@@ -224,7 +225,7 @@ fn conclude(
                 if !global.quiet {
                     left.iter().flatten().for_each(talk);
                 }
-                match summary::ratio_error(&plan, &done).or(left.err()) {
+                match one.current().ratio_error(&done).or(left.err()) {
                     Some(error) => error,
                     None if !done.finished && is_rebuild(&plan) => Error::runtime(
                         codes::STOPPED,
@@ -238,6 +239,12 @@ fn conclude(
                     )
                     .help("the next run resumes from the last committed epoch"),
                 }
+            }
+            Err(error)
+                if is_script(&plan)
+                    && let Some(help) = error.help_text().map(conveyor_planner::for_script) =>
+            {
+                error.help(help)
             }
             Err(error) => error,
         };

@@ -32,6 +32,8 @@ pub(super) struct Connection {
     pub(super) pooled: bool,
     /// Whether the time zone of the role, the database or `url` is UTC.
     pub(super) is_utc: bool,
+    /// The name of that zone.
+    pub(super) zone: String,
     /// Behind a pooler: the settings of each transaction.
     local: Mutex<BTreeMap<String, String>>,
     client: Client,
@@ -62,6 +64,7 @@ impl Connection {
             version,
             pooled,
             is_utc,
+            zone,
             local: Mutex::default(),
             client,
             _driver: driver,

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::settings::{Setting as _, Settings, names};
 use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
 use conveyor_model::connector::Probe;
-use conveyor_model::relational::KEYS;
+use conveyor_model::relational::{KEYS, TIME_ZONE};
 use conveyor_model::source::{
     DiscoverRequest, EarlierInput, Examined, Rereader, Source, SourceContext, Survival,
 };
@@ -137,7 +137,8 @@ impl TypedSource for PostgresSource {
             [] => table.deferrable_key().unwrap_or_default(),
             key => key,
         }));
-        let facts = [as_text, (KEYS.to_owned(), Value::from(keys).to_string())].into();
+        let zone = (TIME_ZONE.to_owned(), Connection::open(&server).await?.zone);
+        let facts = [as_text, zone, (KEYS.to_owned(), Value::from(keys).to_string())].into();
         let schema = Arc::new(Schema::new_with_metadata(
             [types::fields(&columns, &request.declared)?, added].concat(),
             facts,

@@ -12,6 +12,7 @@ use arrow::datatypes::{DataType, Field, FieldRef, Schema};
 use arrow::error::ArrowError;
 use bytes::Bytes;
 use conveyor_engine::SystemClock;
+use conveyor_expr::dialect::Dialect;
 use conveyor_formats::convert::convert;
 use conveyor_model::batch::record_batch;
 use conveyor_model::connector::Registry;
@@ -35,6 +36,8 @@ pub struct FieldDecoder {
     sources: BTreeMap<(String, String), Arc<RecordSource>>,
     /// All columns of the plans.
     pub(super) planned: Vec<FieldRef>,
+    /// That of the first plan. A correction applies to one pipeline.
+    pub(crate) dialect: Dialect,
 }
 
 pub(crate) struct RecordSource {
@@ -54,9 +57,12 @@ pub(crate) struct Part {
 impl FieldDecoder {
     /// A decoder for the dead letters of these plans.
     pub fn new<'a>(plans: impl IntoIterator<Item = &'a Plan>, registry: &Registry) -> Self {
-        let mut all = Self::default();
-        for (plan, node) in plans.into_iter().flat_map(|plan| plan.nodes.iter().map(move |node| (plan, node)))
-        {
+        let mut plans = plans.into_iter().peekable();
+        let mut all = Self {
+            dialect: plans.peek().map(|plan| Dialect::of(plan)).unwrap_or_default(),
+            ..Self::default()
+        };
+        for (plan, node) in plans.flat_map(|plan| plan.nodes.iter().map(move |node| (plan, node))) {
             if let NodeInput::Source(source) = &node.input
                 && let Some(connector) = registry.sources.get(source.connector.as_str()).cloned()
             {

@@ -1,13 +1,14 @@
 //! Corrects many dead letters with assignments in SQL. A row whose new value does not fit is refused, and stays as it is.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arrow::array::{
     ArrayRef, AsArray as _, BinaryArray, RecordBatch, StringViewArray, StringViewBuilder, new_null_array,
 };
 use arrow::datatypes::{DataType, Field, FieldRef, Float64Type, Schema, SchemaRef};
 use arrow::util::display::array_value_to_string;
+use conveyor_expr::dialect::{Dialect, Translator};
 use conveyor_expr::{Expr, ExprError};
 use conveyor_formats::convert::convert_checked;
 use conveyor_model::types::type_name;
@@ -30,6 +31,8 @@ pub struct SqlCorrection {
     /// The expression of each field.
     assignments: BTreeMap<String, String>,
     compiled: Mutex<HashMap<(String, SchemaRef), Compiled>>,
+    /// That of the pipeline, once it is applied.
+    dialect: OnceLock<Dialect>,
 }
 
 /// Dead letters that a correction does not fit.
@@ -62,7 +65,7 @@ impl SqlCorrection {
                 }
             }
         }
-        Ok(Self { assignments, compiled: Mutex::default() })
+        Ok(Self { assignments, compiled: Mutex::default(), dialect: OnceLock::new() })
     }
 
     /// Checks that a server may evaluate it.
@@ -100,6 +103,7 @@ impl SqlCorrection {
         decoder: &FieldDecoder,
         refused: &mut Refused,
     ) -> Result<[RecordBatch; 2]> {
+        self.dialect.get_or_init(|| decoder.dialect.clone());
         let (mut after, mut unfit, source) = (letters.clone(), Unfit::new(), decoder.source(letters));
         let mut fields = BTreeSet::from_iter(self.assignments.keys().map(String::as_str));
         if source.is_some_and(|source| source.plan.full_schema.index_of(RAW).is_err()) && fields.remove(RAW) {
@@ -201,7 +205,9 @@ impl SqlCorrection {
             // As a literal, it would pass through a float.
             let keeps_digits = (field.data_type().is_decimal() || field.data_type().is_string())
                 && sql.parse::<f64>().is_ok_and(f64::is_finite);
-            Expr::compile(&if keeps_digits { format!("'{sql}'") } else { sql.clone() }, rows.schema_ref())
+            Translator::new(self.dialect.get_or_init(Dialect::default), rows.schema_ref())
+                .expression(&if keeps_digits { format!("'{sql}'") } else { sql.clone() })
+                .and_then(|sql| Expr::compile(&sql, rows.schema_ref()))
                 .map(Arc::new)
                 .map_err(|e| format!("`{name}`: {}", e.message))
         };

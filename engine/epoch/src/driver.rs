@@ -61,6 +61,8 @@ pub struct Driver {
     pending: Option<Epoch>,
     /// Rows since the first epoch, by node.
     totals: BTreeMap<String, RowCounters>,
+    /// `totals` are still those of the previous run of a job.
+    follows_a_run: bool,
     /// Dead letters since the first epoch, by node and code.
     rejected: BTreeMap<String, BTreeMap<String, u64>>,
     /// Rows committed by this control loop, by node.
@@ -140,6 +142,7 @@ impl Driver {
             carried: Carried::new(&start, &plan, plan_version),
             unpublished: crate::rebuild::unpublished(&plan, start.manifest.as_ref()),
             epoch_size: EpochSize::new(Duration::from_millis(plan.checkpoint_interval_ms)),
+            follows_a_run: start.manifest.as_ref().is_some_and(|m| m.finished),
             totals: start.manifest.as_ref().map(|m| m.totals.clone()).unwrap_or_default(),
             rejected: start.manifest.as_ref().map(|m| m.rejected.clone()).unwrap_or_default(),
             watermark: start.manifest.as_ref().and_then(|m| m.watermark),

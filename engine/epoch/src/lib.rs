@@ -23,6 +23,7 @@ pub mod source_records;
 mod start;
 #[doc(hidden)]
 pub mod state_parts;
+pub mod step_ratio;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

@@ -34,7 +34,8 @@ pub fn failure(plan: &Plan, totals: impl Fn(&str) -> RowCounters) -> Option<Erro
 /// The [`failure`] that a checkpoint of this plan records.
 pub fn failure_at(plan: &Plan, checkpoint: &Manifest) -> Option<Error> {
     let totals = |node: &str| checkpoint.totals.get(node).copied().unwrap_or_default();
-    checkpoint.finished.then(|| failure(plan, totals))?
+    let of_step = || crate::step_ratio::failure(plan, &checkpoint.totals);
+    (checkpoint.finished && is_rebuild(plan)).then(|| failure(plan, totals).or_else(of_step))?
 }
 
 /// Applies `dlq.maxRatio` to the rows on their way to one sink.

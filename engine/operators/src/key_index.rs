@@ -88,6 +88,10 @@ impl KeyIndex {
         Ok(found)
     }
 
+    pub(crate) fn repeats_one_key(&self) -> bool {
+        self.firsts.len() == 1
+    }
+
     pub(crate) fn is_unique(&self) -> bool {
         self.nexts.is_empty()
     }

@@ -14,6 +14,7 @@ mod failed;
 mod filter;
 mod flatten;
 mod groups;
+mod head;
 mod join;
 mod key_index;
 pub mod labels;
@@ -48,7 +49,7 @@ mod window;
 use arrow::datatypes::SchemaRef;
 use conveyor_expr::{ExprError, Select, with_released_zones};
 use conveyor_model::mask::Masks;
-use conveyor_model::relational::{CONSOLIDATE, TABLE};
+use conveyor_model::relational::{CONSOLIDATE, HEAD, TABLE};
 use conveyor_model::step::{Extension, Flatten, Op, Step};
 use conveyor_model::transform::RemoteStep;
 use conveyor_model::{Error, Result};
@@ -67,6 +68,7 @@ type Build = fn(&Step, &Extension, &BuildContext<'_>) -> Result<Box<dyn Operator
 const EXTENSIONS: &[(&str, Build)] = &[
     ("aggregate", aggregate::build),
     ("dedupe", dedupe::Dedupe::by_key),
+    (HEAD, head::build),
     ("join", join::build),
     ("lookup", |step, all, context| {
         Ok(Box::new(lookup::Lookup::new(step, &all.settings()?, true, context)?))

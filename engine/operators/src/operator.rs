@@ -73,6 +73,11 @@ pub trait Operator: Send {
         false
     }
 
+    /// Whether it would drop all further rows.
+    fn has_enough(&self) -> bool {
+        false
+    }
+
     /// Emits the next part of the output, about one batch.
     fn next_part(&mut self, _out: &mut Emitter) -> Result<()> {
         Ok(())

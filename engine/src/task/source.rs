@@ -121,6 +121,9 @@ impl SourceTask {
 
     /// Reads from the source. Buffered rows do not wait for the read.
     async fn read(&mut self) -> Result<Result<Read>> {
+        if self.worker.has_enough() {
+            return Ok(Ok(Read::End));
+        }
         let is_cancel_safe = self.source.read_is_cancel_safe();
         let has_input = self.source.has_input();
         self.meter.begin_read();

@@ -1,6 +1,6 @@
 //! Inference from CSV.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use arrow::datatypes::FieldRef;
 use conveyor_model::{Error, Result, advice};
@@ -35,7 +35,7 @@ pub(crate) fn values(csv: &CsvOptions, line: &[u8]) -> Option<Vec<(Vec<u8>, bool
 }
 
 /// Column names from the header line; an unnamed column is named by its number.
-/// Fails with `BadInput` if the header is not UTF-8, its quotes are wrong, or two columns have the same name.
+/// Fails with `BadInput` if the header is not UTF-8, or its quotes are wrong.
 pub(crate) fn header_names(csv: &CsvOptions, line: &[u8]) -> Result<Vec<String>> {
     let broken = |why: String| {
         Error::bad_input(codes::CSV_HEADER, why).help(
@@ -43,7 +43,6 @@ pub(crate) fn header_names(csv: &CsvOptions, line: &[u8]) -> Result<Vec<String>>
         )
     };
     let values = values(csv, line).ok_or_else(|| broken("the quotes of the header are wrong".into()))?;
-    let mut seen = HashSet::new();
     let mut names = Vec::with_capacity(values.len());
     for (at, (text, _)) in values.into_iter().enumerate() {
         let name = match String::from_utf8(text) {
@@ -51,12 +50,24 @@ pub(crate) fn header_names(csv: &CsvOptions, line: &[u8]) -> Result<Vec<String>>
             Ok(name) => name,
             Err(_) => return Err(broken(format!("the name of column {} is not UTF-8", at + 1))),
         };
-        if !seen.insert(name.clone()) {
-            return Err(broken(format!("two columns are named `{name}`")));
-        }
+
         names.push(name);
     }
-    Ok(names)
+    Ok(numbered(&names))
+}
+
+/// Gives each repetition of a name a suffix that makes it unique: `id`, `id_1`, `id_2`.
+fn numbered(names: &[String]) -> Vec<String> {
+    let (written, mut last) = (HashSet::<&String>::from_iter(names), HashMap::new());
+    let mut unique = Vec::with_capacity(names.len());
+    for name in names {
+        let next =
+            |after: &usize| (after + 1..).find(|number| !written.contains(&format!("{name}_{number}")));
+        let number = last.get(name).and_then(next);
+        last.insert(name, number.unwrap_or(0));
+        unique.push(number.map_or_else(|| name.clone(), |number| format!("{name}_{number}")));
+    }
+    unique
 }
 
 /// What the sample shows about a column.

@@ -72,8 +72,10 @@ fn csv() {
     "#]]
     .assert_eq(&told(&format, sample, true, &[declared("x", DataType::Utf8View)]));
     expect!["there is no column `y` among id, zip, x, when, day, flag, empty, mixed [unknown-column]; declare columns that the file has"].assert_eq(&told(&format, sample, true, &[declared("y", DataType::Utf8View)]));
-    expect!["two columns are named `a` [csv-header]; fix the header, or set `header: false` if there is none, or `skipLines` if lines come before it"]
-        .assert_eq(&told(&format, "a,b,a\n", true, &[]));
+    assert_eq!(
+        super::header_names(&CsvOptions::default(), b"a,b,a,a_1,a").unwrap(),
+        ["a", "b", "a_2", "a_1", "a_3"]
+    );
     let bare = TextFormat::Csv(CsvOptions { header: false, ..CsvOptions::default() });
     expect![[r#"
         column1: Int64

@@ -6,6 +6,7 @@ pub mod folders;
 pub mod instances;
 pub mod manifests;
 pub mod migration;
+mod plain_numbers;
 pub mod rebuild;
 pub mod renamed;
 pub mod start;

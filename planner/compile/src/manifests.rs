@@ -11,6 +11,7 @@ use conveyor_planner::{
 };
 
 use crate::codes;
+use crate::plain_numbers::{self, Column};
 use crate::target_types::{self, Declared};
 
 /// Resolves references to the schemas of a cluster.
@@ -179,12 +180,51 @@ impl Job<'_> {
         unreachable: &mut Vec<&'static str>,
     ) -> Result<Compiled, Vec<Diagnostic>> {
         let catalog = discover(self, declared).await;
-        let answers = ask(self.objects, self.id, &catalog).await;
+        let (as_text, mut numbers) =
+            (self.plan(&catalog, unreachable).await, plain_numbers::columns(&catalog));
+        if as_text.is_ok() || numbers.is_empty() {
+            return as_text;
+        }
+        // Each of them stays text unless the pipeline needs it as a number.
+        let all = self.with_numbers(declared, &numbers).await?.plan;
+        let is_read = |(source, column): &Column| {
+            all.sources().any(|(_, of)| {
+                of.name == *source
+                    && (of.projection.contains(column)
+                        || of.predicate.all.iter().any(|test| test.column() == column))
+            })
+        };
+        for at in (0..numbers.len()).rev() {
+            let fewer = [&numbers[..at], &numbers[at + 1..]].concat();
+            if !is_read(&numbers[at]) || self.with_numbers(declared, &fewer).await.is_ok() {
+                numbers = fewer;
+            }
+        }
+        self.with_numbers(declared, &numbers).await
+    }
+
+    async fn with_numbers(
+        &self,
+        declared: &Declared,
+        numbers: &[Column],
+    ) -> Result<Compiled, Vec<Diagnostic>> {
+        let declared = declared.clone().into_iter().chain(plain_numbers::declared(numbers)).collect();
+        let mut compiled = self.plan(&discover(self, &declared).await, &mut Vec::new()).await?;
+        compiled.notes.extend(numbers.iter().map(|(source, column)| format!("{source}: `{column}` is used as a number, and read as a decimal; `schema` can give it other digits")));
+        Ok(compiled)
+    }
+
+    async fn plan(
+        &self,
+        catalog: &Catalog,
+        unreachable: &mut Vec<&'static str>,
+    ) -> Result<Compiled, Vec<Diagnostic>> {
+        let answers = ask(self.objects, self.id, catalog).await;
         let failures = catalog.failures.values();
         let failures = failures.chain(answers.transforms.values().filter_map(|answer| answer.as_ref().err()));
         let failures = failures.chain(answers.sinks.values().filter_map(|answer| answer.as_ref().err()));
         unreachable.extend(failures.filter(|e| e.kind() == Kind::Unavailable).map(Error::code));
-        conveyor_planner::compile_with(self.objects, self.id, &catalog, &answers, self.options)
+        conveyor_planner::compile_with(self.objects, self.id, catalog, &answers, self.options)
     }
 }
 

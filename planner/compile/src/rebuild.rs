@@ -4,7 +4,9 @@ use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Log, Outcome, Phase, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests};
 use conveyor_model::plan::Plan;
+use conveyor_model::plan_options::PlanOption;
 use conveyor_model::rebuild::is_rebuild;
+use conveyor_model::state::StateStore as _;
 use conveyor_model::transform::RemoteStep;
 use conveyor_model::{Error, Kind, Result};
 use conveyor_store::Store;
@@ -12,11 +14,30 @@ use conveyor_store::Store;
 use crate::codes;
 use crate::targets::Targets;
 
-/// Resets a rebuild unless it can continue, and returns whether it starts from the beginning. It does nothing for other plans.
+/// Resets a rebuild unless it can continue, and returns whether it starts from the beginning. For a new run of any job, it records the time for `now()`.
 ///
 /// # Errors
 /// Those of the log and the store.
 pub async fn prepare_start(
+    log: &dyn Log,
+    store: &Store,
+    targets: Targets<'_>,
+    plan: &Plan,
+    version: u64,
+) -> Result<bool> {
+    let starts_over = start_over(log, store, targets, plan, version).await?;
+    if PlanOption::RunStart.is_set(plan) {
+        let (id, state) = (&plan.pipeline, conveyor_epoch::read(log, &plan.pipeline).await?);
+        let resumes =
+            interrupted(store, &state, plan).await?.is_some_and(|last| last.plan_version == version);
+        if !resumes || store.run_start(id).await?.is_none() {
+            store.put_run_start(id, targets.clock.wall_us()).await?;
+        }
+    }
+    Ok(starts_over)
+}
+
+async fn start_over(
     log: &dyn Log,
     store: &Store,
     targets: Targets<'_>,

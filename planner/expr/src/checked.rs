@@ -5,10 +5,13 @@
 //! bisection) and excludes them from then on. Branching nodes evaluate a branch only for the rows that take
 //! it. Each error is thus found where it arises, and rows are evaluated singly only for opaque kernels.
 
+mod branches;
+
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, UInt32Array, new_null_array};
-use arrow::compute::{and_kleene, concat, or_kleene, take, take_record_batch};
+use self::branches::Case;
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt32Array};
+use arrow::compute::{and_kleene, or_kleene, take, take_record_batch};
 use arrow_schema::{DataType, Field, Schema, SchemaRef};
 use conveyor_model::batch::record_batch;
 use conveyor_model::dead_letter::RowError;
@@ -23,6 +26,7 @@ use crate::arith::{integers, is_arithmetic};
 use crate::bisect::{bisect, run, sentence};
 use crate::bounded::{TooMuch, refused};
 use crate::cast::lost;
+use crate::coalesce::Coalesce;
 use crate::compile::only_column;
 use crate::expr::Evaluated;
 use crate::{codes, narrow};
@@ -52,6 +56,8 @@ pub(crate) enum Node {
     Logic(Logic),
     /// CASE, which COALESCE, NVL and NVL2 have become too.
     Case(Case),
+    /// The arguments and the type of a [`Coalesce`].
+    Coalesce(Vec<Node>, DataType),
 }
 
 pub(crate) struct Call {
@@ -85,15 +91,6 @@ pub(crate) struct Logic {
     right: Box<Node>,
 }
 
-pub(crate) struct Case {
-    base: Option<Box<Node>>,
-    /// Compares the base with a WHEN value: columns 0 and 1.
-    equal: Arc<dyn PhysicalExpr>,
-    branches: Vec<(Node, Node)>,
-    otherwise: Option<Box<Node>>,
-    data_type: DataType,
-}
-
 impl Node {
     /// Mirrors an expression over `schema`. `condition`: it is a condition, see [`crate::Expr::compile_boolean`].
     pub(crate) fn new(expr: &Arc<dyn PhysicalExpr>, schema: &SchemaRef, condition: bool) -> Node {
@@ -117,6 +114,14 @@ impl Node {
         if let Some(case) = expr.downcast_ref::<CaseExpr>() {
             return Node::Case(Case::new(case, schema, data_type));
         }
+        if let Some(call) =
+            expr.downcast_ref::<ScalarFunctionExpr>().filter(|call| call.fun().inner().is::<Coalesce>())
+        {
+            return Node::Coalesce(
+                call.args().iter().map(|one| Node::new(one, schema, false)).collect(),
+                data_type,
+            );
+        }
         Node::Call(Call::new(expr, schema, data_type))
     }
 
@@ -130,6 +135,7 @@ impl Node {
             Node::Call(call) => call.evaluate(rows),
             Node::Logic(logic) => logic.evaluate(rows),
             Node::Case(case) => case.evaluate(rows),
+            Node::Coalesce(arguments, of) => branches::coalesce(arguments, of, rows),
         }
     }
 
@@ -275,123 +281,6 @@ impl Logic {
         // A failed row is null: for AND and OR null and true, or null and false, could still have given a value.
         let failures = merge(left.failures, failures);
         Ok(Checked { values: blank(Arc::new(values), &failures), failures })
-    }
-}
-
-impl Case {
-    fn new(case: &CaseExpr, schema: &SchemaRef, data_type: DataType) -> Self {
-        let node = |e: &Arc<dyn PhysicalExpr>| Node::new(e, schema, false);
-        let equal =
-            BinaryExpr::new(Arc::new(Column::new("c0", 0)), Operator::Eq, Arc::new(Column::new("c1", 1)));
-        Case {
-            base: case.expr().map(|e| Box::new(node(e))),
-            equal: Arc::new(equal),
-            branches: case.when_then_expr().iter().map(|(when, then)| (node(when), node(then))).collect(),
-            otherwise: case.else_expr().map(|e| Box::new(node(e))),
-            data_type,
-        }
-    }
-
-    fn evaluate(&self, rows: &RecordBatch) -> Result<Checked, TooMuch> {
-        let base = self.base.as_ref().map(|base| base.evaluate(rows)).transpose()?;
-        let (base, mut failures) = match base {
-            Some(checked) => (Some(checked.values), checked.failures),
-            None => (None, Vec::new()),
-        };
-        let mut open = without(rows.num_rows(), &failures);
-        let mut unmatched = Vec::new();
-        if let Some(base) = &base {
-            // Null equals nothing: such a row goes straight to ELSE, and no WHEN is evaluated for it.
-            (unmatched, open) = open.into_iter().partition(|row| base.is_null(*row as usize));
-        }
-        let mut parts = Parts::new(rows.num_rows(), &self.data_type);
-        for (when, then) in &self.branches {
-            if open.is_empty() {
-                break;
-            }
-            let tested = when.evaluate_some(rows, &open)?;
-            let hit = match &base {
-                Some(base) => self.matches(base, &open, tested.values),
-                None => tested.values.as_boolean().clone(),
-            };
-            let failed: Vec<u32> = tested.failures.iter().map(|(row, _)| *row).collect();
-            let is_hit = |place: usize| hit.is_valid(place) && hit.value(place);
-            let taken: Vec<u32> =
-                open.iter().enumerate().filter(|(place, _)| is_hit(*place)).map(|(_, row)| *row).collect();
-            let rest = open.iter().enumerate().filter(|(place, _)| !is_hit(*place)).map(|(_, row)| *row);
-            open = rest.filter(|row| failed.binary_search(row).is_err()).collect();
-            failures = merge(failures, tested.failures);
-            if !taken.is_empty() {
-                failures = merge(failures, parts.add(then, rows, &taken)?);
-            }
-        }
-        open.extend(unmatched);
-        open.sort_unstable();
-        if let Some(otherwise) = &self.otherwise
-            && !open.is_empty()
-        {
-            failures = merge(failures, parts.add(otherwise, rows, &open)?);
-        }
-        Ok(Checked { values: parts.join(), failures })
-    }
-
-    /// Whether the base equals the WHEN values, for the rows `open`; a failed WHEN value is null and equals nothing.
-    fn matches(&self, base: &ArrayRef, open: &[u32], when: ArrayRef) -> BooleanArray {
-        let base = take(base, &UInt32Array::from(open.to_vec()), None).expect("row numbers are within");
-        let fields = vec![
-            Field::new("c0", base.data_type().clone(), true),
-            Field::new("c1", when.data_type().clone(), true),
-        ];
-        let pairs = RecordBatch::try_new(Arc::new(Schema::new(fields)), vec![base, when])
-            .expect("two columns of one length");
-        let equal =
-            run(&self.equal, &pairs, &DataType::Boolean).expect("planning made the two types comparable");
-        equal.as_boolean().clone()
-    }
-}
-
-/// Values of disjoint groups of rows, combined at the end.
-struct Parts {
-    arrays: Vec<ArrayRef>,
-    /// Each row's index in the concatenated arrays.
-    places: Vec<Option<u32>>,
-    filled: u32,
-    data_type: DataType,
-}
-
-impl Parts {
-    fn new(rows: usize, data_type: &DataType) -> Self {
-        Self { arrays: Vec::new(), places: vec![None; rows], filled: 0, data_type: data_type.clone() }
-    }
-
-    fn add(
-        &mut self,
-        node: &Node,
-        rows: &RecordBatch,
-        some: &[u32],
-    ) -> Result<Vec<(u32, RowError)>, TooMuch> {
-        let checked = node.evaluate_some(rows, some)?;
-        let values = if checked.values.data_type() == &self.data_type {
-            checked.values
-        } else {
-            arrow::compute::cast(&checked.values, &self.data_type)
-                .expect("planning gave all branches one type")
-        };
-        for row in some {
-            self.places[*row as usize] = Some(self.filled);
-            self.filled += 1;
-        }
-        self.arrays.push(values);
-        Ok(checked.failures)
-    }
-
-    fn join(self) -> ArrayRef {
-        if self.arrays.is_empty() {
-            return new_null_array(&self.data_type, self.places.len());
-        }
-        let arrays: Vec<_> = self.arrays.iter().map(AsRef::as_ref).collect();
-        let all = concat(&arrays).expect("branches have one type");
-        take(&all, &UInt32Array::from(self.places), None).expect("places are within")
     }
 }
 

@@ -48,6 +48,7 @@ pub(crate) struct Compiled {
 /// Types a syntax tree over the columns of `input`.
 pub(crate) fn logical(mut tree: ast::Expr, sql: &str, input: &SchemaRef) -> Result<Logical, ExprError> {
     let functions = planner(input);
+    crate::synonyms::resolve(&mut tree, sql)?;
     let numbers = Numbers::take(&mut tree)?;
     let schema = df_schema(input, sql)?;
     let planned = functions.expression(tree, &schema, &mut numbers.context()).map_err(|e| {
@@ -88,7 +89,9 @@ fn check(logical: Logical, sql: &str) -> Result<Logical, ExprError> {
     let mut refused = None;
     let walked = logical.apply(|node| {
         let found = match node {
-            Logical::ScalarFunction(call) => check_stable(&call.func, sql).err(),
+            Logical::ScalarFunction(call) if call.name() != crate::kernels::RUN_START => {
+                check_stable(&call.func, sql).err()
+            }
             Logical::AggregateFunction(_) | Logical::WindowFunction(_) | Logical::GroupingSet(_) => {
                 Some(ExprError::new(
                     codes::AGGREGATE,
@@ -144,6 +147,7 @@ pub(crate) fn finish(
     let plan_error = |e: DataFusionError| lint.clone().unwrap_or_else(|| plan_error(e));
     let logical = workarounds::similar_to(logical).map_err(plan_error)?;
     let logical = simplifier.coerce(logical, &whole).map_err(plan_error)?;
+    let unusable = crate::constants::check(&logical, &whole, sql);
     let logical = workarounds::rewrite(logical, &whole).map_err(plan_error)?;
     let logical = bounded::bound(logical, &whole).map_err(plan_error)?;
     bounded::check(&logical)?;
@@ -181,7 +185,18 @@ pub(crate) fn finish(
     let nullable = physical.nullable(&schema).map_err(plan_error)?;
     let constant = bounded::largest_constant(&physical);
     let fast = fast::with_narrow_decimals(Arc::clone(&physical), &schema).map_err(plan_error)?;
-    Ok(Compiled { logical, physical, fast, schema, indices, columns, data_type, nullable, constant, lint })
+    Ok(Compiled {
+        logical,
+        physical,
+        fast,
+        schema,
+        indices,
+        columns,
+        data_type,
+        nullable,
+        constant,
+        lint: lint.or(unusable),
+    })
 }
 
 /// The names of the columns in an expression.

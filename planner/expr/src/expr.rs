@@ -11,6 +11,8 @@ use conveyor_model::dead_letter::RowError;
 use conveyor_model::predicate::Predicate;
 use datafusion_common::tree_node::{TreeNode as _, TreeNodeRecursion};
 use datafusion_expr::Expr as Logical;
+use datafusion_expr::utils::split_conjunction;
+use datafusion_expr::{BinaryExpr, Operator};
 
 use crate::bisect::run;
 use crate::bounded::{self, MAX_TOGETHER, Oversize, TooMuch};
@@ -166,6 +168,23 @@ impl Expr {
             Logical::Column(column) => Some(&column.name),
             _ => None,
         }
+    }
+
+    /// The comparisons of two columns with which a condition begins, each as the lesser column and the greater one.
+    pub fn leading_inequalities(&self) -> Vec<[&str; 2]> {
+        fn column(side: &Logical) -> Option<&str> {
+            Some(&crate::order::is_canonical(side).unwrap_or(side).try_as_col()?.name)
+        }
+        split_conjunction(self.logical())
+            .into_iter()
+            .map_while(|part| match part {
+                Logical::BinaryExpr(
+                    BinaryExpr { left: less, op: Operator::Lt | Operator::LtEq, right: greater }
+                    | BinaryExpr { left: greater, op: Operator::Gt | Operator::GtEq, right: less },
+                ) => Some([column(less)?, column(greater)?]),
+                _ => None,
+            })
+            .collect()
     }
 
     pub(crate) fn logical(&self) -> &Logical {

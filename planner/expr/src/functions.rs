@@ -9,15 +9,19 @@ use conveyor_sql::functions::{Functions, HIGHER_ORDER};
 use datafusion_expr::ScalarUDF;
 use datafusion_functions as functions;
 use datafusion_functions_nested as functions_nested;
+use datafusion_sql::sqlparser::dialect::GenericDialect;
+use datafusion_sql::sqlparser::tokenizer::{Token, Tokenizer};
 
 use crate::json::operators::Planner;
 use crate::times::Types;
+use crate::{kernels, synonyms};
 
 static SCALARS: LazyLock<HashMap<String, Arc<ScalarUDF>>> = LazyLock::new(|| {
     let all = functions::all_default_functions()
         .into_iter()
         .chain(functions_nested::all_default_nested_functions())
-        .chain(crate::json::functions());
+        .chain(crate::json::functions())
+        .chain(kernels::functions());
     let mut map = HashMap::new();
     for function in all {
         for alias in function.aliases() {
@@ -36,9 +40,12 @@ pub(crate) fn planner(input: &SchemaRef) -> Functions {
 /// The family, call syntax and other names of each function that an expression may call, for the reference.
 #[doc(hidden)]
 pub fn function_list() -> Vec<(&'static str, String, Vec<String>)> {
-    let scalars = SCALARS.iter().filter(|(name, of)| *name == of.name() && check_stable(of, "").is_ok());
+    let scalars = SCALARS.iter().filter(|(name, of)| {
+        *name == of.name() && check_stable(of, "").is_ok() && !kernels::is_internal(name)
+    });
     let scalars = scalars.map(|(name, of)| (name, of.documentation(), of.aliases()));
     let all = scalars.chain(HIGHER_ORDER.iter().map(|(name, of)| (name, of.documentation(), &[][..])));
+    let synonyms = synonyms::names().map(|name| ("Other Functions", name.to_owned(), Vec::new()));
     all.map(|(name, docs, aliases)| {
         let syntax = docs.map(|docs| &docs.syntax_example).filter(|syntax| syntax.starts_with(name.as_str()));
         (
@@ -47,7 +54,20 @@ pub fn function_list() -> Vec<(&'static str, String, Vec<String>)> {
             aliases.to_vec(),
         )
     })
+    .chain(synonyms)
     .collect()
+}
+
+/// Whether SQL has a function or an operator that plans before format 5 cannot have.
+pub fn has_added_function(sql: &str) -> bool {
+    let mut tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize().unwrap_or_default();
+    tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
+    tokens.windows(2).any(|pair| match pair {
+        [Token::Word(word), Token::LParen] => {
+            synonyms::names().chain(kernels::names()).any(|name| word.value.eq_ignore_ascii_case(name))
+        }
+        _ => pair[0] == Token::DuckIntDiv,
+    })
 }
 
 #[cfg(test)]

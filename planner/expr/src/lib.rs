@@ -20,11 +20,15 @@ mod bounded;
 mod by_day;
 mod cast;
 mod checked;
+mod coalesce;
 #[cfg_attr(not(feature = "query"), allow(dead_code, reason = "some codes are only for queries"))]
 mod codes;
 mod compile;
 mod concat;
+mod constants;
 mod days;
+#[doc(hidden)]
+pub mod dialect;
 mod digits;
 mod exact;
 mod expr;
@@ -33,7 +37,10 @@ mod fence;
 mod functions;
 mod growth;
 mod guard;
+#[doc(hidden)]
+pub mod interval;
 mod json;
+mod kernels;
 pub mod keys;
 mod length;
 mod lints;
@@ -49,6 +56,8 @@ mod pushdown;
 mod query;
 mod select;
 mod size;
+#[doc(hidden)]
+pub mod synonyms;
 #[cfg(test)]
 mod tests;
 mod times;
@@ -67,7 +76,7 @@ pub use codes::{MEMORY_EXHAUSTED, OVERFLOW, QUERY_FAILED, VALUE_TOO_LARGE};
 pub use conveyor_sql::assignments::{assignments, is_same_expression};
 pub use error::{ExprError, nearest};
 pub use expr::{Evaluated, Expr};
-pub use functions::function_list;
+pub use functions::{function_list, has_added_function};
 pub use json::uses_json;
 pub use lints::number_as_time;
 #[cfg(feature = "query")]

@@ -68,6 +68,7 @@ impl Select {
     fn plan(text: &str, input: &SchemaRef) -> Result<Select, ExprError> {
         let mut query = parse::select(text)?;
         let unnest_name = prepare(&mut query, text)?;
+        crate::synonyms::resolve(&mut query, text)?;
         let numbers = Numbers::take(&mut query)?;
         let functions = planner(input);
         let plan = functions.query(query, &mut numbers.context()).map_err(|e| {

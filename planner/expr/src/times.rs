@@ -263,6 +263,13 @@ impl ScalarUDFImpl for Cyclic {
     }
 
     fn invoke_with_args(&self, mut call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        // For a constant before 1970, `date_trunc` would round up.
+        if let [ColumnarValue::Scalar(_), ColumnarValue::Scalar(time)] = &call.args[..]
+            && matches!(time.data_type(), DataType::Timestamp(..))
+        {
+            (call.args[1], call.number_rows) = (ColumnarValue::Array(time.to_array()?), 1);
+            return udf::result(self.invoke_with_args(call)?.into_array(1)?, true);
+        }
         let unit = match call.args[1].data_type() {
             DataType::Timestamp(TimeUnit::Nanosecond, _) => return self.inner.invoke_with_args(call),
             DataType::Timestamp(unit, _) => unit,

@@ -40,7 +40,7 @@ const OVER_ELEMENTS: &[&str] = &[
 pub(crate) fn rewrite(logical: Logical, schema: &DFSchema) -> Result<Logical> {
     let one = |node| {
         let node = cast(ordered(sets_apart(maps::keyed(node, schema)?), schema)?, schema)?;
-        let node = padded(days::comparable(node, schema)?)?;
+        let node = crate::coalesce::nested(padded(days::comparable(node, schema)?)?);
         Ok(Transformed::yes(lists::by_row(digits::checked(days::checked(node, schema), schema))))
     };
     logical.transform_up(one).data()

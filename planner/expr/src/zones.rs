@@ -57,7 +57,8 @@ pub(crate) fn rewrite(node: Logical, type_of: &dyn Fn(&Logical) -> DataType) -> 
 
 /// Whether an expression converts an instant to a local time.
 pub(crate) fn makes_local(logical: &Logical) -> bool {
-    logical.exists(|node| Ok(local_time_of(node).is_some())).unwrap_or(false)
+    let reads_one = |node: &Logical| matches!(node, Logical::ScalarFunction(call) if crate::kernels::makes_local(call.name()));
+    logical.exists(|node| Ok(local_time_of(node).is_some() || reads_one(node))).unwrap_or(false)
 }
 
 fn local_time_of(node: &Logical) -> Option<&Logical> {

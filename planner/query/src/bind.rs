@@ -3,12 +3,13 @@
 mod correlation;
 mod expression;
 mod from;
+mod grouping_sets;
 mod groups;
+mod pivot;
 mod scope;
 mod select;
 mod sets;
 mod subquery;
-mod synonyms;
 
 use std::collections::BTreeMap;
 
@@ -21,9 +22,9 @@ use conveyor_sql::{codes, walk};
 use self::scope::Scope;
 use self::subquery::Subquery;
 use crate::outline::TableName;
-use crate::relation::{Named, Op, Over, Rel};
+use crate::relation::{Form, Named, Op, Over, Rel};
 use crate::steps::{Steps, Table};
-use crate::trees::{Id, Result, Text, column, refused, truth};
+use crate::trees::{Id, Result, Text, column, ids, refused, truth};
 
 /// Most queries and tables of a text, which bounds the depth of its relation.
 const MAX_PARTS: usize = 1000;
@@ -44,24 +45,22 @@ struct Binder<'a> {
 }
 
 /// The last query of a text, and the relations that [`Rel::Shared`] refers to.
-pub(crate) fn script(sql: &str, steps: &mut dyn Steps) -> Result<(Named, Vec<Rel>)> {
+pub(crate) fn script(sql: &str, steps: &mut dyn Steps) -> Result<(Named, Form, Vec<Rel>)> {
     let (text, statements, mut result) = (Text(sql), script::parse(sql)?, None);
-    let queries = statements.iter().filter_map(|(one, _)| {
-        if let Statement::Query(query, _) | Statement::CreateView(.., query) = one {
-            Some(query)
-        } else {
-            None
-        }
-    });
+    let queries = statements.iter().filter_map(|(one, _)| one.query());
     let mut tables = queries
-        .flat_map(|query| walk::tables(query))
+        .flat_map(walk::tables)
         .filter_map(|table| steps.table(&TableName::of(&table, text).ok()?.0).ok());
     let any_table = tables.find(|table| matches!(table, Table::Rows(_)));
+    // A script without files has an input of one row.
+    let any_table = any_table.or_else(|| steps.table(&TableName::Name("input".to_owned())).ok());
     let (names, views, shared, subqueries, parts) = Default::default();
     let mut binder = Binder { text, steps, names, views, shared, subqueries, any_table, parts };
     for (statement, _) in &statements {
         match statement {
-            Statement::CreateView(name, columns, query) => {
+            Statement::CreateView(name, _, true, _)
+                if binder.views.iter().any(|(known, _)| known.eq_ignore_ascii_case(&name.value)) => {}
+            Statement::CreateView(name, columns, _, query) => {
                 binder.check_unused(name, result.is_some())?;
                 binder.define(name, &Vec::from_iter(columns), query, &Scope::default())?;
             }
@@ -69,12 +68,26 @@ pub(crate) fn script(sql: &str, steps: &mut dyn Steps) -> Result<(Named, Vec<Rel
                 binder.check_unused(name, result.is_some())?;
                 binder.views.retain(|(known, _)| !known.eq_ignore_ascii_case(&name.value));
             }
-            Statement::Query(query, _) => result = Some(binder.query(query, &Scope::default())?),
+            Statement::Query(query, target) => {
+                let is_text = binder.steps.is_script() && target.as_ref().is_none_or(script::Target::is_text);
+                result = Some((
+                    binder.query(query, &Scope::default())?,
+                    if is_text { Form::Text } else { Form::Rows },
+                ));
+            }
+            Statement::Describe(query) => {
+                result = Some((binder.query(query, &Scope::default())?, Form::Description))
+            }
+            Statement::SetTimeZone(_) if binder.steps.is_script() => {}
+            Statement::SetTimeZone(_) => {
+                return Err(text.refuse("SET in a manifest", "set `timeZone` in the pipeline's spec"));
+            }
         }
     }
     let missing =
         || ExprError::new(codes::NOT_A_SELECT, "there is no query").help("end the text with a SELECT");
-    Ok((result.ok_or_else(missing)?, binder.shared))
+    let (result, form) = result.ok_or_else(missing)?;
+    Ok((result, form, binder.shared))
 }
 
 impl Binder<'_> {
@@ -204,12 +217,35 @@ impl Binder<'_> {
             }
         };
         self.views.truncate(known);
+        if selected.order.is_empty()
+            && (query.limit_clause.is_some() || query.fetch.is_some())
+            && !selected.rel.is_single()
+        {
+            selected.order = self.inherited_order(&mut selected.rel).unwrap_or_default();
+        }
         let is_limited = self.limit(query, &selected.order, &mut selected.rel)?;
         let chooses_rows = matches!(&*query.body, SetExpr::Select(of) if matches!(of.distinct, Some(conveyor_sql::ast::Distinct::On(_))));
         if !selected.order.is_empty() {
             selected.rel.push(Op::Sort(selected.order, is_limited || chooses_rows));
         }
         Ok(self.project(selected.rel, selected.items))
+    }
+
+    /// The order of a sorted subquery or view, whose first rows a LIMIT without an order keeps. It passes the columns of that order up.
+    fn inherited_order(&self, rel: &mut Rel) -> Option<Vec<OrderByExpr>> {
+        match rel {
+            Rel::Shared(at, ..) => {
+                let mut copy = self.shared[*at].clone();
+                self.inherited_order(&mut copy).inspect(|_| *rel = copy)
+            }
+            Rel::Unary(_, Op::Sort(order, _)) => Some(order.clone()),
+            Rel::Unary(input, Op::Filter(_) | Op::Named(_)) => self.inherited_order(input),
+            Rel::Unary(input, Op::Project(values)) => self.inherited_order(input).inspect(|order| {
+                values
+                    .extend(ids(order.iter().map(|term| &term.expr)).into_iter().map(|id| (id, column(id))));
+            }),
+            _ => None,
+        }
     }
 
     /// Applies LIMIT, OFFSET and FETCH, and returns whether they bound the number of rows.
@@ -245,9 +281,9 @@ impl Binder<'_> {
         if limit == Some(0) || (offset > 0 && rel.is_single()) {
             rel.push(Op::Filter(vec![truth(false)]));
         } else if (limit.is_some() || offset > 0) && !rel.is_single() {
-            if order.is_empty() {
+            if order.is_empty() && self.steps.is_stream() {
                 return Err(refused(
-                    "LIMIT or OFFSET without ORDER BY",
+                    "LIMIT or OFFSET without ORDER BY, in a stream,",
                     at,
                     "rows arrive in no fixed order: add ORDER BY, or ORDER BY ALL",
                 ));

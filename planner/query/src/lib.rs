@@ -6,10 +6,10 @@
 //! The comment of each rewrite shows a plan before and after it. `Filter(v > 1, t)` is an operator with its settings, then its inputs.
 
 mod bind;
-mod interval;
 mod lower;
 mod optimize;
 mod outline;
+pub mod read_options;
 mod relation;
 mod steps;
 pub mod text_values;
@@ -17,21 +17,17 @@ mod trees;
 
 use conveyor_sql::parse::planning;
 
-pub use crate::outline::{IGNORE_ERRORS, Outline, Output, TableName, UNION_BY_NAME};
-pub use crate::steps::{Dialect, REPORTED, Step, Steps, Table};
+pub use crate::outline::{Outline, Output, TableName};
+pub use crate::steps::{REPORTED, Step, Steps, Table};
 
 /// Adds the steps of a text's last query, and returns the last of them.
 ///
 /// # Errors
 /// The first mistake, or the first clause that cannot be run.
-pub fn plan(
-    sql: &str,
-    dialect: Dialect,
-    steps: &mut (dyn Steps + Send),
-) -> Result<usize, conveyor_expr::ExprError> {
+pub fn plan(sql: &str, steps: &mut (dyn Steps + Send)) -> Result<usize, conveyor_expr::ExprError> {
     planning(|| {
-        let (mut result, mut shared) = bind::script(sql, steps)?;
+        let (mut result, form, mut shared) = bind::script(sql, steps)?;
         result.rel = optimize::optimize(result.rel, &mut shared, !steps.is_stream());
-        lower::lower(sql, dialect, result, shared, steps)
+        lower::lower(sql, result, form, shared, steps)
     })
 }

@@ -1,24 +1,28 @@
 //! Adds the steps of a relation. Only what is needed is computed, and a projection of columns costs no step.
 
-mod dialect;
+mod describe;
 mod expression;
 mod groups;
 mod join;
 mod join_times;
+mod keyless;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::datatypes::SchemaRef;
 use conveyor_expr::ExprError;
+use conveyor_expr::dialect::cast;
 use conveyor_model::advice::identifier;
+use conveyor_model::relational::HEAD;
 use conveyor_model::windows::{WINDOW_END, WINDOW_START};
 use conveyor_sql::ast::{BinaryOperator, Expr};
 use conveyor_sql::codes;
 use serde_json::{Value, json};
 
-use self::expression::{cast, common_type, unused_name};
-use crate::relation::{Named, Op, Rel, Window};
-use crate::steps::{Dialect, REPORTED, Step, Steps, Table};
+use self::expression::{common_type, unused_name};
+use crate::relation::{Form, Named, Op, Rel, Window};
+use crate::steps::{REPORTED, Step, Steps, Table};
 use crate::trees::{Id, Ids, Offset, Result, Text, chain, column, ids, refused};
 
 /// The output of a step, which may have more columns than the relation.
@@ -39,25 +43,34 @@ const PENDING: [&str; 2] = ["#window_start", "#window_end"];
 
 struct Lowering<'a> {
     text: Text<'a>,
-    dialect: Dialect,
+    form: Form,
     steps: &'a mut dyn Steps,
     shared: Vec<Rel>,
     done: BTreeMap<usize, Rows>,
     scope: Option<String>,
+    /// The floats that are quotients or means of decimals.
+    quotients: Ids,
+    warnings: RefCell<Vec<ExprError>>,
 }
 
 pub(crate) fn lower(
     sql: &str,
-    dialect: Dialect,
     mut result: Named,
+    form: Form,
     mut shared: Vec<Rel>,
     steps: &mut dyn Steps,
 ) -> Result<usize> {
     remove_sorts(&mut result.rel, true);
     shared.iter_mut().for_each(|rel| remove_sorts(rel, false));
-    let mut lowering =
-        Lowering { text: Text(sql), dialect, steps, shared, done: BTreeMap::new(), scope: None };
+    let (done, scope, quotients, warnings) = Default::default();
+    let mut lowering = Lowering { text: Text(sql), form, steps, shared, done, scope, quotients, warnings };
     let mut rows = lowering.settled(&result.rel, &result.columns.iter().map(|(_, id)| *id).collect())?;
+    lowering.warnings.take().into_iter().for_each(|warning| lowering.steps.warn(warning));
+    match form {
+        Form::Rows => {}
+        Form::Text => lowering.print_times(&mut rows)?,
+        Form::Description => return lowering.describe(rows, &result.columns),
+    }
     let columns = Vec::from_iter(result.columns.iter().map(|(name, id)| json!({name: rows.names[id]})));
     lowering.add(&mut rows, "select", columns.into(), None).map(|()| rows.step)
 }
@@ -119,7 +132,12 @@ impl Lowering<'_> {
     fn rel(&mut self, rel: &Rel, needed: &Ids) -> Result<Rows> {
         match rel {
             Rel::Scan(Table::Rows(step), columns, _) => {
-                Ok(Rows { step: *step, names: columns.iter().cloned().collect(), ..Rows::default() })
+                let mut rows =
+                    Rows { step: *step, names: columns.iter().cloned().collect(), ..Rows::default() };
+                if self.form == Form::Description {
+                    self.add(&mut rows, HEAD, 0.into(), None)?;
+                }
+                Ok(rows)
             }
             Rel::Scan(Table::Lookup(..), _, at) => Err(join::misplaced_lookup(*at)),
             Rel::Shared(at, columns, _) => {
@@ -154,6 +172,7 @@ impl Lowering<'_> {
                 let (columns, trees): (Vec<_>, Vec<_>) =
                     values.iter().filter(|(id, _)| needed.contains(id)).cloned().unzip();
                 rows = self.rel(input, &ids(&trees))?;
+                self.note_quotients(&rows, columns.iter().copied().zip(&trees));
                 rows.names = columns.into_iter().zip(self.columns(&mut rows, &trees)?).collect();
             }
             Op::Unnest(id, list) => {
@@ -241,6 +260,9 @@ impl Lowering<'_> {
             }
             all.nulls.extend(common.is_none().then(|| name.clone()));
             all.names.insert(columns[*place], name.clone());
+            if inputs.iter().all(|(_, own)| self.quotients.contains(&own[*place])) {
+                self.quotients.insert(columns[*place]);
+            }
             names.push(name);
         }
         let mut steps = Vec::new();

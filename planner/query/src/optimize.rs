@@ -61,7 +61,7 @@ fn only_renames(rel: &Rel) -> bool {
 }
 
 /// `a AND b OR a AND c` as `a` and `b OR c`, so that `a` can be the key of a join.
-fn factored(condition: &Expr) -> Vec<Expr> {
+pub(crate) fn factored(condition: &Expr) -> Vec<Expr> {
     let mut branches =
         Vec::from_iter(split(condition, &Operator::Or).iter().map(|branch| split(branch, &Operator::And)));
     let mut common = branches[0].clone();

@@ -1,26 +1,24 @@
 //! What can be said of a text before the columns of its tables are known.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
+use conveyor_model::advice::literal;
 use conveyor_sql::ast::{Distinct, Expr, Query, SelectItem, SetExpr, TableFactor, Value};
 use conveyor_sql::script::{self, Statement};
 use conveyor_sql::tree::{any, unnamed};
 use conveyor_sql::{parse, walk};
 
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 
-use crate::trees::{Result, Text};
+use crate::read_options;
+use crate::trees::{Result, Text, refused};
 
 /// The table functions that assign windows.
 pub(crate) const WINDOWS: [&str; 3] = ["tumble", "hop", "session"];
 
 /// Those that count.
 pub(crate) const SERIES: [&str; 2] = ["range", "generate_series"];
-
-/// An option of [`TableName::Files`]: the result may lack rows of these files that fail.
-pub const IGNORE_ERRORS: &str = "ignore_errors";
-/// Another: a CSV file may lack columns.
-pub const UNION_BY_NAME: &str = "union_by_name";
 
 /// A table as a query names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +34,10 @@ pub enum TableName {
 pub struct Outline {
     /// Each table with its first offset. Views and `WITH` queries are among them.
     pub tables: Vec<(TableName, Option<usize>)>,
+    /// Each use of files, with its bytes.
+    pub files: Vec<(TableName, Range<usize>)>,
+    /// The zone of `SET TimeZone`, with the bytes of that statement.
+    pub time_zone: Option<(String, Range<usize>)>,
     /// Its queries, apart from views.
     pub outputs: Vec<Output>,
     /// It is one SELECT from `input`, without an order, a subquery or OVER.
@@ -62,16 +64,31 @@ impl Outline {
             let (text, statements, mut all) = (Text(sql), script::parse(sql)?, Self::default());
             all.is_simple = matches!(&statements[..], [(Statement::Query(query, None), _)] if is_simple(query) && !any(query, spans_rows));
             for (statement, range) in statements {
-                let (Statement::Query(query, _) | Statement::CreateView(.., query)) = &statement else {
-                    continue;
-                };
+                if let Statement::SetTimeZone(zone) = &statement
+                    && (!all.outputs.is_empty()
+                        || all.time_zone.replace((zone.value.clone(), range.clone())).is_some())
+                {
+                    return Err(refused(
+                        "changing the time zone within a script",
+                        Some(range.start),
+                        "set it once, at the start",
+                    ));
+                }
+                let Some(query) = statement.query() else { continue };
                 for table in walk::tables(query) {
                     let found = TableName::of(&table, text)?;
+                    if let (files @ TableName::Files(..), Some(start)) = &found {
+                        all.files.extend(
+                            script::end_of_table(sql, *start).map(|end| (files.clone(), *start..end)),
+                        );
+                    }
                     all.tables.extend(
                         Some(found).filter(|(name, _)| all.tables.iter().all(|(known, _)| known != name)),
                     );
                 }
-                if let Statement::Query(query, target) = statement {
+                if let Statement::Describe(_) = statement {
+                    all.outputs.push(Output { statement: range, path: None, options: Vec::new() });
+                } else if let Statement::Query(query, target) = statement {
                     all.has_wildcard |= has_wildcard(&query.body);
                     let options = target
                         .iter()
@@ -84,8 +101,45 @@ impl Outline {
                     });
                 }
             }
-            Ok(all)
+            all.place_paths(sql).map(|()| all)
         })
+    }
+
+    /// The parser drops the place of the path in `FROM 'a.csv'`, and the same text may be a value too.
+    /// So each occurrence is replaced by its offset, and a second parse tells which are tables.
+    fn place_paths(&mut self, sql: &str) -> Result<()> {
+        let mut found = BTreeMap::new();
+        for (index, (table, _)) in self.tables.iter().enumerate() {
+            if let TableName::Files(paths, Json::Null) = table {
+                found.extend(
+                    sql.match_indices(&literal(&paths[0]))
+                        .map(|(start, path)| (start, (start + path.len(), index))),
+                );
+            }
+        }
+        if found.is_empty() {
+            return Ok(());
+        }
+        let mut marked = sql.to_owned();
+        found
+            .iter()
+            .rev()
+            .for_each(|(start, (end, _))| marked.replace_range(start..end, &format!("'{start}'")));
+        for table in script::parse(&marked)?
+            .iter()
+            .filter_map(|(statement, _)| statement.query())
+            .flat_map(walk::tables)
+        {
+            if let Ok((TableName::Files(paths, _), None)) = TableName::of(&table, Text(&marked))
+                && let Ok(start) = paths[0].parse()
+                && let Some((end, index)) = found.remove(&start)
+            {
+                let (name, first) = &mut self.tables[index];
+                first.get_or_insert(start);
+                self.files.push((name.clone(), start..end));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -129,28 +183,25 @@ fn paths(tree: &Expr) -> Option<Vec<String>> {
     }
 }
 
-/// `None` if an option is not supported.
-fn settings(format: &str, options: &[conveyor_sql::ast::FunctionArg]) -> Option<Json> {
-    let mut all = json!({"format": format});
-    for option in options.iter().map(ToString::to_string) {
-        let (name, value) = option.split_once(" = ").or(option.split_once(" := "))?;
-        let text =
-            || Some(value.strip_prefix('\'')?.strip_suffix('\'')?.replace("\\t", "\t").replace("''", "'"));
-        match (name.to_lowercase().as_str(), value) {
-            (IGNORE_ERRORS, "true") => all[IGNORE_ERRORS] = true.into(),
-            (UNION_BY_NAME, "true") if format == "csv" => all[UNION_BY_NAME] = true.into(),
-            ("auto_detect" | UNION_BY_NAME | "hive_partitioning", "true") | (IGNORE_ERRORS, "false") => {}
-            _ if format != "csv" => return None,
-            ("header", "true") => all["header"] = true.into(),
-            ("delim" | "sep" | "delimiter", _) => all["delimiter"] = text()?.into(),
-            ("nullstr", _) => all["nullValues"] = json!([text()?]),
-            _ => return None,
+impl TableName {
+    /// The name by which a query refers to it without an alias.
+    pub fn stem(&self) -> &str {
+        match self {
+            Self::Name(name) => name,
+            Self::Files(paths, _) => {
+                paths[0].rsplit('/').next().and_then(|file| file.split('.').next()).unwrap_or_default()
+            }
         }
     }
-    Some(all)
-}
 
-impl TableName {
+    /// The names that a query has for these columns of its source.
+    pub fn columns(&self, stored: &[String]) -> Vec<String> {
+        match self {
+            Self::Name(_) => stored.to_vec(),
+            Self::Files(_, settings) => read_options::columns(settings, stored),
+        }
+    }
+
     /// The table that a name or a table function reads, and its offset.
     pub(crate) fn of(table: &TableFactor, text: Text<'_>) -> Result<(Self, Option<usize>)> {
         let TableFactor::Table { name, args, .. } = table else { unreachable!("only names have a table") };
@@ -164,25 +215,29 @@ impl TableName {
                 only => (Self::Name(only.map_or_else(|| name.to_string(), |only| only.value.clone())), at),
             });
         };
-        let files = |tree, format: Option<&str>| {
-            Some(Self::Files(
-                paths(tree)?,
-                format.map_or(Some(Json::Null), |format| settings(format, &args.args[1..]))?,
-            ))
+        let files = |tree, format| {
+            paths(tree)
+                .map(|paths| {
+                    Result::Ok(Self::Files(paths, read_options::settings(format, &args.args[1..], text)?))
+                })
+                .transpose()
         };
         let found =
             match (function.trim_end_matches("_auto"), args.args.get(..1).and_then(unnamed).as_deref()) {
                 (window, Some([Expr::Identifier(table), ..])) if WINDOWS.contains(&window) => {
                     Some(Self::Name(table.value.clone()))
                 }
-                (window, Some([path, ..])) if WINDOWS.contains(&window) => files(path, None),
+                (window, Some([path, ..])) if WINDOWS.contains(&window) => {
+                    paths(path).map(|paths| Self::Files(paths, Json::Null))
+                }
                 (series, _) if SERIES.contains(&series) => Some(Self::Name(format!("{series}()"))),
-                ("read_csv", Some([path])) => files(path, Some("csv")),
-                ("read_parquet" | "parquet_scan", Some([path])) => files(path, Some("parquet")),
-                ("read_json" | "read_ndjson", Some([path])) => files(path, Some("ndjson")),
+                ("read_csv", Some([path])) => files(path, "csv")?,
+                ("read_parquet" | "parquet_scan", Some([path])) => files(path, "parquet")?,
+                ("read_json" | "read_ndjson", Some([path])) => files(path, "ndjson")?,
                 _ => None,
             };
-        let help = "write a table, 'path', read_csv('path'), tumble(table, INTERVAL '1 hour'), or range(1, 10); for other settings, use a source in a manifest";
-        Ok((found.ok_or_else(|| crate::trees::refused(&format!("this call of `{function}`"), at, help))?, at))
+        let help =
+            "write a table, 'path', read_csv('path'), tumble(table, INTERVAL '1 hour'), or range(1, 10)";
+        Ok((found.ok_or_else(|| refused(&format!("this call of `{function}`"), at, help))?, at))
     }
 }

@@ -78,6 +78,16 @@ pub(crate) enum Kind {
     Anti,
 }
 
+/// What becomes of the last query of a text.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Form {
+    Rows,
+    /// Rows for CSV or JSON, which have no intervals.
+    Text,
+    /// The names and types of its columns.
+    Description,
+}
+
 /// A relation with the names and order of its columns.
 #[derive(Clone)]
 pub(crate) struct Named {

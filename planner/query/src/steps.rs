@@ -1,6 +1,8 @@
 //! What a query needs of the planner. Sources and steps are known by number.
 
 use arrow::datatypes::SchemaRef;
+use conveyor_expr::ExprError;
+use conveyor_expr::dialect::Dialect;
 use conveyor_model::windows::TimeColumn;
 use serde_json::Value;
 
@@ -8,15 +10,6 @@ use crate::outline::TableName;
 
 /// The message of an error that [`Steps::add`] should have reported already.
 pub const REPORTED: &str = "the query cannot be planned";
-
-/// Whose rules apply where DuckDB's differ from those of other steps.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Dialect {
-    /// Dividing integers truncates, and so does a cast to one.
-    Steps,
-    /// `/` gives a float, a cast rounds, and some functions of text and lists differ.
-    DuckDb,
-}
 
 /// What a name in `FROM` stands for.
 #[derive(Debug, Clone)]
@@ -63,4 +56,13 @@ pub trait Steps {
 
     /// Whether the pipeline never ends.
     fn is_stream(&self) -> bool;
+
+    /// Whether the text is a script, and not a step of a manifest.
+    fn is_script(&self) -> bool;
+
+    /// What its expressions mean.
+    fn dialect(&self) -> &Dialect;
+
+    /// Reports a warning.
+    fn warn(&mut self, warning: ExprError);
 }

@@ -5,9 +5,11 @@ use std::ops::ControlFlow;
 
 use conveyor_expr::ExprError;
 use conveyor_sql::ast::{BinaryOperator, Expr, Ident, Value};
+use conveyor_sql::parse;
 use conveyor_sql::tree::{bare, enclosed};
 use conveyor_sql::walk::{change_each, find};
-use conveyor_sql::{codes, parse};
+
+pub(crate) use conveyor_sql::error::refused;
 
 pub(crate) type Result<T> = std::result::Result<T, ExprError>;
 pub(crate) type Id = usize;
@@ -45,10 +47,6 @@ impl Text<'_> {
     pub(crate) fn refuse(self, clause: &str, help: &str) -> ExprError {
         refused(clause, parse::offset_of_word(self.0, clause.split(' ').next().unwrap_or(clause)), help)
     }
-}
-
-pub(crate) fn refused(what: &str, at: Offset, help: &str) -> ExprError {
-    ExprError::new(codes::UNSUPPORTED, format!("{what} is not supported")).at(at).help(help)
 }
 
 pub(crate) fn column(id: Id) -> Expr {

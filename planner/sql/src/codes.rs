@@ -9,7 +9,7 @@ pub const AMBIGUOUS_COLUMN: &str = "ambiguous-column";
 /// The SQL planner failed internally on an expression. Rephrase it. (input)
 pub const INTERNAL: &str = "internal";
 /// A constant in the expression does not fit its type. (input)
-pub(crate) const INVALID_CONSTANT: &str = "invalid-constant";
+pub const INVALID_CONSTANT: &str = "invalid-constant";
 /// The SQL planner rejects the expression. (input)
 pub(crate) const INVALID_EXPRESSION: &str = "invalid-expression";
 /// The query exceeds its memory limit. Select fewer columns or rows. (exhausted)

@@ -87,7 +87,15 @@ impl ExprError {
                 } else {
                     codes::INVALID_EXPRESSION
                 };
-                let error = ExprError::new(code, first_line(text));
+                // For a function with several signatures, DataFusion reports an "internal error" with a reason for each.
+                let reason =
+                    text.split_once("failed to match any signature, errors: ").and_then(|(_, all)| {
+                        all.split("Error during planning: ").find(|one| one.contains(" requires "))
+                    });
+                let error = ExprError::new(
+                    code,
+                    first_line(reason.map_or(text, |one| one.trim_end_matches([',', '.']))),
+                );
                 if text.contains("arithmetic expression") && text.contains("string") {
                     let help = "text is not a number: write CAST(… AS DOUBLE), or give the column a type in the source's `schema`";
                     return error.help(help);
@@ -163,6 +171,11 @@ impl From<ExprError> for conveyor_model::Error {
         let made = conveyor_model::Error::bad_input(error.code, message);
         made.maybe_help(error.help)
     }
+}
+
+/// The error for a clause or a form that cannot be run.
+pub fn refused(what: &str, at: Option<usize>, help: &str) -> ExprError {
+    ExprError::new(codes::UNSUPPORTED, format!("{what} is not supported")).at(at).help(help)
 }
 
 /// The candidate nearest to `name` by edit distance, if one is near enough to be a misspelling; the case of letters

@@ -22,7 +22,7 @@ use crate::error::{ExprError, nearest};
 use crate::parse::offset_of_word;
 use crate::{codes, equivalents};
 
-const REFERENCE: &str = "https://datafusion.apache.org/user-guide/sql/scalar_functions.html";
+const REFERENCE: &str = "docs/reference/functions.md";
 
 /// The name of the one table in a stateless SELECT.
 pub(crate) const INPUT: &str = "input";
@@ -40,7 +40,7 @@ pub static OVER_ROWS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let aggregates = aggregates.iter().flat_map(|f| f.aliases().iter().cloned().chain([f.name().to_owned()]));
     let windows = windows.iter().flat_map(|f| f.aliases().iter().cloned().chain([f.name().to_owned()]));
     let others = "any_value approx_count_distinct approx_quantile arg_max arg_min argmax argmin count_if countif every first \
-        group_concat last list listagg max_by min_by mode percentile_disc quantile quantile_disc variance";
+        group_concat grouping_id last list listagg max_by min_by mode percentile_disc quantile quantile_disc variance";
     aggregates.chain(windows).chain(others.split(' ').map(str::to_owned)).collect()
 });
 

@@ -24,11 +24,12 @@ const MAX_PARENTHESES: usize = 20;
 /// and after an error further in, the parser backtracks through every combination.
 const MAX_WAYS: u64 = 1024;
 /// Maximum name length, since unknown names are compared with all known ones for a suggestion.
-const MAX_NAME: usize = 128;
+const MAX_NAME: usize = 1024;
 /// The parser's recursion limit.
 const PARSER_LEVELS: usize = 50;
 /// Stack for planning, which recurses over the syntax tree with large frames.
 const PLANNING_STACK: usize = 64 * 1024 * 1024;
+const PLANNING_THREAD: &str = "expr-planning";
 
 /// Runs planning on a stack that holds the deepest tree that the limits allow, and turns a panic inside a library into
 /// an error.
@@ -39,9 +40,12 @@ pub fn planning<T: Send>(plan: impl FnOnce() -> Result<T, ExprError> + Send) -> 
                 .help("rephrase it"))
         })
     };
+    if std::thread::current().name() == Some(PLANNING_THREAD) {
+        return guarded();
+    }
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new()
-            .name("expr-planning".to_owned())
+            .name(PLANNING_THREAD.to_owned())
             .stack_size(PLANNING_STACK)
             .spawn_scoped(scope, guarded);
         match thread {
@@ -200,7 +204,58 @@ pub(crate) fn tokens_within(sql: &str, max_operators: usize) -> Result<Vec<Token
     if tokens.iter().all(|t| matches!(t.token, Token::Whitespace(_) | Token::EOF)) {
         return Err(ExprError::new(codes::SYNTAX, "the expression is empty"));
     }
-    operators::as_casts(tokens, sql)
+    operators::as_casts(with_short_forms(with_whole_numbers(tokens)), sql)
+}
+
+/// Completes `INTERVAL (30) DAY`, which the parser takes for a type with a precision, and `count(*) FILTER (x > 1)`.
+fn with_short_forms(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    let places =
+        Vec::from_iter((0..tokens.len()).filter(|at| !matches!(tokens[*at].token, Token::Whitespace(_))));
+    let is_unit = |word: &str| {
+        ["year", "month", "week", "day", "hour", "minute", "second"]
+            .contains(&word.to_lowercase().trim_end_matches('s'))
+    };
+    let missing = |near: &[usize]| match [0, 1, 2, 3, 4].map(|at| &tokens[near[at]].token) {
+        [Token::Word(word), Token::LParen, Token::Number(..), Token::RParen, Token::Word(unit)]
+            if word.keyword == Keyword::INTERVAL && is_unit(&unit.value) =>
+        {
+            Some((near[2], Token::Plus))
+        }
+        [Token::RParen, Token::Word(word), Token::LParen, ..]
+            if word.keyword == Keyword::FILTER && !is_keyword(&tokens[near[3]], &[Keyword::WHERE]) =>
+        {
+            Some((near[3], Token::make_keyword("WHERE")))
+        }
+        _ => None,
+    };
+    for (at, token) in Vec::from_iter(places.windows(5).filter_map(missing)).into_iter().rev() {
+        tokens.insert(at, TokenWithSpan::new(token, tokens[at].span));
+    }
+    tokens
+}
+
+/// Joins `1_000` and `1_000.5`, which the tokenizer reads as a number and a name.
+fn with_whole_numbers(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    let mut all: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
+    let mut is_joined = false;
+    for next in tokens {
+        let is_group = |text: &str| {
+            text.starts_with('_') && text[1..].split('_').all(|group| group.parse::<u64>().is_ok())
+        };
+        is_joined = match &next.token {
+            Token::Word(word) => word.quote_style.is_none() && is_group(&word.value),
+            Token::Period | Token::Number(..) => is_joined,
+            _ => false,
+        };
+        match all.last_mut().filter(|_| is_joined) {
+            Some(TokenWithSpan { token: Token::Number(digits, _), span }) => {
+                digits.push_str(&next.token.to_string().replace('_', ""));
+                span.end = next.span.end;
+            }
+            _ => all.push(next),
+        }
+    }
+    all
 }
 
 /// An operator of other languages, and its word in SQL.

@@ -1,4 +1,6 @@
-//! Parses a script: queries, `CREATE VIEW`, `DROP VIEW` and `COPY … TO`.
+//! Parses a script: queries, `CREATE VIEW`, `DROP VIEW`, `DESCRIBE`, `SET TimeZone` and `COPY … TO`.
+
+pub mod pivot;
 
 use std::ops::Range;
 
@@ -14,16 +16,31 @@ use crate::parse::{self, is_keyword};
 
 /// Most operators of a statement, which bounds the depth of its tree.
 const MAX_OPERATORS: usize = 1500;
+const DESCRIBE: [Keyword; 2] = [Keyword::DESCRIBE, Keyword::DESC];
 
 /// A statement of a script.
 #[derive(Debug, Clone)]
 pub enum Statement {
-    /// Names a query, and its columns if there are any.
-    CreateView(Ident, Vec<Ident>, Box<Query>),
+    /// Names a query, and its columns if there are any. The flag is `IF NOT EXISTS`.
+    CreateView(Ident, Vec<Ident>, bool, Box<Query>),
     /// Removes that name.
     DropView(Ident),
     /// A query, and where `COPY` writes it.
     Query(Box<Query>, Option<Target>),
+    /// Lists the columns of a query.
+    Describe(Box<Query>),
+    /// Sets the time zone of the whole script.
+    SetTimeZone(Ident),
+}
+
+impl Statement {
+    /// Its query, if it has one.
+    pub fn query(&self) -> Option<&Query> {
+        match self {
+            Self::CreateView(.., query) | Self::Query(query, _) | Self::Describe(query) => Some(query),
+            Self::DropView(_) | Self::SetTimeZone(_) => None,
+        }
+    }
 }
 
 /// The file of a `COPY`.
@@ -35,6 +52,23 @@ pub struct Target {
     pub options: Vec<(Ident, Vec<String>)>,
 }
 
+impl Target {
+    /// Whether its option or else its extension names CSV or JSON.
+    pub fn is_text(&self) -> bool {
+        let option = self
+            .options
+            .iter()
+            .find(|(name, _)| name.value.eq_ignore_ascii_case("FORMAT"))
+            .and_then(|(_, values)| values.first());
+        option
+            .unwrap_or(&self.path.value)
+            .to_lowercase()
+            .rsplit('.')
+            .take(2)
+            .any(|end| ["csv", "tsv", "json", "ndjson", "jsonl"].contains(&end))
+    }
+}
+
 /// The statements, each with its bytes in the text. A join with `ASOF` has the flag `global`, and its whole condition in `ON`.
 pub fn parse(sql: &str) -> Result<Vec<(Statement, Range<usize>)>, ExprError> {
     let mut tokens = parse::tokens_within(sql, MAX_OPERATORS)?;
@@ -44,28 +78,32 @@ pub fn parse(sql: &str) -> Result<Vec<(Statement, Range<usize>)>, ExprError> {
         let Some((first, last)) = tokens.first().zip(tokens.last()) else { continue };
         let (start, end) =
             (parse::offset(sql, first), parse::offset_of(sql, last.span.end.line, last.span.end.column));
-        let mut parser = parse::parser(with_select(&in_generic_dialect(tokens)))
+        let mut parser = parse::parser(with_select(&pivot::standard(in_generic_dialect(tokens), sql)?))
             .with_options(ParserOptions::new().with_trailing_commas(true));
         let found = statement(&mut parser).map_err(|error| {
             let error = parse::syntax(error, sql);
             ExprError {
                 offset: error.offset.filter(|at| Some(*at) < end).or(parse::offset(sql, last)),
                 // The usual hints are for a single expression.
-                help: Some("look for a missing comma, parenthesis or semicolon before this; a keyword as a name needs double quotes; PIVOT, EXCLUDE in frames and lambdas are not supported".to_owned()),
+                help: Some("look for a missing comma, parenthesis or semicolon before this; a keyword as a name needs double quotes; USING SAMPLE, EXCLUDE in frames and lambdas are not supported".to_owned()),
                 ..error
             }
         })?;
         let refused = || {
             ExprError::new(codes::NOT_A_SELECT, format!("this `{}` statement is not supported", first.token))
                 .at(start)
-                .help("write SELECT or CREATE VIEW name AS SELECT …; a script writes files with COPY (SELECT …) TO 'path'")
+                .help(match first.token.to_string().to_uppercase().as_str() {
+                    "UNPIVOT" => "write UNION ALL of a query for each column",
+                    "SUMMARIZE" => "DESCRIBE lists the columns; compute their min, max and count with SELECT",
+                    _ => "write SELECT or CREATE VIEW name AS SELECT …; a script writes files with COPY (SELECT …) TO 'path'",
+                })
         };
         all.push((found.ok_or_else(refused)?, start.unwrap_or(0)..end.unwrap_or(sql.len())));
     }
     Ok(all)
 }
 
-/// Rewrites what the parser lacks: both forms of `ASOF JOIN`, and `COPY` of a view.
+/// Rewrites what the parser lacks: both forms of `ASOF JOIN`, `MATERIALIZED`, and `COPY` or `DESCRIBE` of a table.
 fn in_generic_dialect(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     let (mut all, mut has_match_condition) = (Vec::new(), false);
     for (at, token) in tokens.iter().enumerate() {
@@ -84,7 +122,7 @@ fn in_generic_dialect(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
             )
         });
         let (is, word) = (|keyword| is_keyword(token, &[keyword]), Token::make_keyword);
-        let replaced = if starts_join && is(Keyword::GLOBAL) {
+        let replaced = if starts_join && is(Keyword::GLOBAL) || is_materialized(tokens, at) {
             Vec::new()
         } else if starts_join && is(Keyword::ASOF) {
             vec![word("GLOBAL")]
@@ -96,6 +134,10 @@ fn in_generic_dialect(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
             && is(Keyword::ON)
         {
             vec![word("AND")]
+        } else if at == 1 && is_keyword(&tokens[0], &DESCRIBE) && (is(Keyword::FROM) || !starts_query(token))
+        {
+            let table = (!is(Keyword::FROM) && !is(Keyword::TABLE)).then(|| token.token.clone());
+            [word("FROM")].into_iter().chain(table).collect()
         } else if at == 1 && is_keyword(&tokens[0], &[Keyword::COPY]) && token.token != Token::LParen {
             vec![Token::LParen, word("FROM"), token.token.clone(), Token::RParen]
         } else {
@@ -104,6 +146,18 @@ fn in_generic_dialect(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
         all.extend(replaced.into_iter().map(|new| TokenWithSpan::new(new, token.span)));
     }
     all
+}
+
+/// Whether a token is part of the hint in `name AS [NOT] MATERIALIZED (…)`.
+fn is_materialized(tokens: &[TokenWithSpan], at: usize) -> bool {
+    let rest = &tokens[at + usize::from(is_keyword(&tokens[at], &[Keyword::NOT]))..];
+    tokens[..at].last().is_some_and(|before| is_keyword(before, &[Keyword::AS, Keyword::NOT]))
+        && matches!(rest, [hint, next, ..] if is_keyword(hint, &[Keyword::MATERIALIZED]) && next.token == Token::LParen)
+}
+
+fn starts_query(first: &TokenWithSpan) -> bool {
+    first.token == Token::LParen
+        || is_keyword(first, &[Keyword::SELECT, Keyword::WITH, Keyword::FROM, Keyword::VALUES])
 }
 
 /// Adds `SELECT *` to each query that starts with FROM and has no SELECT, since the parser would take no clauses there.
@@ -139,6 +193,7 @@ fn with_select(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
                 .is_some_and(|word| is_keyword(word, &[Keyword::WITH])),
             last => last.is_none_or(|last| {
                 last.token == Token::LParen
+                    || at == 1 && is_keyword(last, &DESCRIBE)
                     || is_keyword(
                         last,
                         &[Keyword::AS, Keyword::ALL, Keyword::UNION, Keyword::INTERSECT, Keyword::EXCEPT],
@@ -168,13 +223,17 @@ fn statement(parser: &mut Parser<'_>) -> Result<Option<Statement>, ParserError> 
         if parser.parse_one_of_keywords(&[Keyword::VIEW, Keyword::TABLE]).is_none() {
             return Ok(None);
         }
+        let if_absent = parser.parse_keywords(&[Keyword::IF, Keyword::NOT, Keyword::EXISTS]);
         let (name, columns) = (
             parser.parse_identifier()?,
             parser.parse_parenthesized_column_list(IsOptional::Optional, false)?,
         );
         parser.expect_keyword_is(Keyword::AS)?;
-        Statement::CreateView(name, columns, restored(parser.parse_query()?))
-    } else if parser.parse_keywords(&[Keyword::DROP, Keyword::VIEW]) {
+        Statement::CreateView(name, columns, if_absent, restored(parser.parse_query()?))
+    } else if [Keyword::VIEW, Keyword::TABLE]
+        .into_iter()
+        .any(|kind| parser.parse_keywords(&[Keyword::DROP, kind]))
+    {
         _ = parser.parse_keywords(&[Keyword::IF, Keyword::EXISTS]);
         Statement::DropView(parser.parse_identifier()?)
     } else if parser.parse_keyword(Keyword::COPY) {
@@ -183,9 +242,14 @@ fn statement(parser: &mut Parser<'_>) -> Result<Option<Statement>, ParserError> 
         parser.expect_token(&Token::RParen)?;
         parser.expect_keyword_is(Keyword::TO)?;
         Statement::Query(query, Some(target(parser)?))
-    } else if first.token == Token::LParen
-        || is_keyword(&first, &[Keyword::SELECT, Keyword::WITH, Keyword::FROM, Keyword::VALUES])
+    } else if parser.parse_one_of_keywords(&DESCRIBE).is_some() {
+        Statement::Describe(restored(parser.parse_query()?))
+    } else if parser.parse_keywords(&[Keyword::SET, Keyword::TIMEZONE])
+        || parser.parse_keywords(&[Keyword::SET, Keyword::TIME, Keyword::ZONE])
     {
+        _ = parser.consume_token(&Token::Eq) || parser.parse_keyword(Keyword::TO);
+        Statement::SetTimeZone(parser.parse_identifier()?)
+    } else if starts_query(&first) {
         Statement::Query(restored(parser.parse_query()?), None)
     } else {
         return Ok(None);
@@ -220,4 +284,14 @@ fn target(parser: &mut Parser<'_>) -> Result<Target, ParserError> {
         parser.expect_token(&Token::RParen)?;
     }
     Ok(target)
+}
+
+/// The end of the path or the call of a table function that starts at this offset.
+pub fn end_of_table(sql: &str, start: usize) -> Option<usize> {
+    let (rest, mut depth) = (sql.get(start..)?, 0);
+    let last = parse::tokens_within(rest, usize::MAX).ok()?.into_iter().find(|next| {
+        depth += i32::from(next.token == Token::LParen) - i32::from(next.token == Token::RParen);
+        depth == 0 && matches!(next.token, Token::RParen | Token::SingleQuotedString(_))
+    })?;
+    Some(start + parse::offset_of(rest, last.span.end.line, last.span.end.column)?)
 }

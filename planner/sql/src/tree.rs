@@ -41,6 +41,12 @@ pub fn text<T: Walk + Clone + Display>(tree: &T) -> String {
         Expr::Identifier(name) if name.quote_style == Some('"') => {
             name.value = name.value.replace('"', "\"\"")
         }
+        // In `x::INT[][1]`, the index would be part of the type.
+        Expr::CompoundFieldAccess { root, .. }
+            if matches!(**root, Expr::Cast { kind: ast::CastKind::DoubleColon, .. }) =>
+        {
+            **root = Expr::Nested(root.clone())
+        }
         Expr::UnaryOp { expr, .. } if matches!(**expr, Expr::UnaryOp { .. }) => {
             **expr = Expr::Nested(expr.clone())
         }
@@ -79,6 +85,46 @@ pub fn unnamed(arguments: &[FunctionArg]) -> Option<Vec<&Expr>> {
             },
         )
         .collect()
+}
+
+/// The arguments without a name, if it is a call.
+pub fn operands(call: &mut Expr) -> Vec<&mut Expr> {
+    let Expr::Function(ast::Function { args: FunctionArguments::List(list), .. }) = call else {
+        return Vec::new();
+    };
+    list.args
+        .iter_mut()
+        .filter_map(|one| {
+            if let FunctionArg::Unnamed(FunctionArgExpr::Expr(tree)) = one { Some(tree) } else { None }
+        })
+        .collect()
+}
+
+/// The text of a literal in single quotes.
+pub fn string(tree: &Expr) -> Option<&str> {
+    if let Expr::Value(ast::ValueWithSpan { value: Value::SingleQuotedString(text), .. }) = bare(tree) {
+        Some(text)
+    } else {
+        None
+    }
+}
+
+/// A literal with this text.
+pub fn quoted(text: &str) -> Expr {
+    Expr::value(Value::SingleQuotedString(text.to_owned()))
+}
+
+/// A call of a function.
+pub fn call_of(name: &str, arguments: &[&Expr]) -> Result<Expr, ExprError> {
+    template(
+        &format!("{name}({})", Vec::from_iter((1..=arguments.len()).map(|at| format!("${at}"))).join(", ")),
+        arguments,
+    )
+}
+
+/// Replaces a tree with a [`template`] of it.
+pub fn wrap(tree: &mut Expr, form: &str) -> Result<(), ExprError> {
+    template(form, &[tree]).map(|wrapped| *tree = wrapped)
 }
 
 /// The expression inside any parentheses.

@@ -71,7 +71,7 @@ pub fn change_each(tree: &mut impl Walk, change: impl FnMut(&mut Expr)) {
 
 /// Changes each expression, the outer ones first, until one fails.
 pub fn try_change(
-    tree: &mut Expr,
+    tree: &mut impl Walk,
     change: impl FnMut(&mut Expr) -> Result<(), ExprError>,
 ) -> Result<(), ExprError> {
     struct Change<F>(F);

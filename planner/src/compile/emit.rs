@@ -86,6 +86,7 @@ pub(crate) fn emit(
         placement: graph.placement.clone(),
         schemas: graph.schemas.numbers(),
     };
+    super::dialect::store(&mut plan, graph, catalog, notes);
     super::capacity::apply(&mut plan, &flow, notes);
     super::incremental::store(&mut plan, &flow, graph, catalog);
     let later_runs = crate::rebuild::store(&mut plan, graph, &catalog.registry);

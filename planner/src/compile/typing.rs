@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use arrow_schema::SchemaRef;
+use conveyor_expr::dialect::Dialect;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::Product;
 use conveyor_model::{Error, PipelineId, nested};
@@ -52,6 +53,7 @@ pub(crate) fn build(
         graph,
         catalog,
         answers,
+        dialect: super::dialect::of(graph, catalog),
         open: Vec::new(),
         diags,
         notes,
@@ -88,6 +90,7 @@ pub(crate) fn build(
     data_warnings::report(graph, catalog, &t.flow, t.diags);
     results::check(&t.flow, graph, catalog, t.diags, t.notes);
     super::incremental::check(&t.flow, graph, catalog, t.diags);
+    super::dialect::check(&t.flow, graph, catalog, t.diags);
     super::table_keys::check(&t.flow, catalog, t.diags);
     super::text_columns::check(&t.flow, catalog, t.diags);
     (t.flow, t.open)
@@ -109,6 +112,7 @@ struct Typing<'a> {
     graph: &'a Graph,
     catalog: &'a Catalog,
     answers: &'a Answers,
+    dialect: Dialect,
     /// Questions without an answer.
     open: Vec<Question>,
     diags: &'a mut Diagnostics,
@@ -124,6 +128,7 @@ struct Typing<'a> {
 }
 
 /// The union of all inputs.
+#[derive(Clone)]
 struct Union {
     ports: Vec<Port>,
     rows: Rows,
@@ -266,7 +271,12 @@ impl Typing<'_> {
             let Some(typed) = self.at.get(&input.from) else { continue };
             let name = self.flow[typed.vertex].id.clone();
             origins.push(Origin { name, rows: typed.rows.clone() });
-            ports.push(Port { when: input.when.as_ref().map(|w| w.value.clone()), ..Port::of(typed.vertex) });
+            // Mistakes are reported where the condition is written.
+            let when = input
+                .when
+                .as_ref()
+                .map(|when| typed.rows.translated(when, &self.dialect, &mut Diagnostics::default()).value);
+            ports.push(Port { when, ..Port::of(typed.vertex) });
             event_times.extend(typed.event_times.iter().cloned());
             ordered &= typed.ordered;
         }
@@ -323,6 +333,7 @@ impl Typing<'_> {
         let reference = def.schema_ref.as_ref().filter(|_| rows.is_complete());
         self.graph.schemas.check(reference, "sink", &def.name.value, &rows.schema, self.diags);
         if let Some(when) = &def.when {
+            let when = &rows.translated(when, &self.dialect, self.diags);
             rows.condition(when, self.diags);
             for port in &mut ports {
                 port.when = both(port.when.as_deref(), Some(&when.value));
@@ -385,7 +396,10 @@ impl Typing<'_> {
         }
         for input in &sink.inputs {
             if let (Some(when), Some(typed)) = (&input.when, self.at.get(&input.from)) {
-                typed.rows.condition(when, self.diags);
+                typed.rows.condition(
+                    &typed.rows.translated(when, &self.dialect, &mut Diagnostics::default()),
+                    self.diags,
+                );
             }
         }
     }

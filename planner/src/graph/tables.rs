@@ -27,7 +27,10 @@ impl Resolver<'_> {
     pub(super) fn tables(&mut self, def: &StepDef, scope: &str, input: &mut Vec<Ref>) -> Tables {
         let mut all = Tables::default();
         let Link::Query(query) = def.body.link() else { return all };
-        if query.is_script || !query.tables.iter().any(is_input) {
+        // The input of a script's query is a single row, which it needs if it reads no files.
+        let has_files = query.tables.iter().any(|table| matches!(table, TableName::Files(..)));
+        let reads_input = if query.is_script { !has_files } else { query.tables.iter().any(is_input) };
+        if !reads_input {
             input.clear();
         }
         let lookups = Vec::from_iter(

@@ -57,6 +57,7 @@ pub(super) fn step(step: &Step, plan: &Plan, before: &Rows, right: &Rows) -> Res
         Op::Extension(extension) if extension.keyword == "mask" => {
             change.mask_members(&extension.settings()?)
         }
+        Op::Extension(extension) if extension.keyword == conveyor_model::relational::HEAD => Ok(()),
         Op::Extension(_) => match Windowed::of(&step.op) {
             Some(Windowed::Aggregate(aggregate)) => change.aggregate(&aggregate),
             Some(Windowed::Top(top)) => change.top(&top),

@@ -92,6 +92,7 @@ pub(crate) struct PipelineDef {
     pub(crate) settings: edition::Settings,
     pub(crate) newest_settings: edition::Settings,
     pub(crate) strict_sources: Vec<Located<String>>,
+    pub(crate) time_zone: Option<Located<String>>,
     pub(crate) parallelism: Option<u32>,
     pub(crate) sources: Vec<Named<SourceDef>>,
     pub(crate) merge: Option<Located<MergeDef>>,

@@ -18,6 +18,14 @@ pub(crate) struct Settings {
     pub(crate) types_follow_target: bool,
     /// The default of the file source's [`REQUIRE_COLUMNS`].
     pub(crate) requires_columns: bool,
+    /// `dlq.ratioOf: step`.
+    pub(crate) ratio_of_step: bool,
+    /// `dialect: duckdb`.
+    pub(crate) is_duckdb: bool,
+    /// Nothing selects a dialect, so an expression whose value depends on it gets a warning.
+    pub(crate) warns_of_dialect: bool,
+    /// `timeZone: source`.
+    pub(crate) zone_follows_source: bool,
 }
 
 /// A setting of the file source.
@@ -26,8 +34,11 @@ pub(crate) const REQUIRE_COLUMNS: &str = "requireColumns";
 impl Settings {
     /// Those of a `spec` under this edition.
     pub(crate) fn under(edition: i64, spec: &Node) -> Self {
-        let is = |key, value, default_since| {
-            spec.get(key).and_then(Node::text).map_or(edition >= default_since, |given| given == value)
+        let is = |path: &str, value, default_since| {
+            path.split('.')
+                .try_fold(spec, Node::get)
+                .and_then(Node::text)
+                .map_or(edition >= default_since, |given| given == value)
         };
         Self {
             prefers_rebuild: edition >= 2,
@@ -35,6 +46,10 @@ impl Settings {
             refuses_redelivery: is("onRedelivery", "error", 2),
             types_follow_target: is("inferTypes", "target", 2),
             requires_columns: edition >= 2,
+            ratio_of_step: is("dlq.ratioOf", "step", 2),
+            is_duckdb: is("dialect", "duckdb", 2),
+            warns_of_dialect: edition < 2 && spec.get("dialect").is_none(),
+            zone_follows_source: is("timeZone", "source", 2),
         }
     }
 }

@@ -262,6 +262,7 @@ pub(crate) fn pipeline(
         later_runs: word(node, tables::LATER_RUNS.name).to_owned(),
         settings: edition::Settings::under(integer(node, "edition").unwrap_or(1), node),
         newest_settings: edition::Settings::under(edition::NEWEST, node),
+        time_zone: text(node, "timeZone"),
         strict_sources: names(node.get("dlq").and_then(|dlq| dlq.get("strictSources"))),
         parallelism: parallelism(node),
         sources,

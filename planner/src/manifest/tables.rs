@@ -200,6 +200,11 @@ static DLQ: Table = Table {
              counts once, even if it fails in several branches; 1.0 never stops.",
         ),
         key(
+            "ratioOf",
+            Shape::OneOf(&["step", "input"]),
+            "With `step`, a job also applies `maxRatio` to the rows that reach each step, and fails again until those rows are repaired. That is the default in edition 2.",
+        ),
+        key(
             "strictSources",
             Shape::List(&Shape::Name),
             "A rebuild fails if a row of these sources fails on its way into a join, an aggregate or a window.",
@@ -276,6 +281,16 @@ pub(crate) static PIPELINE: Table = Table {
             "inferTypes",
             Shape::OneOf(&["target", "data"]),
             "With `target`, a CSV column that is copied to an existing table is read with the type that it has there. That is the default in edition 2.",
+        ),
+        key(
+            "dialect",
+            Shape::OneOf(&["duckdb", "datafusion"]),
+            "The rules of all SQL in the pipeline. The default is `duckdb` in edition 2.",
+        ),
+        key(
+            "timeZone",
+            Shape::Text,
+            "The zone in which SQL and windows compute days, such as `Europe/Berlin`. `source` is that of a PostgreSQL source, and the default in edition 2. Otherwise it is UTC.",
         ),
         params::PARAMS,
         params::VALUES,

@@ -56,6 +56,9 @@ impl Filler<'_> {
             }
             (Value::List(items), _) => items.iter_mut().for_each(|item| self.node(item, element(shape))),
             (Value::Map(entries), _) => entries.iter_mut().for_each(|entry| self.entry(entry, shape)),
+            // A script's SQL has its values, and finds its sources by their paths as written.
+            (Value::Text(_), _)
+                if node.at.path.script().is_some() && !self.is_below(&["sources", "sinks"]) => {}
             (Value::Text(text), _) if text.contains("${") => {
                 let syntax = self.syntax(shape);
                 let text = self.text(text, syntax, &node.at);

@@ -1,11 +1,17 @@
 //! Finds what a plan uses that processes of cluster version 4 do not support.
 
+use serde_json::Value;
+
+use conveyor_expr::has_added_function;
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::Plan;
 use conveyor_model::plan_options::PlanOption;
+use conveyor_model::relational::HEAD;
+use conveyor_model::step::Op;
 
 use super::Newer;
 use super::settings::{FOURTH, added};
+use crate::steps::windowed::Windowed;
 
 /// Adds the settings that require version 5. The new settings of sinks work only in a rebuild, so its option covers them.
 pub(super) fn add_unsupported(plan: &Plan, registry: &Registry, found: &mut Vec<Newer>) {
@@ -21,6 +27,32 @@ pub(super) fn add_unsupported(plan: &Plan, registry: &Registry, found: &mut Vec<
             connector.into_iter().flat_map(|of| added(FOURTH, "source", of.spec(), &source.config));
         new.extend(settings.map(|setting| Newer { role: "source", name: source.name.clone(), setting }));
     }
+    let steps =
+        plan.nodes.iter().flat_map(|node| &node.steps).filter(|step| is_new(&step.op)).map(|step| &step.name);
+    let edges = plan
+        .edges
+        .iter()
+        .filter(|edge| edge.when.as_deref().is_some_and(has_added_function))
+        .map(|edge| &plan.node(edge.to).name);
+    new.extend(steps.chain(edges).map(|name| Newer {
+        role: "step",
+        name: name.clone(),
+        setting: "this SQL".to_owned(),
+    }));
     found.retain(|setting| !new.contains(setting));
     found.extend(new);
+}
+
+fn is_new(op: &Op) -> bool {
+    fn has_function(settings: &Value) -> bool {
+        match settings {
+            Value::String(text) => text.contains(['(', '/']) && has_added_function(text),
+            Value::Array(all) => all.iter().any(has_function),
+            Value::Object(all) => all.values().any(has_function),
+            _ => false,
+        }
+    }
+    let has_sql =
+        ["filter", "compute", "validate", "sql"].contains(&op.keyword()) || Windowed::of(op).is_some();
+    op.keyword() == HEAD || has_sql && has_function(&serde_json::json!(op))
 }

@@ -85,8 +85,13 @@ impl Definition for Written {
         cx.after = Rows::unknown();
         let grouping = self.grouping.check(cx)?;
         let (group, before) = (group_fields(&grouping, &cx.rows.schema), cx.diags.errors());
+        let others =
+            cx.rows.schema.fields().iter().filter(|field| group.iter().all(|own| own.name() != field.name()));
+        let visible =
+            cx.rows.with(Arc::new(arrow_schema::Schema::new(Vec::from_iter(others.chain(&group).cloned()))));
         let mut compute = Vec::new();
         for (name, sql) in &self.compute {
+            let sql = &visible.translated(sql, cx.dialect, cx.diags);
             if group.iter().any(|field| *field.name() == name.value) {
                 let message = format!("the results already have `{}`, from `key` or `window`", name.value);
                 cx.diags.error_help(

@@ -54,6 +54,7 @@ impl Definition for Written {
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
         let mut good = Vec::new();
         for (name, sql) in &self.0 {
+            let sql = &cx.translated(sql);
             let expr = Expr::compile(&sql.value, &cx.rows.schema).map_err(|e| self.explained(&name.value, e));
             match cx.rows.report_lints(expr, Expr::lint, sql, cx.diags) {
                 Some(_) => {

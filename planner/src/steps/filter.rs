@@ -18,8 +18,7 @@ impl Definition for Written {
     }
 
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
-        cx.condition(&self.0)?;
-        Some(Op::Filter { expr: self.0.value.clone() })
+        Some(Op::Filter { expr: cx.condition(&self.0)? })
     }
 }
 

@@ -174,7 +174,7 @@ impl Definition for Written {
             && times
                 .as_ref()
                 .is_some_and(|of| cx.time.all().contains(&of.left) && right_time.all().contains(&of.right));
-        let join = Join {
+        let mut join = Join {
             right: right.schema.clone(),
             on,
             select,
@@ -185,7 +185,10 @@ impl Definition for Written {
             retention: Retention { by_watermark: cx.time.by_watermark, ..self.retention },
         };
         if let (Some(sql), Ok(output)) = (&self.filter, joined(&join, &cx.rows.schema)) {
-            Rows::of(output).condition(sql, cx.diags);
+            let pairs = Rows::of(output);
+            let sql = pairs.translated(sql, cx.dialect, cx.diags);
+            pairs.condition(&sql, cx.diags);
+            join.filter = Some(sql.value);
         }
         if self.join_type == JoinType::Full {
             cx.time = Timeline::none("a join with `type: full` leaves none", "use `type: left` there");

@@ -1,5 +1,6 @@
 //! `sort` orders all rows, and `over` computes window functions over the ordered rows of each key.
 
+use conveyor_expr::dialect::Translator;
 use conveyor_expr::over::Over;
 use conveyor_model::plan::Mode;
 use conveyor_model::relational::{OVER, Ordered, SORT};
@@ -76,7 +77,8 @@ impl Definition for Written {
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
         cx.after = Rows::unknown();
         let (key, input, before) = (key_columns(&self.key, false, cx)?, &cx.rows.schema, cx.diags.errors());
-        for term in &self.order_by {
+        let terms = Vec::from_iter(self.order_by.iter().map(|term| cx.order_term(term)));
+        for term in &terms {
             cx.rows.report_lints(
                 Over::compile(std::slice::from_ref(&term.value), &[], input),
                 Over::lint,
@@ -84,10 +86,12 @@ impl Definition for Written {
                 cx.diags,
             )?;
         }
-        let (order_by, mut compute) =
-            (Vec::from_iter(self.order_by.iter().map(|term| term.value.clone())), Vec::new());
+        let (order_by, mut compute) = (Vec::from_iter(terms.into_iter().map(|term| term.value)), Vec::new());
         let is_stream = cx.mode == Mode::Streaming && !cx.follows_changes;
         for (name, sql) in &self.compute {
+            let mut translator = Translator::new(cx.dialect, input);
+            translator.order = Some(&order_by);
+            let sql = &cx.rows.translated_by(translator, Translator::expression, sql, cx.diags);
             let entry = [NamedExpr { name: name.value.clone(), expr: sql.value.clone() }];
             let typed =
                 cx.rows.report_lints(Over::compile(&order_by, &entry, input), Over::lint, sql, cx.diags);

@@ -88,8 +88,21 @@ impl Definition for Query {
     }
 }
 
+impl Query {
+    /// A single SELECT as a query.
+    pub(crate) fn of_select(sql: &Located<String>) -> Self {
+        Self { sql: sql.clone(), tables: Vec::new(), is_script: false, has_wildcard: true }
+    }
+}
+
+/// A single SELECT.
 #[derive(Debug)]
-struct Written(Located<String>);
+pub(crate) struct Written(pub(crate) Located<String>);
+
+/// Whether a single SELECT can be planned as such.
+pub(crate) fn compiles(sql: &str, input: &SchemaRef) -> bool {
+    GroupedSelect::split(sql, input).is_ok_and(|parts| parts.is_some() || Select::compile(sql, input).is_ok())
+}
 
 impl Definition for Written {
     fn read(_: &mut Checker<'_>, node: &Node) -> Option<Self> {
@@ -114,6 +127,10 @@ impl Definition for Written {
             return None;
         }
         Some(Op::Sql { query: self.0.value.clone() })
+    }
+
+    fn link(&self) -> Link<'_> {
+        Link::Select(&self.0)
     }
 
     fn parts(&self, input: &SchemaRef) -> Vec<Part> {

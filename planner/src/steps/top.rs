@@ -87,7 +87,7 @@ impl Definition for Written {
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
         cx.after = Rows::unknown();
         let before = cx.diags.errors();
-        let order_by = self.order_by.iter().map(|term| sort_key(term, cx)).collect();
+        let order_by = self.order_by.iter().map(|term| sort_key(&cx.order_term(term), cx)).collect();
         let grouping = self.grouping.check(cx)?;
         let input = &cx.rows.schema;
         if let Some(bound) =

@@ -67,8 +67,10 @@ impl Definition for Written {
     }
 
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
-        let typed = self.0.iter().filter(|(_, sql)| cx.condition(sql).is_some());
-        let rules = typed.map(|(name, sql)| Rule { name: name.clone(), expr: sql.value.clone() });
+        let rules = self
+            .0
+            .iter()
+            .filter_map(|(name, sql)| Some(Rule { name: name.clone(), expr: cx.condition(sql)? }));
         Some(Op::Validate { rules: rules.collect(), on_fail: self.1 })
     }
 }

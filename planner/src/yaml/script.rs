@@ -1,16 +1,23 @@
 //! Turns an SQL script into the document of a job: a source for each path, and a step and a sink for each result.
 
 mod copy;
+pub(crate) mod references;
 
 use std::collections::BTreeSet;
 
-use conveyor_query::{IGNORE_ERRORS, Outline, Output, TableName, UNION_BY_NAME};
+use conveyor_query::read_options::{IGNORE_ERRORS, NAMES, TYPES, UNION_BY_NAME};
+use conveyor_query::{Outline, Output, TableName};
 use serde_json::json;
 
 use super::{Entry, Node, Value};
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics, Document, Path};
 use crate::names::{name_of_path, source_name};
+
+/// The source of a query that reads no files.
+const ONE_ROW: &str = "one-row";
+/// The key of the text in the spec of a script whose parameters have no values yet.
+pub(crate) const TEXT: &str = "script";
 
 /// A script as a YAML document, in which it is sent to a cluster. Its first line comes before that of the script.
 pub(crate) fn wrapped(Document { name, text }: &Document) -> String {
@@ -34,10 +41,27 @@ pub(super) fn job(
     text: &str,
     diags: &mut Diagnostics,
 ) -> Option<Node> {
-    let (start, files) =
-        (At { file, line, column, length: 1, path: Path::of_script(line, column) }, diags.files().clone());
-    let at = |offset: Option<usize>| files.within(&start, text, offset.unwrap_or(0));
+    let start = At { file, line, column, length: 1, path: Path::of_script(line, column) };
+    // Every run is a rebuild, so no value needs progress of its own.
+    let params = serde_json::Map::from_iter(
+        references::all(text).into_iter().map(|one| (one.name.to_owned(), json!({"identifies": false}))),
+    );
+    let spec = if params.is_empty() {
+        spec(&start, text, diags)?
+    } else {
+        Node::of(&json!({"params": params, TEXT: text}), &start)
+    };
+    let head =
+        json!({"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": name_of_path(name)}});
+    Some(with(Node::of(&head, &start), "spec", spec.value))
+}
+
+/// The spec of a script that has parameters at most in its paths.
+pub(crate) fn spec(start: &At, text: &str, diags: &mut Diagnostics) -> Option<Node> {
+    let files = diags.files().clone();
+    let at = |offset: Option<usize>| files.within(start, text, offset.unwrap_or(0));
     let outline = Outline::of(text)
+        .and_then(|outline| references::check_paths(text, &outline).map(|()| outline))
         .map_err(|error| diags.error_help(error.code, &at(error.offset), error.message, error.help))
         .ok()?;
     let (mut sources, mut steps, mut sinks, mut names) =
@@ -47,16 +71,17 @@ pub(super) fn job(
         let TableName::Files(paths, given) = table else { continue };
         let name = source_name(paths, given);
         strict.extend(given[IGNORE_ERRORS].is_null().then(|| name.clone()));
-        sources.push(Node::of(&json!({"name": name, "file": source_settings(paths, given)}), &at(*offset)));
+        sources.push(Node::of(
+            &json!({"name": name, "file": source_settings(paths, given), "schema": given[TYPES]}),
+            &at(*offset),
+        ));
     }
-    if sources.is_empty()
-        || outline.outputs.is_empty()
-        || outline.outputs.iter().filter(|output| output.path.is_none()).count() > 1
+    if outline.outputs.is_empty() || outline.outputs.iter().filter(|output| output.path.is_none()).count() > 1
     {
-        let message = "a script must read files and have a result, and can print only one";
+        let message = "a script must have a result, and can print only one";
         diags.error_help(
             codes::MISSING_KEY,
-            &start,
+            start,
             message,
             "write COPY (SELECT … FROM 'in.csv') TO 'out.parquet'".to_owned(),
         );
@@ -69,7 +94,9 @@ pub(super) fn job(
             .chain((2..).map(|n| format!("{stem}-{n}")))
             .find(|name| names.insert(name.clone()))?;
         let statement = at(Some(output.statement.start));
-        steps.push(Node::of(&json!({"name": name, "sql": only(output, &outline, text)}), &statement));
+        let sql = only(output, &outline, text);
+        let from = Outline::of(&sql).is_ok_and(|own| own.files.is_empty()).then_some(ONE_ROW);
+        steps.push(Node::of(&json!({"name": name, "from": from, "sql": sql}), &statement));
         sinks.push(match &output.path {
             None => Node::of(&json!({"name": name, "from": name, "stdout": {"format": "csv"}}), &statement),
             Some((path, offset)) => Node::of(
@@ -78,14 +105,18 @@ pub(super) fn job(
             ),
         });
     }
-    let mut spec =
-        Node::of(&json!({"mode": "job", "laterRuns": "rebuild", "dlq": {"strictSources": strict}}), &start);
+    if steps.iter().any(|step| step.get("from").is_some()) {
+        sources.push(Node::of(&json!({"name": ONE_ROW, "generator": {"rows": 1}}), start));
+    }
+    let zone = outline.time_zone.map(|(zone, _)| zone);
+    let mut spec = Node::of(
+        &json!({"mode": "job", "laterRuns": "rebuild", "dialect": "duckdb", "timeZone": zone, "dlq": {"strictSources": strict}}),
+        start,
+    );
     for (key, items) in [("sources", sources), ("steps", steps), ("sinks", sinks)] {
         spec = with(spec, key, Value::List(items));
     }
-    let head =
-        json!({"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": name_of_path(name)}});
-    Some(with(Node::of(&head, &start), "spec", spec.value))
+    Some(spec)
 }
 
 fn source_settings(paths: &[String], given: &serde_json::Value) -> serde_json::Value {
@@ -93,7 +124,7 @@ fn source_settings(paths: &[String], given: &serde_json::Value) -> serde_json::V
     (settings["path"], settings["paths"]) = (json!(paths[0]), json!(paths.get(1).map(|_| &paths[1..])));
     settings["requireEachPath"] = json!((paths.len() > 1).then_some(true));
     settings["requireColumns"] = settings[UNION_BY_NAME].take().is_null().into();
-    settings[IGNORE_ERRORS].take();
+    [IGNORE_ERRORS, NAMES, TYPES].into_iter().for_each(|option| drop(settings[option].take()));
     settings
 }
 

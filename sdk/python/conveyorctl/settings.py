@@ -819,6 +819,7 @@ class PipelineDlq(TypedDict, total=False):
     sink: str
     maxRetries: int
     maxRatio: float
+    ratioOf: Literal["step", "input"]
     strictSources: Sequence[str]
     wholeRows: bool
     retryBackoffMs: int
@@ -853,6 +854,8 @@ class PipelineKeys(TypedDict, total=False):
     onReset: Literal["replace", "keep"]
     onRedelivery: Literal["error", "append"]
     inferTypes: Literal["target", "data"]
+    dialect: Literal["duckdb", "datafusion"]
+    timeZone: str
     params: Mapping[str, PipelineParams]
     values: Mapping[str, str | float | bool]
     checkpoint: PipelineCheckpoint
@@ -869,7 +872,6 @@ class PipelineKeys(TypedDict, total=False):
     deletionPolicy: Literal["Retain", "Delete"]
     deletionTimeout: str
     schedule: str
-    timeZone: str
     scheduleFrom: str
     historyLimit: int
     parallelismPerSidecar: int

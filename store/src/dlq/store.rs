@@ -123,6 +123,18 @@ impl DeadLetterQueue for DeadLetterStore {
         Ok(())
     }
 
+    async fn count_open(&self, pipeline: &PipelineId, life: &Life, since: Epoch) -> Result<u64> {
+        let reader = self.reader();
+        let mut files = reader.files(None).await?;
+        files.retain(|file| {
+            file.pipeline.original() == *pipeline
+                && file.life == life.id
+                && (file.pipeline.is_replay() || file.epoch > since)
+        });
+        let tallies = reader.tally(pipeline, files, &reader.eras(pipeline).await?).await?;
+        Ok(tallies.iter().map(|tally| tally.open).sum())
+    }
+
     async fn corrections(&self, pipeline: &PipelineId) -> Result<Option<Arc<dyn Corrections>>> {
         super::reapplied::load(self.objects.as_ref(), pipeline).await
     }

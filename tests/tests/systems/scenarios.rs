@@ -51,7 +51,12 @@ fn clickhouse_examples_and_grpc() {
 
 #[test]
 fn rebuilds() {
-    pytest(&["test_rebuild_inputs.py", "test_rebuild_outputs.py", "test_rebuild_sequences.py"]);
+    pytest(&[
+        "test_rebuild_inputs.py",
+        "test_rebuild_outputs.py",
+        "test_rebuild_ratio.py",
+        "test_rebuild_sequences.py",
+    ]);
 }
 
 #[test]

@@ -143,8 +143,8 @@ impl Dashboard {
             let shown = progress::start(global, pipeline::metrics(std::slice::from_ref(one)));
             let ended = one.run(resources, Shutdown { drain: drain.clone(), stop }).await;
             shown.finish().await;
-            let ran = one.current().plan;
-            if let Some(error) = ended.as_ref().ok().and_then(|done| summary::ratio_error(&ran, done)) {
+
+            if let Some(error) = ended.as_ref().ok().and_then(|done| one.current().ratio_error(done)) {
                 self.control.record_failure(&one.id, &error).await;
             }
             match &ended {

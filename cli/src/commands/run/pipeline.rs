@@ -6,10 +6,13 @@ use conveyor_compile::rebuild;
 use conveyor_compile::targets::Targets;
 use conveyor_engine::state::MemoryBudget;
 use conveyor_engine::{Config, Metrics, Shutdown, Summary, run_final};
+use conveyor_epoch::step_ratio;
 use conveyor_model::connector::Registry;
+use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::Plan;
+use conveyor_model::plan_options::PlanOption;
 use conveyor_model::runs::Roles;
-use conveyor_model::{PipelineId, Result};
+use conveyor_model::{Error, PipelineId, Result};
 use conveyor_sidecar::Clients;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -47,11 +50,26 @@ pub(super) struct Start {
     pub(super) metrics: Arc<Metrics>,
     /// Empty until it has ended.
     pub(super) windows: Windows,
+    /// The checkpoint that has ended a job whose steps are checked against `dlq.maxRatio`.
+    last: Option<Arc<Manifest>>,
 }
 
 impl Start {
     fn new(number: u64, plan: Arc<Plan>, version: u64) -> Self {
-        Self { number, metrics: Arc::new(Metrics::new(&plan)), plan, version, windows: Windows::default() }
+        Self {
+            number,
+            metrics: Arc::new(Metrics::new(&plan)),
+            plan,
+            version,
+            windows: Windows::default(),
+            last: None,
+        }
+    }
+
+    /// The error of a job that has ended with too many dead letters.
+    pub(super) fn ratio_error(&self, done: &Summary) -> Option<Error> {
+        crate::summary::ratio_error(&self.plan, done)
+            .or_else(|| step_ratio::failure(&self.plan, &self.last.as_ref()?.totals))
     }
 }
 
@@ -98,6 +116,13 @@ impl PipelineRun {
         {
             let roles = Roles::of(&plan, resources.registry);
             self.current.lock().windows = Windows::new(&plan, &roles, &done, &epoch, had_finished);
+        }
+        if done.finished
+            && PlanOption::RatioOfStep.is_set(&plan)
+            && let Some(committed) = node.log.read(&self.id).await?.and_then(|state| state.committed)
+        {
+            let last = node.store.read(&self.id, &committed.manifest).await?;
+            self.current.lock().last = Some(last.into());
         }
         Ok(done)
     }

@@ -228,7 +228,7 @@ const TOOLS: &[(&str, &str, &str)] = &[
     ),
     ("MySQL", "id\tname\n1\t\\N\n2\tb\n", "{\"id\":1,\"name\":null}\n{\"id\":2,\"name\":\"b\"}"),
     ("trailing delimiters", "id,x,\n1,2,\n3,4,\n", "{\"id\":1,\"x\":2}\n{\"id\":3,\"x\":4}"),
-    ("a join", "id,name,id\n1,a,1\n", "*two columns are named `id`"),
+    ("a join", "id,name,id\n1,a,1\n", "{\"id\":1,\"name\":\"a\",\"id_1\":1}"),
     ("joined files", "id,x\n1,2\n\u{feff}id,x\n3,4\n", "{\"id\":1,\"x\":2}\n{\"id\":3,\"x\":4}"),
     ("mixed line ends", "id,x\r\n1,2\n3,4\r\n", "{\"id\":1,\"x\":2}\n{\"id\":3,\"x\":4}"),
     (

@@ -15,6 +15,7 @@ use super::{Driver, refused, there};
 use crate::backoff::Backoff;
 use crate::conserve;
 use crate::failpoints::{self, pass};
+use crate::step_ratio::{self, is_reserved};
 
 /// How long sources may take to acknowledge the last epoch upstream.
 const ACKNOWLEDGE_WITHIN: Duration = Duration::from_secs(5);
@@ -68,9 +69,9 @@ impl Driver {
             .add_recent(&manifest, self.components.clock.monotonic_us().saturating_sub(self.state.begun_us));
         let watermarks = watermarks(&self.plan, &manifest);
         self.unpublished = crate::rebuild::unpublished(&self.plan, Some(&manifest));
-        self.totals = manifest.totals;
+        (self.totals, self.follows_a_run) = (manifest.totals, false);
         self.rejected = manifest.rejected;
-        for (code, n) in self.state.codes.values().flatten() {
+        for (code, n) in self.state.codes.values().flatten().filter(|(code, _)| !is_reserved(code)) {
             *self.state.dead_letters.entry(code.clone()).or_default() += n;
         }
         self.watermark = manifest.watermark;
@@ -95,6 +96,8 @@ impl Driver {
     fn manifest(&self, epoch: Epoch, mut acks: Vec<TaskAck>, finished: bool) -> Manifest {
         let plan = &self.plan;
         let mut totals = self.totals.clone();
+        totals.retain(|key, _| !(self.follows_a_run && is_reserved(key)));
+        step_ratio::add(&mut totals, plan, epoch, &acks, &self.state.codes);
         self.carried.complete(plan, &mut acks);
         for ack in &mut acks {
             let node = plan.node(ack.task.node);
@@ -129,9 +132,9 @@ impl Driver {
     /// Dead letters since the first epoch, those of the epoch under way included.
     fn rejected_with_open(&self) -> BTreeMap<String, BTreeMap<String, u64>> {
         let mut all = self.rejected.clone();
-        for (task, codes) in self.state.codes.iter().filter(|(_, codes)| !codes.is_empty()) {
-            let of_node = all.entry(self.plan.node(task.node).name.clone()).or_default();
-            for (code, rows) in codes {
+        for (task, codes) in &self.state.codes {
+            for (code, rows) in codes.iter().filter(|(code, _)| !is_reserved(code)) {
+                let of_node = all.entry(self.plan.node(task.node).name.clone()).or_default();
                 *of_node.entry(code.clone()).or_default() += rows;
             }
         }

@@ -46,6 +46,8 @@ pub(super) struct Output {
     select: Vec<usize>,
     selected: Selected,
     filter: Option<Expr>,
+    /// If `where` begins with an overlap of intervals: the indices of the lower and the upper bound among the stored values of each input.
+    pub(super) band: Option<[[usize; 2]; 2]>,
 }
 
 impl Output {
@@ -76,7 +78,9 @@ impl Output {
             return Err(plan_error(step, "a join gives its left columns, then the selected ones"));
         }
         let filter = join.filter.as_ref().map(|sql| Expr::compile_boolean(sql, &step.output));
+        let filter = filter.transpose().map_err(|e| compile_error(step, e))?;
         Ok(Self {
+            band: filter.as_ref().and_then(|filter| band(filter, step, &select)),
             name: step.name.as_str().into(),
             only,
             schema: step.output.clone(),
@@ -86,7 +90,7 @@ impl Output {
             left_keys: join.on.iter().map(|(left, _)| column_index(step, left)).collect::<Result<_>>()?,
             select,
             selected,
-            filter: filter.transpose().map_err(|e| compile_error(step, e))?,
+            filter,
         })
     }
 
@@ -197,6 +201,33 @@ impl Output {
             identity::results(&self.name, hashes(&identities[0]).map(position).collect(), None),
         ))
     }
+}
+
+/// See [`Output::band`].
+fn band(filter: &Expr, step: &Step, select: &[usize]) -> Option<[[usize; 2]; 2]> {
+    let place = |name: &str| {
+        let (index, _) = step
+            .output
+            .column_with_name(name)
+            .filter(|(_, field)| super::whole::band::takes(field.data_type()))?;
+        index
+            .checked_sub(step.input.fields().len())
+            .map_or(Some((LEFT, index)), |selected| Some((RIGHT, *select.get(selected)?)))
+    };
+    let pairs = Vec::from_iter(
+        filter
+            .leading_inequalities()
+            .into_iter()
+            .filter_map(|[less, greater]| place(less).zip(place(greater))),
+    );
+    let from = |side| {
+        pairs
+            .iter()
+            .find(|(less, greater)| less.0 == side && greater.0 != side)
+            .map(|(less, greater)| (less.1, greater.1))
+    };
+    let ((left_low, right_high), (right_low, left_high)) = (from(LEFT)?, from(RIGHT)?);
+    Some([[left_low, left_high], [right_low, right_high]])
 }
 
 fn hashes(column: &ArrayRef) -> impl Iterator<Item = u64> {

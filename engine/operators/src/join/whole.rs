@@ -3,6 +3,7 @@
 //! Rows are stored as they arrive. At the end, the smaller input becomes a hash table, and the other one is looked up in it.
 //! If it is a few times too large for that, it is taken in parts; if it is larger, both are first divided by their keys.
 
+pub(super) mod band;
 mod pass;
 mod rows;
 mod table;
@@ -108,7 +109,8 @@ impl HashJoin {
     fn parts(&self, chunks: &[ChunkId]) -> Vec<Vec<ChunkId>> {
         let (mut parts, mut bytes) = (Vec::<Vec<_>>::new(), 0);
         for id in chunks {
-            let size = self.state.row_bytes([id]);
+            let index = self.output.band.map_or(0, |_| band::BandIndex::ROW_BYTES * self.state.rows_of(*id));
+            let size = self.state.row_bytes([id]) + index;
             match parts.last_mut().filter(|_| bytes + size <= table_bytes(&self.state)) {
                 Some(part) => part.push(*id),
                 None => {

@@ -1,6 +1,9 @@
 //! Takes the output of a task's chain to its edges or its sink, and to the dead letters.
 
+use conveyor_epoch::step_ratio::{FAILED, REACHED};
+use conveyor_model::plan_options::PlanOption;
 use conveyor_model::progress::Report;
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::{Batch, Frame, Result, RowCounters, Watermark};
 
 use super::Worker;
@@ -36,6 +39,11 @@ impl Worker {
         if self.coalescer.is_empty() { self.send_watermark().await } else { Ok(()) }
     }
 
+    /// Whether the rest of the input need not be read. Only a rebuild may skip it, because a later run would read it as new.
+    pub(crate) fn has_enough(&self) -> bool {
+        self.chain.has_enough() && is_rebuild(&self.shared.plan)
+    }
+
     /// Takes over the watermark of the chain's output; true if it has advanced.
     pub(super) fn raise_output_mark(&mut self) -> bool {
         let watermark = self.chain.output_watermark();
@@ -54,7 +62,15 @@ impl Worker {
     }
 
     pub(super) async fn carry(&mut self, flow: Flow) -> Result<()> {
-        let Flow { batches, failed, counters: mut delta } = flow;
+        if PlanOption::RatioOfStep.is_set(&self.shared.plan) {
+            let failed = flow.failed.iter().map(|(step, rows)| (FAILED, &step.id, rows.count()));
+            for (prefix, step, rows) in
+                flow.reached.iter().map(|(step, rows)| (REACHED, step, *rows)).chain(failed)
+            {
+                *self.shares.open.codes.entry(format!("{prefix}{step}")).or_default() += rows;
+            }
+        }
+        let Flow { batches, failed, counters: mut delta, .. } = flow;
         if delta.produced > 0 {
             self.shared.ratio.produced(delta.produced, self.shared.now_us());
         }

@@ -5,6 +5,7 @@ use conveyor_sql::ast::Expr;
 use conveyor_sql::tree::{bare, template};
 
 use super::Binder;
+use crate::optimize::factored;
 use crate::relation::{Kind, Op, Rel, Values};
 use crate::trees::{Id, Ids, Result, column, correlated, ids, sides, substituted};
 
@@ -37,6 +38,12 @@ impl Binder<'_> {
             _ if on.is_empty() => {}
             Op::Project(values) => values.extend(ids(&on).intersection(&inner).map(|id| (*id, column(*id)))),
             Op::Aggregate { keys, .. } if is_one_group || !keys.is_empty() => {
+                // An equality may be in each branch of an OR.
+                let mut own = Vec::from_iter(on.iter().flat_map(|one| {
+                    if ids([one]).is_disjoint(&inner) { vec![one.clone()] } else { factored(one) }
+                }));
+                on = take_outer(&mut own);
+                **input = std::mem::take(&mut **input).filter(own);
                 keys.extend(self.keys_of(&mut on, &inner)?)
             }
             Op::Over(over) => {

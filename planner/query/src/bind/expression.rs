@@ -1,12 +1,13 @@
 //! Binds one expression: names become columns, and subqueries are set aside until their input is known.
 
+use conveyor_expr::synonyms;
 use conveyor_sql::ast::{AccessExpr, BinaryOperator, Expr, FunctionArguments, Ident, Subscript, Value};
-use conveyor_sql::tree::{bare, enclosed, name_of};
+use conveyor_sql::tree::{arguments, bare, enclosed, name_of, string, template};
 use conveyor_sql::walk::try_change;
 
+use super::Binder;
 use super::scope::Scope;
 use super::subquery::{Use, membership};
-use super::{Binder, synonyms};
 use crate::trees::{Result, id_of, refused, replace};
 
 fn member(name: &Ident) -> AccessExpr {
@@ -50,19 +51,35 @@ impl Binder<'_> {
                         Err(_) => return Ok(()),
                     }
                 }
-                Expr::Function(call)
-                    if let Some(same) = synonyms::of(
-                        call,
-                        call.name.0[0].as_ident().and_then(|name| self.text.of(name)),
-                    )? =>
-                {
-                    Expr::Nested(Box::new(same))
-                }
+                call if let Some(same) = self.as_released(call)? => Expr::Nested(Box::new(same)),
                 _ => return Ok(()),
             };
             Ok(())
         })?;
         Ok(tree)
+    }
+
+    /// Release 0.3.0 expanded functions here, and not when it lowered them. That decides the text of a step, by which its state is found.
+    fn as_released(&self, node: &Expr) -> Result<Option<Expr>> {
+        if !self.steps.dialect().is_released() {
+            return Ok(None);
+        }
+        if let Expr::Function(call) = node
+            && name_of(call) == "strptime"
+            && let Some(all @ [_, format]) = arguments(call).as_deref()
+            && let Some(format) = string(format)
+            && format
+                .split('%')
+                .skip(1)
+                .all(|part| part.starts_with(['Y', 'm', 'd', 'H', 'M', 'S', 'b', 'B']))
+            && format.contains("%Y")
+            && format.contains("%d")
+            && format.contains("%H") == format.contains("%M")
+        {
+            let function = if format.contains("%H") { "to_timestamp_micros" } else { "to_date" };
+            return template(&format!("CAST({function}($1, $2) AS TIMESTAMP)"), all).map(Some);
+        }
+        synonyms::of(node, self.text.0)
     }
 
     fn unsupported(&self, node: &Expr) -> Option<conveyor_expr::ExprError> {
@@ -77,13 +94,8 @@ impl Binder<'_> {
             }
             // The parser gives it the low precedence of an exclusive or.
             Expr::BinaryOp { op: BinaryOperator::BitwiseXor, .. } => ("`^`", "write power(x, y)"),
-            Expr::Extract { field, .. }
-                if ["DECADE", "CENTURY", "MILLENNIUM"].contains(&field.to_string().as_str()) =>
-            {
-                ("this part of a date", "compute it from the year")
-            }
-            Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_) => {
-                return Some(several_groupings(self.text.place(node)));
+            Expr::Function(call) if name_of(call).eq_ignore_ascii_case("COLUMNS") => {
+                ("COLUMNS", "list the columns")
             }
             Expr::Function(call) if matches!(call.args, FunctionArguments::Subquery(_)) => {
                 ("a subquery as a list", "write (SELECT array_agg(x ORDER BY y) FROM …)")
@@ -129,12 +141,4 @@ impl Binder<'_> {
             self.path(&path, access_chain, scope)
         }
     }
-}
-
-pub(super) fn several_groupings(at: crate::trees::Offset) -> conveyor_expr::ExprError {
-    refused(
-        "ROLLUP, CUBE or GROUPING SETS",
-        at,
-        "write a query for each grouping, and combine them with UNION ALL",
-    )
 }

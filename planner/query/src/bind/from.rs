@@ -7,16 +7,16 @@ use conveyor_sql::ast::{
     TableWithJoins,
 };
 use conveyor_sql::codes;
-use conveyor_sql::tree::{template, unnamed};
+use conveyor_sql::tree::{call_of, template, unnamed};
 use serde_json::json;
 
 use super::Binder;
 use super::scope::{Column, Scope, find, unknown};
-use crate::interval::{length, period};
 use crate::outline::{SERIES, TableName, WINDOWS};
 use crate::relation::{Join, Kind, Named, Op, Rel, Window};
 use crate::steps::Table;
 use crate::trees::{Offset, Result, column, equal, id_of, refused, split, truth};
+use conveyor_expr::interval::{length, period};
 
 /// A relation, and the names of its columns.
 type Tables = (Rel, Vec<Column>);
@@ -55,7 +55,7 @@ impl Binder<'_> {
         }
     }
 
-    fn factor(&mut self, table: &TableFactor, outer: &Scope<'_>) -> Result<Tables> {
+    pub(super) fn factor(&mut self, table: &TableFactor, outer: &Scope<'_>) -> Result<Tables> {
         self.count_part()?;
         let refuse = |clause, help| Err(self.text.refuse(clause, help));
         match table {
@@ -86,13 +86,7 @@ impl Binder<'_> {
                 {
                     self.window(&mut found, &function, &arguments[1..], at)?;
                 }
-                let own = match &name {
-                    TableName::Name(name) => Some(name.as_str()),
-                    TableName::Files(paths, _) => {
-                        paths[0].rsplit('/').next().and_then(|file| file.split('.').next())
-                    }
-                };
-                self.aliased(found, alias.as_ref(), own)
+                self.aliased(found, alias.as_ref(), Some(name.stem()))
             }
             TableFactor::Derived { lateral: false, subquery, alias, sample: None } => {
                 let found = self.query(subquery, outer)?;
@@ -108,7 +102,9 @@ impl Binder<'_> {
                 "LATERAL",
                 "join with a query that groups or ranks by the key, or write UNNEST without it",
             ),
-            TableFactor::Pivot { .. } => refuse("PIVOT", "write sum(x) FILTER (WHERE …) for each column"),
+            TableFactor::Pivot { alias, .. } => {
+                self.pivot(table, outer).and_then(|found| self.aliased(found, alias.as_ref(), None))
+            }
             TableFactor::Unpivot { .. } => refuse("UNPIVOT", "write UNION ALL of a query for each column"),
             TableFactor::MatchRecognize { .. } => {
                 refuse("MATCH_RECOGNIZE", "use lag() OVER (…), or a join within an interval")
@@ -128,10 +124,7 @@ impl Binder<'_> {
         alias: Option<&TableAlias>,
         outer: &Scope<'_>,
     ) -> Result<Tables> {
-        let call = template(
-            &format!("{name}({})", Vec::from_iter((1..=bounds.len()).map(|at| format!("${at}"))).join(", ")),
-            bounds,
-        )?;
+        let call = call_of(name, bounds)?;
         let (mut rel, mut list, id) = (self.one_row()?, self.expression(&call, outer)?, self.fresh(name));
         self.attach(&mut rel, &mut list)?;
         self.aliased(
@@ -180,11 +173,11 @@ impl Binder<'_> {
             Table::Rows(step) => self.steps.schema(*step),
             Table::Lookup(_, schema) => schema.clone(),
         };
-        let columns = Vec::from_iter(
-            schema.fields().iter().map(|field| (field.name().clone(), self.fresh(field.name()))),
-        );
+        let stored = Vec::from_iter(schema.fields().iter().map(|field| field.name().clone()));
+        let columns =
+            Vec::from_iter(name.columns(&stored).into_iter().map(|name| (name.clone(), self.fresh(&name))));
         Ok(Named {
-            rel: Rel::Scan(table, columns.iter().map(|(name, id)| (*id, name.clone())).collect(), at),
+            rel: Rel::Scan(table, columns.iter().map(|(_, id)| *id).zip(stored).collect(), at),
             columns,
         })
     }

@@ -8,6 +8,7 @@ use conveyor_sql::tree::{any, name_of, normalized};
 use conveyor_sql::walk::try_change;
 
 use super::Binder;
+use super::grouping_sets::Sets;
 use crate::relation::{Op, Over, Rel, Values};
 use crate::trees::{Id, Result, column, id_of, ids, refused, replace};
 
@@ -74,10 +75,11 @@ impl Binder<'_> {
     pub(super) fn group(
         &mut self,
         rel: &mut Rel,
-        mut terms: Vec<Expr>,
+        sets: Sets,
         trees: Vec<&mut Expr>,
         items: &[(String, Expr)],
     ) -> Result<()> {
+        let mut terms = sets.concat();
         // One bound of a window determines the other.
         let bounds = window_bounds(rel).map(|bounds| bounds.map(column));
         terms.extend(
@@ -128,9 +130,7 @@ impl Binder<'_> {
             })?;
             done.push(tree.clone());
         }
-        keys.iter_mut().chain(&mut calls).try_for_each(|(_, tree)| self.attach(rel, tree))?;
-        rel.push(Op::Aggregate { keys, calls });
-        Ok(())
+        self.aggregate(rel, &sets, keys, calls)
     }
 
     /// Adds an operator for each different partition and order of the window functions in these trees.

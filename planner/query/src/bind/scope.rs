@@ -123,6 +123,14 @@ impl<'a> Scope<'a> {
                 None => {}
             }
         }
-        Err(unknown(&self.columns, path, text))
+        // DuckDB removes the spaces around the names of a CSV header.
+        let (table, name) = path.split_at(path.len().min(2) - 1);
+        let padded = self.columns.iter().filter(|column| {
+            column.is_in(table.first()) && column.name.trim().eq_ignore_ascii_case(&name[0].value)
+        });
+        match Vec::from_iter(padded)[..] {
+            [only] => Ok((&only.value, table.len() + 1)),
+            _ => Err(unknown(&self.columns, path, text)),
+        }
     }
 }

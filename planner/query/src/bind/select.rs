@@ -11,7 +11,7 @@ use conveyor_sql::tree::{any, arguments, bare, integer, name_of};
 use conveyor_sql::walk::try_change;
 
 use super::Binder;
-use super::expression::several_groupings;
+use super::grouping_sets::Sets;
 use super::groups::{is_aggregate, is_over};
 use super::scope::{Column, Scope, unknown};
 use crate::relation::{Named, Op, Rel};
@@ -68,7 +68,7 @@ impl Binder<'_> {
             Vec::from_iter(trees(&mut items, &mut order).chain(&mut qualify).chain(&mut distinct_on));
         let has_clause = matches!(&select.group_by, GroupByExpr::Expressions(terms, _) if !terms.is_empty());
         if has_clause
-            || !keys.is_empty()
+            || keys.iter().any(|set| !set.is_empty())
             || !having.is_empty()
             || later.iter().any(|tree| any(&**tree, is_aggregate))
         {
@@ -89,7 +89,7 @@ impl Binder<'_> {
         }
         if select.distinct == Some(Distinct::Distinct) {
             let keys = items.iter().map(|(_, tree)| tree.clone()).collect();
-            let grouped = self.group(&mut rel, keys, trees(&mut items, &mut order).collect(), &[]);
+            let grouped = self.group(&mut rel, vec![keys], trees(&mut items, &mut order).collect(), &[]);
             grouped.map_err(|error| {
                 refused("ORDER BY a column that SELECT DISTINCT lacks", error.offset, "select it too")
             })?;
@@ -259,24 +259,27 @@ impl Binder<'_> {
         Some(item.ok_or_else(|| unknown.help(format!("write a number from 1 to {count}, or a name"))))
     }
 
-    fn keys(&mut self, clause: &GroupByExpr, scope: &Scope<'_>) -> Result<Vec<Expr>> {
+    fn keys(&mut self, clause: &GroupByExpr, scope: &Scope<'_>) -> Result<Sets> {
         match clause {
             GroupByExpr::All(modifiers) | GroupByExpr::Expressions(_, modifiers) if !modifiers.is_empty() => {
-                Err(several_groupings(None))
+                Err(refused(
+                    &format!("`{}`", modifiers[0]),
+                    None,
+                    "write GROUP BY ROLLUP (a, b), or CUBE (a, b)",
+                ))
             }
             GroupByExpr::All(_) => {
                 let is_key = |tree: &&Expr| {
                     !any(*tree, |node| is_aggregate(node) || is_over(node)) && !ids([*tree]).is_empty()
                 };
-                Ok(scope.aliases.iter().map(|(_, tree)| tree).filter(is_key).cloned().collect())
+                Ok(vec![scope.aliases.iter().map(|(_, tree)| tree).filter(is_key).cloned().collect()])
             }
             GroupByExpr::Expressions(terms, _) => {
-                let terms = terms.iter().flat_map(|term| {
-                    if let Expr::Tuple(terms) = term { terms } else { std::slice::from_ref(term) }
-                });
-                terms
-                    .map(|term| self.numbered(term, scope).unwrap_or_else(|| self.expression(term, scope)))
-                    .collect()
+                let mut sets = self.sets(terms)?;
+                for term in sets.iter_mut().flatten() {
+                    *term = self.numbered(term, scope).unwrap_or_else(|| self.expression(term, scope))?;
+                }
+                Ok(sets)
             }
         }
     }

@@ -3,19 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::datatypes::{DataType, SchemaRef};
+use conveyor_expr::dialect::{Translator, Zone};
 use conveyor_expr::{ExprError, keys};
-use conveyor_model::advice::literal;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::types::type_name;
 use conveyor_sql::ast::{Expr, Ident, Value};
 use conveyor_sql::codes;
 use conveyor_sql::tree::{bare, is_keyword, template, text};
-use conveyor_sql::walk::{change_each, try_change};
+use conveyor_sql::walk::try_change;
 use serde_json::Map;
 
-use super::dialect::{adapt, make_exact};
 use super::{Lowering, PENDING, Rows, ungrouped};
-use crate::trees::{Id, Result, correlated, each, id_of};
+use crate::trees::{Id, Result, column, correlated, each, id_of};
 
 /// Longer SQL is hashed to name its column.
 const MAX_NAME: usize = 60;
@@ -29,20 +28,6 @@ pub(super) fn unused_name(sql: &str, taken: &mut BTreeSet<String>) -> String {
     };
     let mut names = std::iter::once(name.clone()).chain((2..).map(|number| format!("{name}_{number}")));
     names.find(|name| taken.insert(name.clone())).expect("the numbers do not end")
-}
-
-/// A value, or null, as this type.
-pub(super) fn cast(value: Option<&Expr>, to: &DataType) -> Result<Expr> {
-    let typed = template(
-        &format!("arrow_cast($1, {})", literal(&to.to_string())),
-        &[value.unwrap_or(&Expr::value(Value::Null))],
-    )?;
-    // An expression would give it a zone.
-    if value.is_some() && matches!(to, DataType::Timestamp(_, None)) {
-        template("to_local_time($1)", &[&typed])
-    } else {
-        Ok(typed)
-    }
 }
 
 /// The type that values of both can be compared and mixed in, or else their names.
@@ -76,13 +61,52 @@ pub(super) fn compile(tree: &Expr, schema: &SchemaRef) -> Result<DataType> {
 }
 
 impl Lowering<'_> {
-    /// The tree over the columns of `schema`.
+    /// The tree over the columns of `schema`, translated from the pipeline's dialect.
     pub(super) fn named(
         &self,
         names: &BTreeMap<Id, String>,
         schema: &SchemaRef,
         tree: &Expr,
     ) -> Result<Expr> {
+        let (mut translator, mut named) = (self.translator(names, schema), self.with_names(names, tree)?);
+        let placed = |error: ExprError| ExprError { offset: error.offset.or(self.text.place(tree)), ..error };
+        translator.tree(&mut named, self.text.0).map_err(placed)?;
+        self.warnings.borrow_mut().extend(translator.warnings.into_iter().map(placed));
+        Ok(named)
+    }
+
+    fn translator<'t>(&'t self, names: &BTreeMap<Id, String>, schema: &'t SchemaRef) -> Translator<'t> {
+        let mut translator = Translator::new(self.steps.dialect(), schema);
+        translator.in_query = true;
+        translator.quotients = self.quotients.iter().filter_map(|id| names.get(id).cloned()).collect();
+        translator
+    }
+
+    /// Remembers which of these new columns are quotients or means of decimals, so that a later step rounds them as such.
+    pub(super) fn note_quotients<'t>(&mut self, input: &Rows, values: impl Iterator<Item = (Id, &'t Expr)>) {
+        let schema = self.schema(input);
+        let translator = self.translator(&input.names, &schema);
+        let found = Vec::from_iter(values.filter(|(_, tree)| {
+            self.with_names(&input.names, tree).is_ok_and(|tree| translator.is_quotient(&tree))
+        }));
+        self.quotients.extend(found.into_iter().map(|(id, _)| id));
+    }
+
+    /// Turns the intervals and durations among the columns into text. With a time zone, so are the instants, which a sink would write in UTC.
+    pub(super) fn print_times(&mut self, rows: &mut Rows) -> Result<()> {
+        for (id, _) in rows.names.clone() {
+            let of = self.typed(rows, &column(id))?.1;
+            let is_zoned =
+                matches!(of, DataType::Timestamp(_, Some(_))) && self.steps.dialect().zone != Zone::Utc;
+            if is_zoned || matches!(of, DataType::Interval(_) | DataType::Duration(_)) {
+                let name = self.columns(rows, &[template("CAST($1 AS VARCHAR)", &[&column(id)])?])?.remove(0);
+                rows.names.insert(id, name);
+            }
+        }
+        Ok(())
+    }
+
+    fn with_names(&self, names: &BTreeMap<Id, String>, tree: &Expr) -> Result<Expr> {
         let mut tree = bare(tree).clone();
         try_change(&mut tree, |node| {
             let (Some(id), Expr::Identifier(column)) = (id_of(node), &mut *node) else { return Ok(()) };
@@ -99,8 +123,7 @@ impl Lowering<'_> {
             };
             Ok(())
         })?;
-        change_each(&mut tree, |node| _ = adapt(node, schema, self.dialect));
-        make_exact(&mut tree).map(|()| tree)
+        Ok(tree)
     }
 
     /// Moves an error to the innermost part of a named tree that causes it.

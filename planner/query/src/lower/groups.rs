@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use conveyor_expr::Aggregates;
+use conveyor_model::relational::HEAD;
 use conveyor_model::step::NamedExpr;
 use conveyor_sql::ast::{Expr, OrderByExpr};
 use conveyor_sql::tree::{template, text};
@@ -59,6 +60,7 @@ impl Lowering<'_> {
         let calls = Vec::from_iter(calls.iter().filter(|(id, _)| needed.contains(id)));
         let all = || trees.iter().chain(calls.iter().map(|(_, call)| call));
         let mut rows = self.rel(input, &ids(all()))?;
+        self.note_quotients(&rows, keys.iter().chain(calls.iter().copied()).map(|(id, tree)| (*id, tree)));
         let mut names = self.columns(&mut rows, &trees)?;
         let (mut settings, schema) = (grouping(&mut rows, &names)?, self.schema(&rows));
         let (mut taken, mut compute) = (BTreeSet::from_iter(names.iter().cloned()), Map::new());
@@ -121,6 +123,10 @@ impl Lowering<'_> {
             return self.add(&mut rows, "top", settings, at).map(|()| rows);
         }
         rows.check_settled()?;
+        self.note_quotients(&rows, calls.iter().map(|(id, call)| (*id, call)));
+        if let Some((limit, false)) = over.limit.filter(|_| over.order.is_empty() && key.is_empty()) {
+            self.add(&mut rows, HEAD, limit.into(), at)?;
+        }
         let (order, schema, mut compute) =
             (self.order(&rows, &over.order, false)?, self.schema(&rows), Map::new());
         for (id, call) in &calls {

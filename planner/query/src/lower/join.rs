@@ -5,16 +5,18 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Schema, SchemaRef};
 use conveyor_expr::ExprError;
+use conveyor_expr::dialect::cast;
 use conveyor_expr::keys::{filled_type, join_type};
 use conveyor_sql::ast::{BinaryOperator, Expr};
 use conveyor_sql::codes;
 use conveyor_sql::tree::{bare, template};
 use serde_json::{Value, json};
 
-use super::expression::{cast, common_type, unused_name};
+use super::expression::{common_type, unused_name};
+use super::keyless::RIGHT_BOUNDS;
 use super::{BOUNDS, Lowering, Rows};
 use crate::relation::{Join, Kind, Op, Rel};
-use crate::steps::{Dialect, Table};
+use crate::steps::Table;
 use crate::trees::{Id, Ids, Offset, Result, chain, id_of, ids, refused, sides};
 
 pub(super) fn misplaced_lookup(at: Offset) -> ExprError {
@@ -28,6 +30,9 @@ fn pairs(left: Vec<String>, right: Vec<String>) -> Value {
 
 impl Lowering<'_> {
     pub(super) fn join(&mut self, join: &Join, needed: &Ids) -> Result<Rows> {
+        if let Some(parts) = self.by_branches(join, needed)? {
+            return self.rel(&parts, needed);
+        }
         let (own, all) = (join.left.columns(), needed | &ids(&join.on));
         let mut left = self.rel(&join.left, &all)?;
         if join.right.is_lookup() {
@@ -49,8 +54,7 @@ impl Lowering<'_> {
         if keys[0].is_empty() {
             let only_exists = matches!(join.kind, Kind::Semi | Kind::Anti) && ids(&rest).is_subset(&own);
             if !(only_exists || join.is_as_of || join.left.is_single() || join.right.is_single()) {
-                let help = "add a condition such as a.key = b.key, unless one side is an aggregate of one row; for an OR, write a UNION of two joins";
-                return Err(refused("a join without an equality between its sides", join.at, help));
+                self.without_key(join, [&mut left, &mut right], &mut rest)?;
             }
             keys = [vec![template("0", &[])?], vec![template("0", &[])?]];
         }
@@ -69,8 +73,12 @@ impl Lowering<'_> {
         let only_filters = matches!(join.kind, Kind::Semi | Kind::Anti);
         let (before, taken) =
             (left.names.clone(), if only_filters { ids(&rest) } else { needed | &ids(&rest) });
-        let (select, pair) =
-            self.take(&mut left, &right.names, &self.schema(&right), &(&taken & &join.right.columns()));
+        let (select, pair) = self.take(
+            &mut left,
+            &right.names,
+            &self.schema(&right),
+            &(&taken & &(&join.right.columns() | &RIGHT_BOUNDS.into())),
+        );
         if !rest.is_empty() {
             settings["where"] =
                 self.typed_over(&left.names, &pair, &chain(&rest, &BinaryOperator::And))?.0.into();
@@ -85,7 +93,7 @@ impl Lowering<'_> {
     /// The sides of an equality in types that a join can compare. If nulls match, it only narrows the pairs to test.
     fn key(&self, inputs: [&Rows; 2], both: [&Expr; 2], kind: Kind, is_null_safe: bool) -> Result<[Expr; 2]> {
         let (a, b) = (self.typed(inputs[0], both[0])?.1, self.typed(inputs[1], both[1])?.1);
-        if self.dialect == Dialect::DuckDb
+        if self.steps.dialect().is_duckdb
             && [&a, &b].contains(&&DataType::Float32)
             && (a.is_decimal() || b.is_decimal())
         {

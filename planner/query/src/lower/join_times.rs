@@ -1,16 +1,19 @@
 //! Finds what the conditions of a join say about the times of its inputs.
 
+use conveyor_expr::dialect::Zone;
 use conveyor_sql::ast::{BinaryOperator as Operator, Expr};
 use conveyor_sql::tree::{bare, template};
 use serde_json::{Value, json};
 
 use super::{Lowering, Rows};
-use crate::interval::length;
 use crate::relation::{Join, Kind};
 use crate::trees::{Result, id_of, ids, refused};
+use conveyor_expr::interval::length;
+
+const HOUR_MS: i64 = 3_600_000;
 
 /// The pairs of which a condition says that the first is at most the second.
-fn inequalities(condition: &Expr) -> Vec<[&Expr; 2]> {
+pub(super) fn inequalities(condition: &Expr) -> Vec<[&Expr; 2]> {
     match bare(condition) {
         Expr::Between { expr, negated: false, low, high } => vec![[low, expr], [expr, high]],
         Expr::BinaryOp { left, op: Operator::Lt | Operator::LtEq, right } => vec![[left, right]],
@@ -31,12 +34,16 @@ impl Lowering<'_> {
         if join.is_as_of {
             return self.as_of(join, [left, right], &std::mem::take(rest));
         }
+        // A local day can have 25 hours.
+        let has_zone = self.steps.dialect().zone != Zone::Utc;
         // How much earlier the second input's time can be than the first's. The conditions stay, so this may be generous.
         let lead = |first: &Rows, second: &Rows| {
             let all = join.on.iter().flat_map(inequalities);
             all.filter_map(|[less, greater]| Some(self.shift(second, greater)? - self.shift(first, less)?))
                 .min()
-                .map(|ms| format!("{}ms", ms.max(0)))
+                .map(|ms| {
+                    format!("{}ms", ms.max(0) + if has_zone && ms >= 24 * HOUR_MS { HOUR_MS } else { 0 })
+                })
         };
         Ok(
             json!({"within": lead(left, right).zip(lead(right, left)).map(|(before, after)| json!({"before": before, "after": after}))}),

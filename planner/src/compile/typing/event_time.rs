@@ -38,15 +38,16 @@ impl Typing<'_> {
         if !rows.known || has_time(&rows.schema, column) {
             return (vertex, rows, known);
         }
-        let op = Op::Compute { columns: vec![NamedExpr { name: column.clone(), expr: column.clone() }] };
+        let sql =
+            rows.translated(&Located { value: column.clone(), at: at.clone() }, &self.dialect, self.diags);
+        let op = Op::Compute { columns: vec![NamedExpr { name: column.clone(), expr: sql.value.clone() }] };
         let after = output(&op, &rows.schema, &self.catalog.lookups).ok();
         let Some(schema) =
             after.filter(|after| has_time(after, column) && rows.schema.index_of(column).is_err())
         else {
             return (vertex, rows, Timeline::of_source(def, mode, true));
         };
-        let sql = Located { value: column.clone(), at: at.clone() };
-        rows.report_lints(Expr::compile(column, &rows.schema), Expr::lint, &sql, self.diags);
+        rows.report_lints(Expr::compile(&sql.value, &rows.schema), Expr::lint, &sql, self.diags);
         self.hidden.insert(column.clone());
         let (id, parallelism) =
             (self.unique(format!("{}.event-time", def.name.value)), self.flow[vertex].parallelism);
@@ -129,7 +130,7 @@ impl Typing<'_> {
                 (message, format!("for Unix milliseconds {millis}; for seconds, use `to_timestamp_seconds`"))
             }
             _ if is_column => (message, format!("declare it: `schema: {{{name}: timestamp}}`")),
-            _ => (message, instead(format!("CAST({sql} AS TIMESTAMP)"))),
+            _ => (message, instead(format!("CAST({sql} AS TIMESTAMPTZ)"))),
         };
         self.diags.error_help(codes::TYPE_MISMATCH, at, message, help);
     }

@@ -1,20 +1,23 @@
 //! Adds the steps of a query. Each is read and typed as if the manifest had it.
 
 use arrow_schema::SchemaRef;
+use conveyor_expr::ExprError;
+use conveyor_expr::dialect::{Dialect, Translator};
 use conveyor_model::plan::Mode;
 use conveyor_model::windows::TimeColumn;
-use conveyor_query::{Dialect, REPORTED, Step, Steps, Table, TableName};
+use conveyor_query::{REPORTED, Step, Steps, Table, TableName};
+use std::ops::ControlFlow;
 
 use super::steps::Part;
-use super::{Typed, Typing};
+use super::{Typed, Typing, Union};
 use crate::compile::flow::{Kind, Port};
-use crate::diagnostic::At;
+use crate::diagnostic::{At, Located};
 use crate::graph::tables::is_input;
 use crate::graph::{From, GraphStep, Input};
 use crate::manifest::check::Checker;
 use crate::names::{name_of_path, short_hash};
-use crate::steps::KINDS;
-use crate::steps::sql::{Query, SELECT};
+use crate::steps::sql::{Query, SELECT, compiles};
+use crate::steps::{KINDS, head};
 use crate::yaml::Node;
 
 struct Planning<'t, 'a> {
@@ -22,11 +25,42 @@ struct Planning<'t, 'a> {
     step: &'t GraphStep,
     query: &'t Query,
     id: String,
+    /// The table `input`, if its inputs are united already.
+    input: Option<&'t Union>,
 }
 
 impl Typing<'_> {
+    /// Translates a single SELECT, which stays one step and so keeps its id. One that needs more, such as ROLLUP, is planned as any query.
+    pub(super) fn single_select(
+        &mut self,
+        step: &GraphStep,
+        sql: &Located<String>,
+        input: &Union,
+    ) -> ControlFlow<Typed, Located<String>> {
+        let (schema, errors) = (&input.rows.schema, self.diags.errors());
+        let mut translator = Translator::new(&self.dialect, schema);
+        if let Some(value) =
+            translator.select(&sql.value).ok().flatten().filter(|text| compiles(text, schema))
+        {
+            translator
+                .warnings
+                .into_iter()
+                .for_each(|one| self.diags.warning(one.code, &sql.at, one.message, one.help));
+            return ControlFlow::Continue(Located { value, at: sql.at.clone() });
+        }
+        let before = self.diags.clone();
+        if let Some(typed) = self.query(step, &Query::of_select(sql), Some(input)) {
+            return ControlFlow::Break(typed);
+        }
+        // If the text is wrong either way, the step explains it with more specific advice.
+        if self.diags.errors() > errors && !compiles(&sql.value, schema) {
+            *self.diags = before;
+        }
+        ControlFlow::Continue(sql.clone())
+    }
+
     /// `None` after a mistake in the query or before it.
-    pub(super) fn query(&mut self, step: &GraphStep, query: &Query) -> Option<Typed> {
+    pub(super) fn query(&mut self, step: &GraphStep, query: &Query, input: Option<&Union>) -> Option<Typed> {
         let is_known = step
             .all_inputs()
             .all(|input| self.at.get(&input.from).is_some_and(|typed| typed.rows.is_complete()));
@@ -38,12 +72,8 @@ impl Typing<'_> {
             || self.unique(format!("{}sql", step.scope)),
             |name| format!("{}{name}", step.scope),
         );
-        let mut planning = Planning { typing: self, step, query, id };
-        match conveyor_query::plan(
-            &query.sql.value,
-            if query.is_script { Dialect::DuckDb } else { Dialect::Steps },
-            &mut planning,
-        ) {
+        let mut planning = Planning { typing: self, step, query, id, input };
+        match conveyor_query::plan(&query.sql.value, &mut planning) {
             Ok(last) => return Some(planning.typed(last).clone()),
             Err(error) if error.message == REPORTED && planning.typing.diags.errors() > 0 => {}
             Err(error) => {
@@ -88,11 +118,8 @@ impl Steps for Planning<'_, '_> {
             .find(|(known, _)| known == name)
             .map(|(_, inputs)| inputs)
             .or(is_input(name).then_some(inputs));
-        let mut rows = self.typing.unite(
-            found.filter(|inputs| !inputs.is_empty()).ok_or_else(|| tables.known.clone())?,
-            at,
-            &self.id,
-        );
+        let found = found.filter(|inputs| !inputs.is_empty()).ok_or_else(|| tables.known.clone())?;
+        let mut rows = self.input.cloned().unwrap_or_else(|| self.typing.unite(found, at, &self.id));
         if !matches!(rows.ports[..], [Port { when: None, .. }]) {
             let id = self.typing.unique(format!("{}.from", self.id));
             rows.ports = vec![Port::of(self.typing.push(
@@ -108,13 +135,9 @@ impl Steps for Planning<'_, '_> {
     }
 
     fn add(&mut self, Step { scope, keyword, settings, inputs, right, offset }: Step) -> Option<usize> {
-        let (at, errors, select) = (self.at(offset), self.typing.diags.errors(), SELECT);
+        let (at, errors, own) = (self.at(offset), self.typing.diags.errors(), [SELECT, head::KIND]);
         let (kind, node) = (
-            [&select]
-                .into_iter()
-                .chain(KINDS)
-                .find(|kind| kind.key.name == keyword)
-                .expect("a query adds known steps"),
+            own.iter().chain(KINDS).find(|kind| kind.key.name == keyword).expect("a query adds known steps"),
             Node::of(&settings, &at),
         );
         let mut checker = Checker {
@@ -137,7 +160,7 @@ impl Steps for Planning<'_, '_> {
         let table = settings["table"].as_str().filter(|_| keyword == "lookup");
         let output = self.typing.part(
             id,
-            Part { step: self.step, body: &*body, at: &at, table },
+            Part { step: self.step, body: &*body, at: &at, table, is_query: true },
             input,
             right.as_ref(),
         );
@@ -155,6 +178,19 @@ impl Steps for Planning<'_, '_> {
 
     fn has_changes(&self, step: usize) -> bool {
         self.typing.has_changes(&[Port::of(self.typed(step).vertex)])
+    }
+
+    fn is_script(&self) -> bool {
+        self.query.is_script
+    }
+
+    fn dialect(&self) -> &Dialect {
+        &self.typing.dialect
+    }
+
+    fn warn(&mut self, warning: ExprError) {
+        let at = self.at(warning.offset);
+        self.typing.diags.warning(warning.code, &at, warning.message, warning.help);
     }
 
     fn is_stream(&self) -> bool {

@@ -1,7 +1,9 @@
 //! Types one step of a manifest, which may become several steps of the plan.
 
+use conveyor_expr::dialect::Dialect;
 use conveyor_model::nested;
 use conveyor_model::relational::{OVER, SORT, TABLE};
+use std::ops::ControlFlow;
 
 use super::{Typing, Union};
 use crate::compile::flow::{Kind, OnEvents, Port};
@@ -10,7 +12,7 @@ use crate::graph::{From, GraphStep};
 use crate::names::short_hash;
 use crate::steps::context::lower::{Context, lower};
 use crate::steps::windowed::Windowed;
-use crate::steps::{Definition, Link};
+use crate::steps::{Definition, Link, sql};
 
 /// One step of the plan, and the step of the manifest that it comes from.
 #[derive(Clone, Copy)]
@@ -20,12 +22,13 @@ pub(super) struct Part<'a> {
     pub(super) at: &'a At,
     /// The lookup that it reads.
     pub(super) table: Option<&'a str>,
+    pub(super) is_query: bool,
 }
 
 impl Typing<'_> {
     pub(super) fn step(&mut self, i: usize, step: &GraphStep) {
         if let Link::Query(query) = step.body.link()
-            && let Some(typed) = self.query(step, query)
+            && let Some(typed) = self.query(step, query, None)
         {
             self.at.insert(From::Step(i), typed);
             return;
@@ -34,10 +37,18 @@ impl Typing<'_> {
         let user = step.name.as_ref().unwrap_or(&kind);
         let mut input = self.unite(&step.inputs, &step.at, user);
         let right = (!step.right.is_empty()).then(|| self.unite(&step.right, &step.at, user));
-        let parts = if input.rows.is_complete() { step.body.parts(&input.rows.schema) } else { Vec::new() };
+        let select = match step.body.link() {
+            Link::Select(sql) if input.rows.is_complete() => match self.single_select(step, sql, &input) {
+                ControlFlow::Continue(translated) => Some(sql::Written(translated)),
+                ControlFlow::Break(typed) => return drop(self.at.insert(From::Step(i), typed)),
+            },
+            _ => None,
+        };
+        let body = select.as_ref().map_or(&*step.body, |select| select);
+        let parts = if input.rows.is_complete() { body.parts(&input.rows.schema) } else { Vec::new() };
         let mut parts: Vec<_> = parts.iter().map(|(suffix, body)| (*suffix, &**body)).collect();
         if parts.is_empty() {
-            parts.push((None, &*step.body));
+            parts.push((None, body));
         }
         let id = match (&step.name, &step.object) {
             (Some(name), _) => format!("{}{name}", step.scope),
@@ -53,7 +64,7 @@ impl Typing<'_> {
             let id = suffix.map_or(id.clone(), |suffix| self.unique(format!("{id}.{suffix}")));
             input = self.part(
                 id,
-                Part { step, body, at: &step.at, table: step.table.as_deref() },
+                Part { step, body, at: &step.at, table: step.table.as_deref(), is_query: false },
                 input,
                 right.as_ref(),
             );
@@ -65,7 +76,7 @@ impl Typing<'_> {
     pub(super) fn part(
         &mut self,
         id: String,
-        Part { step, body, at, table }: Part<'_>,
+        Part { step, body, at, table, is_query }: Part<'_>,
         input: Union,
         right: Option<&Union>,
     ) -> Union {
@@ -73,12 +84,13 @@ impl Typing<'_> {
         ports.extend(
             right.iter().flat_map(|right| &right.ports).map(|port| Port { right: true, ..port.clone() }),
         );
-        let (follows_changes, is_query) =
-            (self.has_changes(&ports), matches!(step.body.link(), Link::Query(_)));
+        let follows_changes = self.has_changes(&ports);
         let may_emit_changes = step.kind == "sql" && self.has_keyed_sink();
         let described = body.remote().and_then(|remote| self.remote(&id, remote, &rows));
         let mut cx = Context {
             described,
+            dialect: if step.kind == "sql" { &Dialect::default() } else { &self.dialect },
+            zone: &self.dialect.zone,
             diags: self.diags,
             notes: self.notes,
             at,
@@ -107,12 +119,7 @@ impl Typing<'_> {
         let windowed = op.as_ref().and_then(Windowed::of);
         let (keyword, is_incremental) =
             (op.as_ref().map_or("", |op| op.keyword()), follows_changes && windowed.is_some());
-        let on_events = match keyword {
-            _ if step.changes_are_rows => OnEvents::Count,
-            SORT | OVER => OnEvents::Refuse,
-            _ if is_query || follows_changes => OnEvents::Refuse,
-            _ => OnEvents::Guard,
-        };
+        let on_events = on_events(step, keyword, is_query || follows_changes);
         if windowed.is_some() {
             (ordered, event_times) =
                 (keyword == SORT, vec![time.all().first().map(|time| time.column.clone())]);
@@ -132,5 +139,14 @@ impl Typing<'_> {
             self.follow_changes(vertex);
         }
         Union { ports: vec![Port::of(vertex)], rows: after, event_times, time, ordered }
+    }
+}
+
+fn on_events(step: &GraphStep, keyword: &str, needs_tables: bool) -> OnEvents {
+    match keyword {
+        _ if step.changes_are_rows => OnEvents::Count,
+        SORT | OVER => OnEvents::Refuse,
+        _ if needs_tables => OnEvents::Refuse,
+        _ => OnEvents::Guard,
     }
 }

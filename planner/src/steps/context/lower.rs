@@ -2,7 +2,7 @@
 //! expressions.
 
 use arrow_schema::DataType;
-use conveyor_expr::Expr;
+use conveyor_expr::dialect::{Dialect, Translator, Zone};
 use conveyor_model::plan::Mode;
 use conveyor_model::step::Op;
 use conveyor_model::transform::RemoteStep;
@@ -50,6 +50,10 @@ pub(crate) struct Context<'a> {
     pub(crate) may_emit_changes: bool,
     /// The step was planned from a query over tables.
     pub(crate) is_query: bool,
+    /// That of the step's expressions. The parts of a query are translated already, and have the default one.
+    pub(crate) dialect: &'a Dialect,
+    /// The pipeline's time zone.
+    pub(crate) zone: &'a Zone,
 }
 
 impl Context<'_> {
@@ -58,9 +62,25 @@ impl Context<'_> {
         self.rows.column(name, self.diags)
     }
 
-    /// Types a condition over the input, and reports what is wrong with it.
-    pub(crate) fn condition(&mut self, sql: &Located<String>) -> Option<Expr> {
-        self.rows.condition(sql, self.diags)
+    /// An expression over the input, as the plan stores it.
+    pub(crate) fn translated(&mut self, sql: &Located<String>) -> Located<String> {
+        self.rows.translated(sql, self.dialect, self.diags)
+    }
+
+    /// The same for a term of an order.
+    pub(crate) fn order_term(&mut self, term: &Located<String>) -> Located<String> {
+        self.rows.translated_by(
+            Translator::new(self.dialect, &self.rows.schema),
+            Translator::order_term,
+            term,
+            self.diags,
+        )
+    }
+
+    /// The same for a condition; `None` after reporting what is wrong with it.
+    pub(crate) fn condition(&mut self, sql: &Located<String>) -> Option<String> {
+        let sql = self.translated(sql);
+        self.rows.condition(&sql, self.diags).map(|_| sql.value)
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Schema, SchemaRef};
+use conveyor_expr::dialect::{Dialect, Translator};
 use conveyor_expr::{Expr, ExprError};
 
 use crate::codes;
@@ -63,6 +64,34 @@ impl Rows {
             diags.error_help(codes::UNKNOWN_COLUMN, &name.at, message, help);
         }
         None
+    }
+
+    /// An expression over these rows, as the plan stores it.
+    pub(crate) fn translated(
+        &self,
+        sql: &Located<String>,
+        dialect: &Dialect,
+        diags: &mut Diagnostics,
+    ) -> Located<String> {
+        self.translated_by(Translator::new(dialect, &self.schema), Translator::expression, sql, diags)
+    }
+
+    /// The same with any translator, and one of its methods. After a mistake, the text stays as it is.
+    pub(crate) fn translated_by<'t>(
+        &self,
+        mut translator: Translator<'t>,
+        translate: fn(&mut Translator<'t>, &str) -> Result<String, ExprError>,
+        sql: &Located<String>,
+        diags: &mut Diagnostics,
+    ) -> Located<String> {
+        let value = self
+            .report(translate(&mut translator, &sql.value), sql, diags)
+            .unwrap_or_else(|| sql.value.clone());
+        translator
+            .warnings
+            .into_iter()
+            .for_each(|one| diags.warning(one.code, &sql.at, one.message, one.help));
+        Located { value, at: sql.at.clone() }
     }
 
     /// Type-checks a condition and reports its errors, unless they follow from an earlier one.

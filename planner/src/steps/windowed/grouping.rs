@@ -2,6 +2,7 @@
 
 use arrow_array::timezone::Tz;
 use arrow_schema::{Schema, TimeUnit};
+use conveyor_expr::dialect::Zone;
 use conveyor_model::advice::yaml;
 use conveyor_model::plan::Mode;
 use conveyor_model::windows::{Emit, Grouping, Retention, TimeColumn, WINDOW_END, WINDOW_START, Window};
@@ -116,7 +117,7 @@ impl WrittenGrouping {
             return None;
         }
         let window = match &self.window {
-            Some(window) => Some((window.value.clone(), self.time(window, cx)?)),
+            Some(window) => Some(in_zone(window, self.time(window, cx)?, cx)),
             None => {
                 let ends = self
                     .key
@@ -185,6 +186,28 @@ impl WrittenGrouping {
         }
         Some(time)
     }
+}
+
+/// Gives the pipeline's time zone to a window of whole days over instants, unless it has its own.
+fn in_zone(written: &Located<Window>, time: TimeColumn, cx: &mut Context<'_>) -> (Window, TimeColumn) {
+    let mut window = written.value.clone();
+    let is_instant = cx
+        .rows
+        .schema
+        .field_with_name(&time.column)
+        .is_ok_and(|field| matches!(field.data_type(), DataType::Timestamp(_, Some(_))));
+    if let Window::Fixed { every_us, zone: zone @ None, .. } = &mut window
+        && is_instant
+        && (*every_us < 0 || *every_us % DAY_US == 0)
+    {
+        if let Err(error) = cx.zone.check() {
+            cx.diags.error_help(error.code, &written.at, error.message, error.help);
+        }
+        if let Zone::Named(name) = cx.zone {
+            *zone = Some(name.clone());
+        }
+    }
+    (window, time)
 }
 
 /// The names of key columns; `None` after reporting one that cannot be a key.

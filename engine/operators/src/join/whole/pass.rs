@@ -8,6 +8,7 @@ use arrow::compute::take_arrays;
 use conveyor_model::Result;
 
 use super::HashJoin;
+use super::band::BandProbe;
 use super::rows::Rows;
 use super::table::Table;
 use crate::groups::ABSENT;
@@ -47,6 +48,8 @@ struct Probe {
     /// The next match of each row, and the first row that may have one.
     next: Vec<u32>,
     row: usize,
+    /// Takes the place of `next` if the table has an interval index.
+    band: Option<BandProbe>,
 }
 
 impl Matches {
@@ -163,10 +166,11 @@ impl Pass {
                 self.probed += 1;
                 return Ok(());
             }
-            None => {
-                let rows = join.read(*id, self.range)?;
-                Probe { next: table.index.find(&rows.keys, false)?, rows, row: 0 }
-            }
+            None => Probe::new(
+                join.read(*id, self.range)?,
+                table,
+                join.output.band.map(|columns| columns[other]),
+            )?,
         };
         if join.output.needs_only_keys() {
             let firsts =
@@ -204,7 +208,7 @@ impl Pass {
                 );
             }
         }
-        if probe.row < probe.next.len() {
+        if probe.band.as_ref().map_or(probe.row < probe.next.len(), BandProbe::has_more) {
             self.probe = Some(probe);
             return Ok(());
         }
@@ -217,8 +221,22 @@ impl Pass {
 }
 
 impl Probe {
+    fn new(rows: Rows, table: &Table, bounds: Option<[usize; 2]>) -> Result<Self> {
+        let next = table.index.find(&rows.keys, false)?;
+        let band = table
+            .band
+            .as_ref()
+            .and(bounds)
+            .map(|bounds| BandProbe::new(&rows, bounds, next.iter().map(|first| *first != ABSENT)))
+            .transpose()?;
+        Ok(Self { rows, next, row: 0, band })
+    }
+
     /// Up to `limit` further pairs: the rows of the chunk, and those of the table.
     fn pairs(&mut self, table: &Table, limit: usize) -> (UInt32Array, UInt32Array) {
+        if let Some((probe, index)) = self.band.as_mut().zip(table.band.as_ref()) {
+            return probe.pairs(index, limit);
+        }
         // As with a foreign key: each row has one match.
         if self.row == 0
             && self.next.len() <= limit

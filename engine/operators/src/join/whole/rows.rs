@@ -83,6 +83,11 @@ impl Rows {
             .sum()
     }
 
+    pub(super) fn column(&self, index: usize) -> Result<ArrayRef> {
+        let Column { values, codes } = &self.values[index];
+        codes.as_ref().map_or_else(|| Ok(values.clone()), |codes| take(values, codes, None).map_err(kernel))
+    }
+
     pub(super) fn values_at(&self, rows: &UInt32Array) -> Result<Vec<ArrayRef>> {
         let is_all = is_all(rows, self.len());
         let column = |Column { values, codes }: &Column| match codes {

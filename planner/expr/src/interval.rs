@@ -5,7 +5,7 @@ use conveyor_sql::ast::Expr;
 use conveyor_sql::tree::bare;
 
 /// The months and the milliseconds; `None` for another expression, or a fraction of a millisecond.
-pub(crate) fn length(tree: &Expr) -> Option<(i32, i64)> {
+pub fn length(tree: &Expr) -> Option<(i32, i64)> {
     let Expr::Interval(interval) = bare(tree) else { return None };
     let unit = interval.leading_field.as_ref().map(ToString::to_string).unwrap_or_default();
     let text = format!("{} {unit}", interval.value.to_string().trim_matches('\''));
@@ -16,7 +16,7 @@ pub(crate) fn length(tree: &Expr) -> Option<(i32, i64)> {
 }
 
 /// As the `size` of a window. Weeks start on a Monday.
-pub(crate) fn period(tree: &Expr) -> Option<String> {
+pub fn period(tree: &Expr) -> Option<String> {
     const WEEK_MS: i64 = 7 * 86_400_000;
     match length(tree)? {
         (0, ms @ 1..) if ms % WEEK_MS == 0 && tree.to_string().to_lowercase().contains("week") => {

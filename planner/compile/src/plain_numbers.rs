@@ -1,0 +1,45 @@
+//! PostgreSQL's `numeric` without digits is read as text, so that a copy keeps any value. Where a step needs a number, it is read as a decimal.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow_schema::{DataType, Field};
+use conveyor_model::relational::{AS_TEXT, TextOf};
+use conveyor_planner::Catalog;
+
+use crate::target_types::Declared;
+
+/// A product of two such values still has 14 digits before the point. A value with more digits becomes a dead letter.
+const DECIMAL: DataType = DataType::Decimal128(38, 12);
+
+/// A source and its column.
+pub(crate) type Column = (String, String);
+
+/// All such columns.
+pub(crate) fn columns(catalog: &Catalog) -> Vec<Column> {
+    let mut all = Vec::new();
+    for (source, found) in &catalog.sources {
+        let kinds = found
+            .schema
+            .metadata()
+            .get(AS_TEXT)
+            .and_then(|fact| serde_json::from_str::<BTreeMap<String, TextOf>>(fact).ok());
+        all.extend(
+            kinds
+                .into_iter()
+                .flatten()
+                .filter(|(_, of)| *of == TextOf::Number)
+                .map(|(column, _)| (source.clone(), column)),
+        );
+    }
+    all
+}
+
+/// These columns as decimals.
+pub(crate) fn declared(columns: &[Column]) -> Declared {
+    let mut all = Declared::new();
+    for (source, column) in columns {
+        all.entry(source.clone()).or_default().push(Arc::new(Field::new(column, DECIMAL, true)));
+    }
+    all
+}

@@ -1,0 +1,249 @@
+//! Translates SQL as users write it into the SQL of stored plans, whose meaning never changes (ADR 47).
+//!
+//! Every expression of a step, a condition, a query or a correction passes through [`Translator`]. Its rules are in layers:
+//!
+//! | module | applies |
+//! |---|---|
+//! | `clock` | in jobs |
+//! | `zone` | with a time zone other than UTC |
+//! | `duckdb`, `money` | under `dialect: duckdb` |
+//! | `standard` | there too, and under `dialect: datafusion` in queries other than a single `SELECT` |
+//! | `differences` | if a manifest has neither `dialect` nor edition 2. It only warns |
+
+pub mod clock;
+mod differences;
+mod duckdb;
+mod money;
+mod standard;
+mod zone;
+
+use std::collections::BTreeSet;
+
+use arrow_schema::{DataType, SchemaRef};
+use conveyor_model::advice::literal;
+use conveyor_model::plan::Plan;
+use conveyor_model::plan_options::{PlanOption, time_zone};
+use conveyor_model::step::NamedExpr;
+use conveyor_sql::ast::{Expr, GroupByExpr, Ident, SelectItem, SetExpr, Value};
+use conveyor_sql::parse;
+use conveyor_sql::tree::{any, bare, template, text};
+use conveyor_sql::walk::change_each;
+
+pub use self::zone::Zone;
+use crate::aggregates::is_aggregate;
+use crate::over::Over;
+use crate::{Aggregates, ExprError, synonyms};
+
+type Result<T> = std::result::Result<T, ExprError>;
+
+/// What a pipeline's SQL means. By default, it means what it would in a stored plan.
+#[derive(Debug, Clone, Default)]
+pub struct Dialect {
+    /// DuckDB's rules apply where they differ from DataFusion's.
+    pub is_duckdb: bool,
+    /// The zone in which instants have their days and hours.
+    pub zone: Zone,
+    /// `now()` is the start of the run.
+    pub has_clock: bool,
+    /// Whether to list the places where DuckDB's rules would give another value.
+    pub warns: bool,
+}
+
+impl Dialect {
+    /// That of SQL which is given later for the rows of a plan.
+    pub fn of(plan: &Plan) -> Self {
+        Self {
+            is_duckdb: PlanOption::DuckDbDialect.is_set(plan),
+            zone: time_zone(plan).map_or(Zone::Utc, Zone::named),
+            ..Self::default()
+        }
+    }
+
+    /// Whether it has the rules of releases up to 0.3.0, whose steps must keep their text.
+    pub fn is_released(&self) -> bool {
+        !self.is_duckdb && self.zone == Zone::Utc
+    }
+}
+
+/// Translates the expressions over one schema. It leaves most mistakes to the compilation of its result.
+pub struct Translator<'a> {
+    dialect: &'a Dialect,
+    schema: &'a SchemaRef,
+    /// The expressions are part of a query other than a single `SELECT`.
+    pub in_query: bool,
+    /// The order of an `over` step, whose calls are window functions.
+    pub order: Option<&'a [String]>,
+    /// The columns for which [`Self::is_quotient`] has held.
+    pub quotients: BTreeSet<String>,
+    /// The findings of [`Dialect::warns`].
+    pub warnings: Vec<ExprError>,
+    /// Every type that a rule has asked for was known.
+    is_complete: bool,
+}
+
+impl<'a> Translator<'a> {
+    /// For the expressions of a step.
+    pub fn new(dialect: &'a Dialect, schema: &'a SchemaRef) -> Self {
+        Self {
+            dialect,
+            schema,
+            in_query: false,
+            order: None,
+            quotients: BTreeSet::new(),
+            warnings: Vec::new(),
+            is_complete: true,
+        }
+    }
+
+    /// Translates an expression. Its text stays as it is unless a rule applies.
+    pub fn expression(&mut self, sql: &str) -> Result<String> {
+        parse::planning(|| {
+            let Ok(mut tree) = parse::expression(sql) else { return Ok(sql.to_owned()) };
+            Ok(if self.changes(&mut tree, sql)? { text(&tree) } else { sql.to_owned() })
+        })
+    }
+
+    /// The same for a term of `ORDER BY`.
+    pub fn order_term(&mut self, sql: &str) -> Result<String> {
+        parse::planning(|| {
+            let Ok(mut term) = parse::order_term(sql) else { return Ok(sql.to_owned()) };
+            Ok(if self.changes(&mut term.expr, sql)? {
+                format!("{}{}", text(&term.expr), term.options)
+            } else {
+                sql.to_owned()
+            })
+        })
+    }
+
+    /// The same for a single `SELECT`. `None` if a rule needs the type of a name that only the planner of queries resolves, such as an alias.
+    pub fn select(&mut self, sql: &str) -> Result<Option<String>> {
+        parse::planning(|| {
+            let (mut query, mut is_changed) = (parse::select(sql)?, false);
+            let SetExpr::Select(select) = &mut *query.body else { return Ok(None) };
+            for item in &mut select.projection {
+                match item {
+                    SelectItem::UnnamedExpr(tree) => {
+                        let alias = Ident::with_quote('"', tree.to_string().replace('"', "\"\""));
+                        let is_new = self.changes(tree, sql)?;
+                        if is_new && !matches!(tree, Expr::Identifier(_) | Expr::CompoundIdentifier(_)) {
+                            *item = SelectItem::ExprWithAlias { expr: tree.clone(), alias };
+                        }
+                        is_changed |= is_new;
+                    }
+                    SelectItem::ExprWithAlias { expr, .. } => is_changed |= self.changes(expr, sql)?,
+                    // As in `* REPLACE (a / b AS a)`.
+                    other => self.is_complete &= !any(other, |_| true),
+                }
+            }
+            let keys = if let GroupByExpr::Expressions(keys, _) = &mut select.group_by {
+                &mut keys[..]
+            } else {
+                &mut []
+            };
+            for tree in keys.iter_mut().chain(&mut select.selection).chain(&mut select.having) {
+                is_changed |= self.changes(tree, sql)?;
+            }
+            Ok((self.is_complete || self.dialect.is_released())
+                .then(|| if is_changed { text(&query) } else { sql.to_owned() }))
+        })
+    }
+
+    /// Translates a tree, unless that would only expand functions. Returns whether it has.
+    fn changes(&mut self, tree: &mut Expr, sql: &str) -> Result<bool> {
+        let (mut translated, mut expanded) = (tree.clone(), tree.clone());
+        self.tree(&mut translated, sql)?;
+        synonyms::resolve(&mut expanded, sql)?;
+        let is_changed = translated != expanded;
+        if is_changed {
+            *tree = translated;
+        }
+        Ok(is_changed)
+    }
+
+    /// Translates a tree of this text. Call it within [`parse::planning`].
+    pub fn tree(&mut self, tree: &mut Expr, sql: &str) -> Result<()> {
+        synonyms::expand(tree, sql, |node| {
+            if self.dialect.has_clock {
+                clock::rewrite(node)?;
+            }
+            if self.dialect.is_duckdb {
+                self.resolve_as_duckdb(node)?;
+            }
+            self.count_local_days(node)
+        })?;
+        let mut uses_zone = false;
+        change_each(tree, |node| {
+            self.warnings.extend(self.dialect.warns.then(|| self.difference(node, sql)).flatten());
+            match self.adapt(node) {
+                Ok(is_zoned) => uses_zone |= is_zoned,
+                Err(_) => self.is_complete = false,
+            }
+        });
+        if uses_zone {
+            self.dialect.zone.check()?;
+        }
+        if self.is_standard() {
+            standard::make_exact(tree)?;
+        }
+        synonyms::resolve(tree, sql)
+    }
+
+    fn is_standard(&self) -> bool {
+        self.in_query || self.dialect.is_duckdb
+    }
+
+    /// Rewrites a node whose operands are done. Returns whether its value depends on the time zone.
+    fn adapt(&self, node: &mut Expr) -> Result<bool> {
+        let is_zoned = self.in_zone(node)?;
+        if self.dialect.is_duckdb && self.round_exactly(node)? {
+            return Ok(is_zoned);
+        }
+        if self.is_standard() {
+            self.exact_operands(node)?;
+        }
+        if self.dialect.is_duckdb {
+            self.as_duckdb(node)?;
+        }
+        if !self.dialect.is_released() {
+            zone::keep_local(node)?;
+        }
+        if self.is_standard() {
+            self.as_standard(node)?;
+        }
+        Ok(is_zoned)
+    }
+
+    fn type_of(&self, tree: &Expr) -> Result<DataType> {
+        if let Expr::Identifier(name) = bare(tree)
+            && let Ok(field) = self.schema.field_with_name(&name.value)
+        {
+            return Ok(field.data_type().clone());
+        }
+        let entry = [NamedExpr { name: String::new(), expr: text(tree) }];
+        let typed = match self.order {
+            _ if !any(tree, |node| matches!(node, Expr::Function(call) if is_aggregate(call))) => {
+                crate::Expr::plan(&entry[0].expr, self.schema, false)?
+            }
+            Some(order) => Over::compile(order, &entry, self.schema)?.results.remove(0),
+            None => Aggregates::compile(&entry, self.schema, self.schema.fields())
+                .map_err(|(_, error)| error)?
+                .results()[0]
+                .clone(),
+        };
+        Ok(typed.data_type().clone())
+    }
+}
+
+/// A value, or null, as this type.
+pub fn cast(value: Option<&Expr>, to: &DataType) -> Result<Expr> {
+    let typed = template(
+        &format!("arrow_cast($1, {})", literal(&to.to_string())),
+        &[value.unwrap_or(&Expr::value(Value::Null))],
+    )?;
+    // An expression would give it a zone.
+    if value.is_some() && matches!(to, DataType::Timestamp(_, None)) {
+        template("to_local_time($1)", &[&typed])
+    } else {
+        Ok(typed)
+    }
+}

@@ -1,0 +1,209 @@
+//! A pipeline's time zone, which acts as that of a session in DuckDB and PostgreSQL. Each conversion between an instant and a local time gets an `AT TIME ZONE`.
+
+use arrow::array::timezone::Tz;
+use arrow_schema::DataType;
+use conveyor_sql::ast::{self, BinaryOperator as Operator, Expr, TimezoneInfo};
+use conveyor_sql::codes;
+use conveyor_sql::tree::{arguments, name_of, operands, template, wrap};
+
+use super::standard::{has_hours, mixed_operands};
+use super::{Result, Translator};
+use crate::ExprError;
+use crate::synonyms::unit;
+
+/// A time zone.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Zone {
+    /// It needs no conversions.
+    #[default]
+    Utc,
+    /// A name of the IANA database, or an offset.
+    Named(String),
+    /// An expression that needs the zone is refused, with this message.
+    Unclear(String),
+}
+
+impl Zone {
+    /// The zone of this name.
+    pub fn named(name: &str) -> Self {
+        match name.trim_start_matches("Etc/") {
+            "UTC" | "GMT" | "utc" => Self::Utc,
+            _ if name.parse::<Tz>().is_ok() => Self::Named(name.to_owned()),
+            _ => Self::Unclear(format!("there is no time zone `{name:.60}`")),
+        }
+    }
+
+    /// Fails if it is unclear.
+    pub fn check(&self) -> Result<()> {
+        let Self::Unclear(why) = self else { return Ok(()) };
+        Err(ExprError::new(codes::INVALID_CONSTANT, why)
+            .help("give a name of the IANA database, as in `timeZone: America/New_York`"))
+    }
+
+    /// An unclear zone is converted too, to find out whether an expression needs it.
+    fn name(&self) -> Option<&str> {
+        match self {
+            Self::Utc => None,
+            Self::Named(name) => Some(name),
+            Self::Unclear(_) => Some("UTC"),
+        }
+    }
+
+    /// The SQL for the local time of an instant.
+    pub(super) fn local(&self, instant: &str) -> Option<String> {
+        Some(local(instant, self.name()?))
+    }
+}
+
+fn local(instant: &str, zone: &str) -> String {
+    format!("(CAST({instant} AS TIMESTAMPTZ) AT TIME ZONE '{zone}')")
+}
+
+fn instant(local: &str, zone: &str) -> String {
+    format!("(CAST({local} AS TIMESTAMP) AT TIME ZONE '{zone}')")
+}
+
+/// A type of SQL that has a date.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum TimeType {
+    Date,
+    Local,
+    Instant,
+}
+
+impl TimeType {
+    pub(super) fn of(written: &ast::DataType) -> Option<Self> {
+        match written {
+            ast::DataType::Date => Some(Self::Date),
+            ast::DataType::Timestamp(_, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => Some(Self::Instant),
+            ast::DataType::Timestamp(..) | ast::DataType::Datetime(_) => Some(Self::Local),
+            _ => None,
+        }
+    }
+}
+
+/// Keeps a `TIMESTAMP` without a zone. In a stored plan, it would be in UTC.
+pub(super) fn keep_local(node: &mut Expr) -> Result<()> {
+    match node {
+        Expr::Cast { data_type, .. } | Expr::TypedString(ast::TypedString { data_type, .. })
+            if TimeType::of(data_type) == Some(TimeType::Local) =>
+        {
+            wrap(node, "to_local_time($1)")
+        }
+        _ => Ok(()),
+    }
+}
+
+impl Translator<'_> {
+    /// Makes `date_diff` and `date_sub` count local days. This precedes their expansion, which counts seconds.
+    pub(super) fn count_local_days(&self, node: &mut Expr) -> Result<()> {
+        if let Expr::Function(call) = &*node
+            && self.dialect.zone != Zone::Utc
+            && ["datediff", "datesub"].contains(&name_of(call).replace('_', "").as_str())
+            && matches!(arguments(call).as_deref(), Some([part, _, _]) if ["day", "week"].contains(&unit(part).as_str()))
+        {
+            operands(node).into_iter().skip(1).try_for_each(|time| wrap(time, "CAST($1 AS TIMESTAMP)"))?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the node needs the zone.
+    pub(super) fn in_zone(&self, node: &mut Expr) -> Result<bool> {
+        let Some(zone) = self.dialect.zone.name() else { return Ok(false) };
+        let before = node.clone();
+        self.convert(node, zone).map(|()| *node != before)
+    }
+
+    fn convert(&self, node: &mut Expr, zone: &str) -> Result<()> {
+        use Operator::{Eq, Gt, GtEq, Lt, LtEq, Minus, NotEq, Plus};
+        match node {
+            Expr::TypedString(ast::TypedString { data_type, value, .. })
+                if TimeType::of(data_type) == Some(TimeType::Instant) =>
+            {
+                *node = Expr::Value(value.clone());
+                self.to_instant(node, zone)
+            }
+            Expr::Cast { expr, data_type, .. } => match TimeType::of(data_type) {
+                Some(TimeType::Instant) if self.type_of(expr)?.is_string() => {
+                    wrap(expr, &format!("iso_time($1, '{zone}')"))
+                }
+                Some(TimeType::Instant) => self.to_instant(expr, zone),
+                None if !matches!(data_type, ast::DataType::Time(..)) => Ok(()),
+                _ => self.to_local(expr, zone),
+            },
+            Expr::Extract { field, expr, .. } if unit(field) != "epoch" => self.to_local(expr, zone),
+            Expr::BinaryOp { left, op: op @ (Plus | Minus), right }
+                if self.is_instant(left)?
+                    && matches!(self.type_of(right)?, DataType::Interval(_))
+                    && !counts_hours(right) =>
+            {
+                template(&instant(&format!("{} {op} $2", local("$1", zone)), zone), &[left, right])
+                    .map(|sum| *node = sum)
+            }
+            Expr::BinaryOp { left, op: Eq | NotEq | Lt | LtEq | Gt | GtEq | Minus, right }
+            | Expr::IsDistinctFrom(left, right)
+            | Expr::IsNotDistinctFrom(left, right) => self.mix(vec![left, right], zone),
+            Expr::BinaryOp { .. } => Ok(()),
+            Expr::Between { expr, low, high, .. } => self.mix(vec![expr, low, high], zone),
+            Expr::InList { expr, list, .. } if self.is_instant(expr)? => {
+                list.iter_mut().try_for_each(|one| self.to_instant(one, zone))
+            }
+            Expr::Function(call) => {
+                match (name_of(call).as_str(), &arguments(call).unwrap_or_default()[..]) {
+                    ("date_part" | "datepart", [part, _]) if unit(part) != "epoch" => {
+                        self.to_local(operands(node).remove(1), zone)
+                    }
+                    (
+                        "to_char" | "date_format" | "to_date" | "to_time" | "to_local_time" | "age"
+                        | "whole_months",
+                        _,
+                    ) => operands(node).into_iter().try_for_each(|one| self.to_local(one, zone)),
+                    ("date_trunc" | "datetrunc", all @ [part, time]) if self.is_instant(time)? => {
+                        let local = local("$2", zone);
+                        let form = match unit(part).as_str() {
+                            "minute" | "second" | "millisecond" | "microsecond" => return Ok(()),
+                            // An hour that the clocks repeat is two hours.
+                            "hour" => {
+                                format!("(CAST($2 AS TIMESTAMPTZ) - ({local} - date_trunc($1, {local})))")
+                            }
+                            _ => instant(&format!("date_trunc($1, {local})"), zone),
+                        };
+                        template(&form, all).map(|start| *node = start)
+                    }
+                    _ => self.mix(mixed_operands(node), zone),
+                }
+            }
+            other => self.mix(mixed_operands(other), zone),
+        }
+    }
+
+    fn is_instant(&self, tree: &Expr) -> Result<bool> {
+        Ok(!matches!(tree, Expr::Value(_)) && matches!(self.type_of(tree)?, DataType::Timestamp(_, Some(_))))
+    }
+
+    fn to_local(&self, tree: &mut Expr, zone: &str) -> Result<()> {
+        if self.is_instant(tree)? { wrap(tree, &local("$1", zone)) } else { Ok(()) }
+    }
+
+    fn to_instant(&self, tree: &mut Expr, zone: &str) -> Result<()> {
+        match self.type_of(tree)? {
+            DataType::Date32 | DataType::Timestamp(_, None) => wrap(tree, &instant("$1", zone)),
+            of if of.is_string() => wrap(tree, &format!("CAST(iso_time($1, '{zone}') AS TIMESTAMPTZ)")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Turns operands that are compared or united into instants, if one of them is.
+    fn mix(&self, all: Vec<&mut Expr>, zone: &str) -> Result<()> {
+        let instants = all.iter().map(|one| self.is_instant(one)).collect::<Result<Vec<_>>>()?;
+        all.into_iter().filter(|_| instants.contains(&true)).try_for_each(|one| self.to_instant(one, zone))
+    }
+}
+
+/// Whether an interval is elapsed time, as `24 hours` is, and not a step in the calendar, as `1 day` is.
+fn counts_hours(interval: &Expr) -> bool {
+    has_hours(interval)
+        || !["day", "week", "month", "year"]
+            .iter()
+            .any(|unit| interval.to_string().to_lowercase().contains(unit))
+}

@@ -1,0 +1,86 @@
+//! Finds the dialect and the time zone of a pipeline, and stores what a running plan needs of them.
+
+use conveyor_expr::dialect::{Dialect, Zone, clock};
+use conveyor_model::plan::{Mode, Plan};
+use conveyor_model::plan_options::{PlanOption, set_time_zone};
+use conveyor_model::relational::TIME_ZONE;
+
+use super::Catalog;
+use super::flow::{Kind, Vertex};
+use crate::codes;
+use crate::diagnostic::Diagnostics;
+use crate::graph::Graph;
+
+pub(super) fn of(graph: &Graph, catalog: &Catalog) -> Dialect {
+    let zone = match &graph.time_zone {
+        _ if graph.settings.zone_follows_source => zone_of_sources(catalog),
+        given => given.as_ref().map_or(Zone::Utc, |name| Zone::named(&name.value)),
+    };
+    Dialect {
+        is_duckdb: graph.settings.is_duckdb,
+        zone,
+        has_clock: graph.mode == Mode::Job,
+        warns: graph.settings.warns_of_dialect,
+    }
+}
+
+fn zone_of_sources(catalog: &Catalog) -> Zone {
+    let mut names = Vec::from_iter(
+        catalog.sources.values().filter_map(|found| Some(found.schema.metadata().get(TIME_ZONE)?.as_str())),
+    );
+    names.dedup_by_key(|name| Zone::named(name));
+    match names[..] {
+        [] => Zone::Utc,
+        // PostgreSQL counts such an offset westwards.
+        [only] if !only.starts_with(['+', '-']) => Zone::named(only),
+        _ => Zone::Unclear(format!(
+            "this depends on the time zone, and the sources have {}",
+            names.join(" and ")
+        )),
+    }
+}
+
+/// Reports an unknown zone, and `now()` where a later run would have to repeat the value of an earlier one.
+pub(super) fn check(flow: &[Vertex], graph: &Graph, catalog: &Catalog, diags: &mut Diagnostics) {
+    if let Some(name) = graph.time_zone.as_ref().filter(|_| !graph.settings.zone_follows_source)
+        && let Err(error) = Zone::named(&name.value).check()
+    {
+        diags.error_help(error.code, &name.at, error.message, error.help);
+    }
+    let outlasts_run = |vertex: &&Vertex| {
+        vertex.inputs.iter().any(|port| flow[port.from].has_changes && clock::is_used(&port.when))
+            || matches!(&vertex.kind, Kind::Op(op) if (vertex.has_changes || op.properties().stateful) && clock::is_used(op))
+    };
+    if !crate::rebuild::is_wanted(graph, graph.settings, &catalog.registry)
+        && let Some(vertex) = flow.iter().find(outlasts_run)
+    {
+        let why = "this result is kept for later runs, in which now() and current_date have other values";
+        diags.error_help(
+            codes::CONFLICTING_KEYS,
+            &vertex.at,
+            why,
+            "set `laterRuns: rebuild`, or apply the condition when you read the target".to_owned(),
+        );
+    }
+}
+
+pub(super) fn store(plan: &mut Plan, graph: &Graph, catalog: &Catalog, notes: &mut Vec<String>) {
+    let dialect = of(graph, catalog);
+    if dialect.is_duckdb {
+        PlanOption::DuckDbDialect.set(plan, &[]);
+    }
+    let mut steps = plan.nodes.iter().flat_map(|node| &node.steps);
+    if steps.any(|step| clock::is_used(&step.op)) || plan.edges.iter().any(|edge| clock::is_used(&edge.when))
+    {
+        PlanOption::RunStart.set(plan, &[]);
+    }
+    match (&dialect.zone, zone_of_sources(catalog)) {
+        (Zone::Named(name), _) => {
+            set_time_zone(plan, name);
+            notes.push(format!("SQL and windows have the days of the time zone {name}"));
+        }
+        (_, Zone::Named(name)) if graph.time_zone.is_none() => notes
+            .push(format!("with `edition: 2`, SQL and windows would have the days of {name}, not of UTC")),
+        _ => {}
+    }
+}

@@ -29,6 +29,7 @@ pub(crate) const GROWING: &[&str] = &[
     "concat",
     "concat_ws",
     "encode",
+    "format_value",
     "generate_series",
     "lpad",
     "make_array",
@@ -36,13 +37,16 @@ pub(crate) const GROWING: &[&str] = &[
     "named_struct",
     "overlay",
     "range",
+    "regexp_extract_all",
     "regexp_match",
     "regexp_replace",
+    "regexp_split_to_array",
     "repeat",
     "replace",
     "rpad",
     "string_to_array",
     "struct",
+    "text_to_list",
     "to_char",
     "to_json",
     "translate",
@@ -85,6 +89,12 @@ pub(crate) fn output(name: &str, call: &ScalarFunctionArgs) -> Result<Vec<u64>> 
             })
             .collect()
         }
+        // Each byte may become an element.
+        "regexp_extract_all" | "regexp_split_to_array" | "text_to_list" => {
+            rows.map(|row| 17 * (at(0, row) + 1)).collect()
+        }
+        // A width has at most three digits.
+        "format_value" => rows.map(|row| at(0, row) + 1000).collect(),
         "regexp_replace" => replaced(call, &sizes)?,
         "regexp_match" => {
             let pattern = text(1)?;

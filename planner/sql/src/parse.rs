@@ -24,7 +24,9 @@ const MAX_PARENTHESES: usize = 20;
 /// and after an error further in, the parser backtracks through every combination.
 const MAX_WAYS: u64 = 1024;
 /// Maximum name length, since unknown names are compared with all known ones for a suggestion.
-const MAX_NAME: usize = 1024;
+const MAX_NAME: usize = 128;
+/// The same in quotes. The header of a survey has whole questions.
+const MAX_QUOTED_NAME: usize = 1024;
 /// The parser's recursion limit.
 const PARSER_LEVELS: usize = 50;
 /// Stack for planning, which recurses over the syntax tree with large frames.
@@ -164,8 +166,10 @@ pub(crate) fn tokens_within(sql: &str, max_operators: usize) -> Result<Vec<Token
         match &token.token {
             Token::LParen | Token::LBracket => opened.push(before),
             Token::RParen | Token::RBracket => drop(opened.pop()),
-            Token::Word(word) if word.value.len() > MAX_NAME => {
-                let why = format!("a name is longer than {MAX_NAME} bytes");
+            Token::Word(word)
+                if word.value.len() > word.quote_style.map_or(MAX_NAME, |_| MAX_QUOTED_NAME) =>
+            {
+                let why = format!("a name is longer than {MAX_NAME} bytes, or {MAX_QUOTED_NAME} in quotes");
                 return Err(ExprError::new(codes::TOO_LONG, why).at(offset(sql, token)));
             }
             _ => {}

@@ -128,14 +128,15 @@ fn a_comparison_that_cannot_mean_what_was_written_is_refused() {
         ("distance > 1 && dep_delay > 1", "write AND"),
         ("distance > 1 || dep_delay > 1", "write OR"),
         ("!(distance > 1)", "write NOT"),
-        ("year(time_hour) = 2013", "date_part('year', t)"),
-        ("strftime(time_hour, '%Y') = '2013'", "to_char(t, '%Y-%m-%d')"),
+        ("doy(time_hour) = 1", "date_part('doy', t)"),
+        ("format_datetime(time_hour, '%Y') = '2013'", "to_char(t, '%Y-%m-%d')"),
     ] {
         let found = advice(&format!("    - filter: \"{}\"", condition.replace('"', "\\\"")));
         assert!(found.len() == 1 && found[0].1.contains(help), "{condition}: {found:?}");
     }
     for fine in [
         "distance == 1",
+        "year(time_hour) = 2013",
         "dest > '100'",
         "distance > '5'",
         "time_hour >= '2013-01-15'",

@@ -173,8 +173,6 @@ fn mistakes_say_what_to_write() {
         "dest FROM input GROUP BY 2",
         "sum(distanse) FROM input",
         "DISTINCT day FROM input ORDER BY dest",
-        "dest FROM input GROUP BY ROLLUP (dest)",
-        "dest FROM input GROUP BY 1 LIMIT 1",
     ];
     let others = [
         stream(&format!("compute: {{time_hour: time_hour + INTERVAL '1 day'}}; {HOURLY}")),

@@ -8,7 +8,7 @@ import pytest
 from answers import difference
 from queries import COLUMNS, Queries
 from rigs import ROOT, SEED, until
-from scripts import script
+from sql_scripts import script
 
 BATCH = 10
 

@@ -13,7 +13,7 @@ import pytest
 from answers import difference
 from expressions import TABLE, Expressions
 from rigs import SEED
-from scripts import script
+from sql_scripts import script
 
 FILE = {"file": {"path": "t.parquet"}}
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from answers import difference
 from rigs import PROGRAM
-from scripts import script
+from sql_scripts import script
 
 
 @pytest.fixture(autouse=True)

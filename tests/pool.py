@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
@@ -68,13 +69,24 @@ def run_one(test: Test) -> Outcome:
     return outcome
 
 
-def run(tests: list[Test], one_test: Callable[[Test], Outcome] = run_one) -> list[Outcome]:
-    """Most tests wait for servers, leases and checkpoints, so two run for each core."""
+def run(tests: list[Test], one_test: Callable[[Test], Outcome] = run_one, last: Container[str] = (), last_within: float = math.inf) -> list[Outcome]:
+    """Most tests wait for servers, leases and checkpoints, so two run for each core.
+
+    The tests named in `last` start after the others, and only within `last_within` seconds.
+    """
+    deadline = time.monotonic() + last_within
+
+    def in_time(test: Test) -> Outcome | None:
+        return None if test.name in last and time.monotonic() > deadline else one_test(test)
+
     times, workers = recorded(), int(os.environ.get("RUST_TEST_THREADS", 2 * (os.cpu_count() or 1)))
+    tests = sorted(tests, key=lambda test: (test.name in last, -times.get(test.name, (math.inf, 0))[0]))
     with ThreadPoolExecutor(workers) as pool:
-        outcomes = list(pool.map(one_test, sorted(tests, key=lambda test: -times.get(test.name, (float("inf"), 0))[0])))
+        outcomes = [outcome for outcome in pool.map(in_time, tests) if outcome is not None]
+    if late := sorted({test.name for test in tests} - {one.name for one in outcomes}):
+        print("NOT RUN, because the time for long tests was over. Run them with `tests/suites NAME...`:", *late, sep="\n    ")
     failed = [one for one in outcomes if one.failure is not None]
     if failed:
         print("failures:", *(one.name for one in failed), sep="\n    ")
-    print(f"test result: {len(outcomes) - len(failed)} passed, {len(failed)} failed")
+    print(f"test result: {len(outcomes) - len(failed)} passed, {len(failed)} failed, {len(late)} not run")
     return outcomes

@@ -1,7 +1,7 @@
 """Finds the long tests that have passed on this machine with the files that concern them most.
 
 The lists are a choice, not a dependency graph: a change elsewhere can break these tests too.
-A run with an empty target directory, as for a release, includes all of them.
+`tests/suites` without options includes all of them, and so does hosted CI.
 """
 
 from __future__ import annotations
@@ -26,7 +26,9 @@ PATHS = {
     "across": f"{KAFKA} {POSTGRES} connectors/http tests/src/traffic.rs",
     "cluster::what_is_killed_or_stopped_at_any_moment_loses_and_doubles_nothing": f"{CLUSTER} connectors/file tests/src/matrix*",
     "dashboard::every_page_works_behind_a_proxy_and_survives_a_killed_leader": "api dashboard router",
+    "deploy::the_package_installs_a_program_with_pages_completions_and_units": "cli deploy",
     "kafka::failover": KAFKA,
+    "kafka::formats": f"{KAFKA} formats",
     "kafka::kills": KAFKA,
     "kafka::markers": KAFKA,
     "kill_s3": f"{SERVERS} connectors/file tests/src/kill.rs",
@@ -36,7 +38,9 @@ PATHS = {
     "postgres::commit_steps": POSTGRES,
     "postgres::failover": POSTGRES,
     "postgres::kills": POSTGRES,
+    "rest::a_property_based_client_finds_what_the_document_says": "api router tests/rest",
     "scenarios::kills_and_outages": f"{SERVERS} connectors/clickhouse connectors/nats connectors/rabbitmq connectors/sqs tests/scenarios",
+    "scenarios::queues": f"{SERVERS} connectors/nats connectors/rabbitmq connectors/sqs tests/scenarios",
     "simulation": f"{CLUSTER} engine/operators tests/src/bin/simulate*",
     "upgrade": f"{CLUSTER} api model proto tests/src/upgrade*",
 }

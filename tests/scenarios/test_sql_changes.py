@@ -141,8 +141,9 @@ def test_what_would_leave_wrong_rows_is_refused(source, job):
     totals(TOTALS + ", s").fails("key-not-unique")
     totals(TOTALS.replace("FROM a", "FROM a_changes")).fails("changes-as-rows")
     totals("SELECT id AS k, lag(v) OVER (ORDER BY id) FROM a").fails("not-on-changes")
-    source.execute("ALTER TABLE a ADD wide numeric")
-    totals(TOTALS.replace("max(v)", "max(wide)")).fails("another order")
+    source.execute("ALTER TABLE a ADD wide numeric, ADD span interval")
+    totals(TOTALS.replace("max(v)", "max(span)")).fails("another order")
+    totals(TOTALS.replace("max(v)", "max(wide)")).run("plan")
     totals().spec["steps"][0]["table"]["key"] = ["k"]
     job.fails("key: [id]")
     totals("SELECT b.id AS k, b.s, max(a.wide::int) FROM a JOIN a b ON a.k = b.id GROUP BY b.id, b.s").run("plan")
@@ -237,8 +238,6 @@ def test_values_that_are_read_as_text_compare_as_in_postgresql_or_are_refused(pg
         return job
 
     for sql in (
-        "SELECT n, count(*) FROM t GROUP BY n",
-        "SELECT count(DISTINCT coalesce(n, '0')) FROM t",
         "SELECT id FROM t WHERE c = 'a'",
         "SELECT length(c) FROM t",
         "SELECT c FROM t UNION SELECT s FROM t",
@@ -246,16 +245,22 @@ def test_values_that_are_read_as_text_compare_as_in_postgresql_or_are_refused(pg
         "SELECT max(l.n) FROM t JOIN l USING (id)",
         "SELECT t.id FROM t JOIN l ON t.s = l.c",
         "SELECT max(x) FROM (SELECT CASE WHEN id > 1 THEN e END AS x FROM t)",
-        "SELECT x FROM (SELECT any_value(n) AS x FROM t GROUP BY id) ORDER BY x",
         f"SELECT id FROM t WHERE u = '{uuid.upper()}'",
         f"SELECT id, coalesce(u, '{uuid.upper()}') AS u FROM t ORDER BY id",
-        "SELECT id, coalesce(n, 0) AS n FROM t ORDER BY id",
     ):
         query(sql).fails("read-as-text", "plan")
     sql = f"""SELECT a.c, a.e, count(a.n) AS n, sum(CAST(b.n AS integer)) AS s, count(CASE WHEN a.u = '{uuid}' THEN 1 END) AS u FROM t a JOIN t b ON a.c = b.c
         WHERE (rtrim(a.c) = 'a' OR a.c = 'abc') AND a.e IN ('ok', 'sad') GROUP BY 1, 2 ORDER BY 1"""
     query(sql.replace("AS integer", "AS float")).run()
     assert [tuple(row.values()) for row in job.rows()] == pg.execute(sql).fetchall()
+    for sql, expected in (
+        ("SELECT n, count(*) FROM t GROUP BY n", [[1, 2], [10, 1]]),
+        ("SELECT count(DISTINCT coalesce(n, '0')) FROM t", [[2]]),
+        ("SELECT x FROM (SELECT any_value(n) AS x FROM t GROUP BY id) ORDER BY x", [[1], [1], [10]]),
+        ("SELECT id, coalesce(n, 0) AS n FROM t ORDER BY id", [[1, 1], [2, 1], [3, 10]]),
+    ):
+        query(sql).run("run", "--reset")
+        assert sorted([float(value) for value in row.values()] for row in job.rows()) == expected, sql
 
 
 def test_another_encoding_of_keys_needs_a_new_topic(server, job):

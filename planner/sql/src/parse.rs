@@ -166,9 +166,7 @@ pub(crate) fn tokens_within(sql: &str, max_operators: usize) -> Result<Vec<Token
         match &token.token {
             Token::LParen | Token::LBracket => opened.push(before),
             Token::RParen | Token::RBracket => drop(opened.pop()),
-            Token::Word(word)
-                if word.value.len() > word.quote_style.map_or(MAX_NAME, |_| MAX_QUOTED_NAME) =>
-            {
+            Token::Word(word) if is_too_long(&word.value, word.quote_style) => {
                 let why = format!("a name is longer than {MAX_NAME} bytes, or {MAX_QUOTED_NAME} in quotes");
                 return Err(ExprError::new(codes::TOO_LONG, why).at(offset(sql, token)));
             }
@@ -209,6 +207,10 @@ pub(crate) fn tokens_within(sql: &str, max_operators: usize) -> Result<Vec<Token
         return Err(ExprError::new(codes::SYNTAX, "the expression is empty"));
     }
     operators::as_casts(with_short_forms(with_whole_numbers(tokens)), sql)
+}
+
+fn is_too_long(name: &str, quote: Option<char>) -> bool {
+    name.len() > quote.map_or(MAX_NAME, |_| MAX_QUOTED_NAME)
 }
 
 /// Completes `INTERVAL (30) DAY`, which the parser takes for a type with a precision, and `count(*) FILTER (x > 1)`.

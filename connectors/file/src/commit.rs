@@ -9,6 +9,7 @@ pub(crate) mod ledger;
 pub(crate) mod published;
 pub(crate) mod rebuild;
 mod replace;
+mod row_groups;
 mod start_over;
 mod types;
 mod writers;

@@ -1,5 +1,5 @@
 //! Merges parts into one columnar file. Unlike text, Parquet, IPC and Avro parts cannot be concatenated, so
-//! their rows are read back and rewritten.
+//! their rows are read back and rewritten, or their [row groups](row_groups) are copied.
 
 use std::io::BufReader;
 use std::sync::Arc;
@@ -14,9 +14,10 @@ use arrow::error::ArrowError;
 use arrow_avro::reader::ReaderBuilder;
 use arrow_ipc::reader::FileReader;
 use conveyor_model::{Error, Result};
-use conveyor_objects::Pieces;
+use conveyor_objects::{Pieces, Writer};
 use tokio::task::spawn_blocking;
 
+use super::row_groups;
 use crate::base::decompress::Limits;
 use crate::base::listing::SourceFile;
 use crate::codes;
@@ -119,6 +120,24 @@ fn encode(
     Ok(())
 }
 
+async fn rewrite(target: &Target, plan: &SinkPlan, parts: &[String], writer: &mut Writer) -> Result<()> {
+    let mut encoder = crate::write::encode::encoder(plan, true)?;
+    let mut buffer = Vec::new();
+    for name in parts {
+        let part = target::part(target, name).await?;
+        let (plan, shown) = (plan.clone(), target.display(name));
+        let work = move || {
+            encode(part, &shown, &plan, &mut *encoder, &mut buffer)?;
+            Ok::<_, Error>((encoder, buffer))
+        };
+        let stopped = |e| Error::runtime(codes::WRITE_STOPPED, "a file operation was cancelled").because(e);
+        (encoder, buffer) = spawn_blocking(work).await.map_err(stopped)??;
+        writer.write(&mut buffer).await?;
+    }
+    encoder.finish(&mut buffer)?;
+    writer.write(&mut buffer).await
+}
+
 /// Atomically writes the rows of `parts`, about `size` bytes, to the object `to`.
 /// Fails if a part cannot be read or the target cannot be written.
 pub(crate) async fn merge_parts(
@@ -138,21 +157,13 @@ pub(crate) async fn merge_parts(
     let fresh = if target.is_local() { scratch } else { to };
     target.delete(scratch).await?;
     let mut writer = target.create(fresh, size).await?;
-    let mut encoder = crate::write::encode::encoder(plan, true)?;
-    let mut buffer = Vec::new();
-    for name in parts {
-        let part = target::part(target, name).await?;
-        let (plan, shown) = (plan.clone(), target.display(name));
-        let work = move || {
-            encode(part, &shown, &plan, &mut *encoder, &mut buffer)?;
-            Ok::<_, Error>((encoder, buffer))
-        };
-        let stopped = |e| Error::runtime(codes::WRITE_STOPPED, "a file operation was cancelled").because(e);
-        (encoder, buffer) = spawn_blocking(work).await.map_err(stopped)??;
-        writer.write(&mut buffer).await?;
+    if matches!(plan.encoding, Encoding::Parquet(_))
+        && let Some(footers) = row_groups::footers(target, parts).await?
+    {
+        row_groups::copy(target, parts, footers, &mut writer).await?;
+    } else {
+        rewrite(target, plan, parts, &mut writer).await?;
     }
-    encoder.finish(&mut buffer)?;
-    writer.write(&mut buffer).await?;
     writer.finish().await?;
     fail::fail_point!("file-join-before-rename");
     if fresh != to && !target.rename(fresh, to, size).await? {

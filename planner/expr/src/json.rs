@@ -2,6 +2,7 @@
 
 pub(crate) mod operators;
 mod path;
+mod scan;
 
 use std::sync::Arc;
 
@@ -137,7 +138,7 @@ impl ScalarUDFImpl for Function {
         }
         let texts = texts(&first)?;
         Ok(ColumnarValue::Array(if self.kind == Kind::Valid {
-            Arc::new(texts.iter().map(|json| Some(path::find(json?, &[]).is_ok())).collect::<BooleanArray>())
+            Arc::new(texts.iter().map(|json| Some(scan::find(json?, &[]).is_ok())).collect::<BooleanArray>())
         } else {
             results(self.kind, &find_all(&texts, &call.args[1..])?).map_err(invalid)?
         }))
@@ -179,7 +180,7 @@ fn find_all<'a>(all: &'a StringViewArray, arguments: &[ColumnarValue]) -> Result
         if row < rows {
             path = path_of(row).map_err(DataFusionError::Execution)?;
         }
-        let value = json.zip(path.as_deref()).map(|(json, path)| path::find(json, path));
+        let value = json.zip(path.as_deref()).map(|(json, path)| scan::find(json, path));
         found.push(value.transpose().map_err(invalid)?.map(Option::unwrap_or_default));
     }
     Ok(found)
@@ -212,11 +213,15 @@ fn results(kind: Kind, found: &[Option<&str>]) -> serde_json::Result<ArrayRef> {
             for value in values {
                 match (kind, value) {
                     (_, None) | (Kind::Text, Some("null")) => all.append_null(),
+                    (Kind::Text, Some(text)) if text.starts_with('"') && !text.contains('\\') => {
+                        all.append_value(&text[1..text.len() - 1])
+                    }
                     (Kind::Text, Some(text)) if text.starts_with('"') => {
                         all.append_value(serde_json::from_str::<String>(text)?)
                     }
                     (Kind::SqlType, Some(value)) => all.append_value(types(value).0),
                     (Kind::JsonType, Some(value)) => all.append_value(types(value).1),
+                    (_, Some(value)) if !value.starts_with(['{', '[']) => all.append_value(value),
                     (_, Some(value)) => all.append_value(path::compact(value)),
                 }
             }

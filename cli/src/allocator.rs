@@ -12,6 +12,8 @@ const LARGE_BYTES: usize = 8 << 20;
 /// Blocks from this size to [`LARGE_BYTES`], such as the buffers of batches, come from glibc, which reuses freed memory for
 /// any size and thread. mimalloc keeps it apart by both, and needs two to three times as much.
 const MEDIUM_BYTES: usize = 16 << 10;
+/// Blocks of this size come from glibc too, which grows them without a copy and returns them to the OS at once.
+const HUGE_BYTES: usize = 24 << 20;
 /// A constant, because nothing can be allocated to format it.
 const SHORT: &str = "error: out of memory: the system refused an allocation [memory-short]; raise `ulimit -d` or `ulimit -v`, or \
  lower `--parallelism`; a pipeline resumes from its last committed epoch when it is run again\n";
@@ -19,8 +21,9 @@ const SHORT: &str = "error: out of memory: the system refused an allocation [mem
 pub(crate) struct Allocator;
 
 #[inline]
-fn is_medium(bytes: usize) -> bool {
-    cfg!(all(target_os = "linux", target_env = "gnu")) && matches!(bytes, MEDIUM_BYTES..LARGE_BYTES)
+fn is_from_glibc(bytes: usize) -> bool {
+    cfg!(all(target_os = "linux", target_env = "gnu"))
+        && matches!(bytes, MEDIUM_BYTES..LARGE_BYTES | HUGE_BYTES..)
 }
 
 /// Makes glibc reuse medium blocks instead of mapping each anew, in few arenas. Call it before any thread starts.
@@ -57,10 +60,14 @@ fn granted(memory: *mut u8, bytes: usize) -> *mut u8 {
 fn advise(memory: *mut u8, bytes: usize, huge: bool) {
     const PAGE: usize = 2 << 20;
     if bytes >= LARGE_BYTES && !memory.is_null() {
-        let before = memory.align_offset(PAGE);
+        // A mapping of glibc is advised as a whole, because one that is divided can no longer grow in place.
+        let (start, length) = match (is_from_glibc(bytes), memory.addr() % 4096, memory.align_offset(PAGE)) {
+            (true, header, _) => (memory.wrapping_sub(header), header + bytes),
+            (false, _, before) => (memory.wrapping_add(before), (bytes - before) / PAGE * PAGE),
+        };
         let advice = if huge { libc::MADV_HUGEPAGE } else { libc::MADV_NOHUGEPAGE };
-        // SAFETY: the range is within the block, and neither advice changes its content.
-        unsafe { libc::madvise(memory.add(before).cast(), (bytes - before) / PAGE * PAGE, advice) };
+        // SAFETY: the range is within the pages of the block, and neither advice changes their content.
+        unsafe { libc::madvise(start.cast(), length, advice) };
     }
 }
 
@@ -80,7 +87,9 @@ fn end() -> ! {
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         granted(
-            unsafe { if is_medium(layout.size()) { System.alloc(layout) } else { MiMalloc.alloc(layout) } },
+            unsafe {
+                if is_from_glibc(layout.size()) { System.alloc(layout) } else { MiMalloc.alloc(layout) }
+            },
             layout.size(),
         )
     }
@@ -88,7 +97,7 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         granted(
             unsafe {
-                if is_medium(layout.size()) {
+                if is_from_glibc(layout.size()) {
                     System.alloc_zeroed(layout)
                 } else {
                     MiMalloc.alloc_zeroed(layout)
@@ -99,7 +108,7 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        match (is_medium(layout.size()), is_medium(bytes)) {
+        match (is_from_glibc(layout.size()), is_from_glibc(bytes)) {
             (true, true) => granted(unsafe { System.realloc(memory, layout, bytes) }, bytes),
             (false, false) => {
                 advise(memory, layout.size(), false);
@@ -120,7 +129,7 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
         advise(memory, layout.size(), false);
         unsafe {
-            if is_medium(layout.size()) {
+            if is_from_glibc(layout.size()) {
                 System.dealloc(memory, layout)
             } else {
                 MiMalloc.dealloc(memory, layout)

@@ -228,6 +228,7 @@ impl Builder<'_> {
                     batch_rows: batch_size.rows(),
                     batch_size,
                     limit: ReadLimit::new(self.limits_epochs()),
+                    schedule: self.shared.joins.of_source(node.id),
                     epoch_requested: false,
                     last: (0, 0),
                     info: named(&source.name),

@@ -19,6 +19,7 @@ mod event_time;
 mod failpoints;
 mod inbox;
 mod inbox_rows;
+mod join_schedule;
 mod later_runs;
 mod member;
 mod metrics;

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::build::Builder;
 use crate::config::{Config, EngineComponents};
 use crate::error_ratio::ErrorRatio;
+use crate::join_schedule::JoinSchedule;
 use crate::lookups::LookupTables;
 use crate::metrics::Metrics;
 use crate::publish::Publisher;
@@ -340,6 +341,7 @@ impl Member {
             changed: AtomicBool::new(true),
             event_times: event_times(plan),
             remote_calls: Arc::default(),
+            joins: JoinSchedule::new(plan, |task| self.part.tasks.contains(&task)),
         }
     }
 

@@ -27,6 +27,7 @@ use tokio::sync::{RwLock, mpsc, watch};
 
 use crate::config::Config;
 use crate::error_ratio::ErrorRatio;
+use crate::join_schedule::JoinSchedule;
 
 pub(crate) struct Shared {
     pub(crate) plan: Arc<Plan>,
@@ -47,6 +48,7 @@ pub(crate) struct Shared {
     pub(crate) reports: mpsc::UnboundedSender<Report>,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) ratio: Arc<ErrorRatio>,
+    pub(crate) joins: JoinSchedule,
     pub(crate) uncommitted: AtomicU64,
     /// There is something for the next epoch to commit, and the control loop has been notified.
     pub(crate) changed: AtomicBool,

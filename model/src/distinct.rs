@@ -82,7 +82,7 @@ impl Distinct {
 }
 
 const NONE: u32 = u32::MAX;
-const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
+pub(crate) const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 
 fn fixed<const N: usize>(bytes: &[u8], most: usize) -> Option<Distinct> {
     let words = |from: usize| {
@@ -99,7 +99,8 @@ fn bits(bits: &BooleanBuffer, most: usize) -> Option<Distinct> {
     number(|from| (from..bits.len()).map(|row| bits.value(row)), bits.len(), most, u64::from)
 }
 
-fn hash_bytes(bytes: &[u8]) -> u64 {
+#[inline]
+pub(crate) fn hash_bytes(bytes: &[u8]) -> u64 {
     let add = |hash: u64, word: u64| hash.wrapping_mul(MIX).rotate_left(26) ^ word;
     match bytes.last_chunk() {
         Some(last) => bytes

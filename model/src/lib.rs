@@ -31,6 +31,8 @@ pub mod frame;
 pub mod hash;
 pub mod ids;
 pub mod instance;
+#[doc(hidden)]
+pub mod key_filter;
 pub mod level;
 pub mod life;
 pub mod listen;
@@ -61,6 +63,8 @@ pub mod simulation;
 pub mod sink;
 pub mod source;
 pub mod state;
+#[doc(hidden)]
+pub mod statistics;
 pub mod step;
 pub mod step_status;
 pub mod stored;

@@ -121,7 +121,29 @@ impl Origin {
         len: usize,
         rows: impl FnOnce() -> RowIds + Send + 'static,
     ) -> Self {
-        Self { segments: Segments::lazy(source, split, len, Box::new(rows)), marks: None }
+        Self::deferred((source.clone(), split.clone()), len, || Self::new(source, split, rows()))
+    }
+
+    /// As [`Self::lazy`], for rows of any splits, without marks. `last` is the result of [`Self::last_split`].
+    #[doc(hidden)]
+    pub fn deferred(
+        last: (Arc<str>, Arc<str>),
+        len: usize,
+        origin: impl FnOnce() -> Self + Send + 'static,
+    ) -> Self {
+        Self { segments: Segments::lazy(last.0, last.1, len, Box::new(origin)), marks: None }
+    }
+
+    /// The approximate memory of its positions. It does not compute a lazy origin.
+    pub fn bytes(&self) -> usize {
+        8 * self.len() + 64 * if let Segments::Known(all) = &self.segments { all.len() } else { 1 }
+    }
+
+    /// The names under which a selection of `len` rows stays lazy. A few rows would keep too much else in memory.
+    fn lazy_split(&self, len: usize) -> Option<(Arc<str>, Arc<str>)> {
+        let stays =
+            matches!(self.segments, Segments::Lazy(_)) && self.marks.is_none() && len > self.len() / 8;
+        stays.then(|| self.last_split())?
     }
 
     /// The source and split of the last row.
@@ -213,6 +235,13 @@ impl Origin {
     /// The rows whose bit is set.
     #[must_use]
     pub fn filter(&self, keep: &BooleanBuffer) -> Self {
+        let len = keep.count_set_bits();
+        let Some(last) = self.lazy_split(len) else { return self.filter_now(keep) };
+        let (all, keep) = (self.clone(), keep.clone());
+        Self::deferred(last, len, move || all.filter_now(&keep))
+    }
+
+    fn filter_now(&self, keep: &BooleanBuffer) -> Self {
         let mut segments = Vec::with_capacity(self.segments.len());
         let mut at = 0;
         for s in self.segments() {
@@ -231,6 +260,12 @@ impl Origin {
     /// Consecutive repeats get increasing `sub` numbers, starting at the row's own.
     #[must_use]
     pub fn take(&self, indices: &[u32]) -> Self {
+        let Some(last) = self.lazy_split(indices.len()) else { return self.take_now(indices) };
+        let (all, indices) = (self.clone(), indices.to_vec());
+        Self::deferred(last, indices.len(), move || all.take_now(&indices))
+    }
+
+    fn take_now(&self, indices: &[u32]) -> Self {
         let rows = indices.iter().map(|&index| index as usize);
         if let ([only], [_, later @ ..]) = (&self.segments[..], indices)
             && !indices.iter().zip(later).fold(false, |repeats, (a, b)| repeats | (a == b))

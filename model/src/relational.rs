@@ -5,8 +5,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::changes::CHANGE;
-use crate::plan::Plan;
-use crate::step::{NamedExpr, Op};
+use crate::plan::{Plan, Port};
+use crate::step::{FIRST, NamedExpr, Op};
 use crate::windows::Grouping;
 
 /// The keyword of the step that orders all rows.
@@ -151,6 +151,16 @@ impl Op {
         {
             extension.settings[key] = value;
         }
+    }
+
+    /// The input of a join that a rebuild reads first, if the planner has chosen one.
+    pub fn first_input(&self) -> Option<Port> {
+        self.setting(FIRST).map(|side: String| if side == "right" { Port::Right } else { Port::Main })
+    }
+
+    /// Sets [`Self::first_input`].
+    pub fn set_first_input(&mut self, port: Port) {
+        self.set(FIRST, if port == Port::Right { "right" } else { "left" });
     }
 
     /// `None` unless it is a semi or anti join.

@@ -190,6 +190,14 @@ pub trait Source: Send {
     /// size may ignore it.
     fn set_batch_rows(&mut self, _rows: usize) {}
 
+    /// Says that the pipeline is a rebuild, so no later run has to recognize this input. Called before the first read.
+    fn set_rebuild(&mut self) {}
+
+    /// Offers filters, each with its column. The source may count the rows that they drop as pruned, but must still reject
+    /// the same records. Called before the first read.
+    #[doc(hidden)]
+    fn set_key_filters(&mut self, _filters: &[(String, crate::key_filter::KeyFilter)]) {}
+
     /// Asks an unbounded source to stop reading new data: reads return [`Read::End`] once pending data is
     /// delivered. Positions stay valid.
     fn drain(&mut self);

@@ -271,6 +271,7 @@ pub struct Extension {
 }
 
 pub(crate) const ONLY: &str = "only";
+pub(crate) const FIRST: &str = "first";
 pub(crate) const INCREMENTAL: &str = "incremental";
 
 impl Extension {
@@ -282,7 +283,7 @@ impl Extension {
         let mut settings = self.settings.clone();
         if let Some(all) = settings.as_object_mut() {
             // They are read on their own.
-            all.retain(|key, _| ![crate::runs::SETTING, ONLY, INCREMENTAL].contains(&key.as_str()));
+            all.retain(|key, _| ![crate::runs::SETTING, ONLY, INCREMENTAL, FIRST].contains(&key.as_str()));
         }
         T::deserialize(settings).map_err(|error| {
             Error::runtime(codes::PLAN_MISMATCH, format!("the settings of `{}` cannot be read", self.keyword))

@@ -14,6 +14,7 @@ pub(crate) mod optimize;
 pub(crate) mod order;
 mod results;
 pub(crate) mod services;
+mod shared_scans;
 mod table_keys;
 mod text_columns;
 pub(crate) mod typing;
@@ -111,6 +112,16 @@ pub fn compile(
 /// # Errors
 /// As [`compile`]. The list also has no error if one of the [`questions`](crate::questions) has no answer.
 pub fn compile_with(
+    objects: &Objects,
+    pipeline: &PipelineId,
+    catalog: &Catalog,
+    answers: &Answers,
+    options: &Options,
+) -> Result<Compiled, Vec<Diagnostic>> {
+    conveyor_query::on_planning_thread(|| passes(objects, pipeline, catalog, answers, options))
+}
+
+fn passes(
     objects: &Objects,
     pipeline: &PipelineId,
     catalog: &Catalog,

@@ -68,6 +68,13 @@ def test_bands_and_alternatives_do_not_test_every_pair(job, db):
     compare(job, db, "", [(totals.format("FULL", "a.x > b.low AND a.x < b.high + 0.5"), False), (totals.format("LEFT", "a.x = b.low OR a.x = b.high"), False)])
 
 
+def test_text_functions_over_repeated_and_distinct_values(job, db):
+    db.execute("""COPY (SELECT range AS id, ['aXbXa', 'Éa b A', NULL, '', 'a long text, and B', 'aba'][1 + id % 6] || if(id > 9000, id::TEXT, '') AS s,
+        TIMESTAMP '1969-12-25' + to_hours(id) AS t FROM range(20000)) TO 't.parquet'""")
+    values = "lower(s), upper(s) LIKE '%A%B%', s NOT LIKE 'a%b%a', s LIKE 'ab%ba', concat(s, '!'), CASE WHEN id % 7 > 0 THEN length(s) END, t::DATE"
+    compare(job, db, "", [(f"SELECT id, {values} FROM 't.parquet'", False)])
+
+
 def test_each_run_of_a_script_covers_its_current_input(job, db):
     dice = random.Random(SEED)
     for turn in range(6):

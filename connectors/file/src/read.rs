@@ -15,6 +15,7 @@ pub(crate) mod replay;
 pub(crate) mod resume;
 pub(crate) mod sniff;
 pub(crate) mod split;
+pub(crate) mod statistics;
 pub(crate) mod tables;
 mod text;
 
@@ -24,6 +25,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use conveyor_formats::read::{Piece, ReadRequest};
 use conveyor_model::Result;
+use conveyor_model::key_filter::KeyFilter;
 
 use self::fingerprint::Content;
 use self::identity::Signature;
@@ -66,6 +68,9 @@ pub(crate) trait SplitReader: Send {
     async fn matches_signature(&mut self, _marks: &Signature) -> Result<bool> {
         Ok(true)
     }
+
+    /// As [`Source::set_key_filters`](conveyor_model::source::Source::set_key_filters).
+    fn set_key_filters(&mut self, _filters: &[(String, KeyFilter)]) {}
 
     /// Treats the file's current end as final.
     fn stop_following(&mut self) {}

@@ -24,7 +24,7 @@ use crate::base::config::{FileFormat, OnReplace, SourceConfig};
 use crate::base::overlap;
 use crate::codes;
 use crate::read::quarantine::Known;
-use crate::read::{discover, replay};
+use crate::read::{discover, replay, statistics};
 use crate::watch::follow::{LogSource, has_ranges};
 use crate::watch::source::FileSource;
 use crate::watch::{may_be_absent, missing};
@@ -68,7 +68,12 @@ impl FileSourceConnector {
     ) -> Result<Examined> {
         let DiscoverRequest { config: settings, declared, mode, .. } = request;
         let found = discover::look(settings, config.clone(), &*self.secrets, declared, *mode, aside).await;
-        let found = found.map_err(|e| e.at(&request.name))?;
+        let mut found = found.map_err(|e| e.at(&request.name))?;
+        if *mode == Mode::Job
+            && let Some(sizes) = statistics::of(&found, !declared.is_empty()).await
+        {
+            sizes.attach(Arc::make_mut(&mut found.schema));
+        }
         let discovered = Discovered {
             schema: found.schema,
             projection: true,

@@ -48,7 +48,7 @@ struct Open {
     encoder: Box<dyn Encoder>,
     writer: Writer,
     buffer: Vec<u8>,
-    crc: flate2::Crc,
+    crc: crc32fast::Hasher,
     staged: String,
     number: u64,
     rows: u64,
@@ -176,7 +176,7 @@ impl FileSink {
             encoder,
             writer,
             buffer: Vec::new(),
-            crc: flate2::Crc::new(),
+            crc: crc32fast::Hasher::new(),
             staged,
             number,
             rows: 0,
@@ -245,7 +245,7 @@ impl FileSink {
         }
         open.writer.finish().await?;
         let Open { staged, crc, number, rows, bytes, .. } = open;
-        let closed = Closed { staged, sum: crc.sum(), folder: folder.to_owned(), number, rows, bytes };
+        let closed = Closed { staged, sum: crc.finalize(), folder: folder.to_owned(), number, rows, bytes };
         self.closed.push(closed.with_checksum(&self.target).await?);
         Ok(())
     }

@@ -16,6 +16,7 @@ mod fold;
 mod fragments;
 pub(crate) mod functions;
 mod moments;
+mod percentile;
 mod results;
 mod sessions;
 mod sketch;

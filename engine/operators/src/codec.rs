@@ -24,6 +24,14 @@ pub(crate) fn put_unsigned(number: impl Into<u128>, out: &mut Vec<u8>) {
 
 #[inline]
 pub(crate) fn unsigned<T: TryFrom<u128>>(input: &mut &[u8]) -> Option<T> {
+    if let [small @ ..=0x7f, rest @ ..] = *input {
+        *input = rest;
+        return T::try_from((*small).into()).ok();
+    }
+    long_unsigned(input)
+}
+
+fn long_unsigned<T: TryFrom<u128>>(input: &mut &[u8]) -> Option<T> {
     let (mut number, mut shift) = (0, 0);
     loop {
         let byte = *input.split_off_first()?;

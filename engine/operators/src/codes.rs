@@ -16,6 +16,8 @@ pub(crate) const EVENT_TIME_NULL: &str = "event-time-null";
 pub(crate) const EVENT_TIME_RANGE: &str = "event-time-range";
 /// The event time is not a timestamp or date. Cast it first. (input)
 pub(crate) const EVENT_TIME_TYPE: &str = "event-time-type";
+/// A file has appeared while an interrupted rebuild was resuming. Run it again. (failed)
+pub(crate) const INPUT_GREW: &str = "input-grew";
 /// A batch cannot be computed. (failed)
 pub const KERNEL_FAILED: &str = "kernel-failed";
 /// A key column does not exist. (input)

@@ -219,7 +219,8 @@ impl Keys<&[u8]> for Strings {
     }
 
     fn prefetch_rest(&self, group: usize) {
-        prefetch(&self.bytes, self.offsets[group]);
+        let (start, end) = (self.offsets[group], self.offsets[group + 1]);
+        [start, start.midpoint(end), end].into_iter().for_each(|at| prefetch(&self.bytes, at));
     }
 
     fn equals(&self, group: usize, key: &&[u8]) -> bool {

@@ -2,6 +2,7 @@
 //! step; [`build_chain`] creates a sequence, fusing each filter with a following projection.
 
 mod aggregate;
+mod byte_sort;
 mod cast;
 mod changes;
 mod codec;

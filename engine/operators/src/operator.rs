@@ -39,6 +39,10 @@ impl StateCopy {
 /// Asynchronous work that must complete before an operator can process a batch.
 pub type Fetch = BoxFuture<'static, Result<()>>;
 
+/// The values of one key column, in parts.
+#[doc(hidden)]
+pub type KeyNumbers = Vec<arrow::buffer::ScalarBuffer<i64>>;
+
 /// One step of a chain, running in one subtask.
 ///
 /// Over the operator's lifetime, `rows in + expanded + produced = rows emitted + rows failed + filtered + folded`
@@ -105,6 +109,19 @@ pub trait Operator: Send {
 
     /// Tells a step with two inputs which of them to keep for a job's later runs. Called before its state is restored.
     fn keep_input(&mut self, _role: Role, _setting: Option<LaterRuns>) {}
+
+    /// Tells a step with two inputs that one of them is complete. Called only in a rebuild, which no later run adds rows to.
+    #[doc(hidden)]
+    fn on_input_end(&mut self, _port: Port) -> Result<()> {
+        Ok(())
+    }
+
+    /// The values of these key columns in a complete input, for a [`KeyFilter`](conveyor_model::key_filter::KeyFilter).
+    /// `None` if there are too many.
+    #[doc(hidden)]
+    fn key_numbers(&self, _port: Port, _keys: &[usize]) -> Result<Option<Vec<KeyNumbers>>> {
+        Ok(None)
+    }
 
     /// Tells a step that writes updates how they reach sinks that upsert.
     #[doc(hidden)]

@@ -26,14 +26,15 @@ use crate::compile_error;
 use crate::failed::Failed;
 use crate::layout::{conform, kernel};
 use crate::operator::{BuildContext, Emitter, Operator};
-use crate::state::{Changes, HashRange, StateKind, StepState};
+use crate::state::{Changes, HashRange, StateKind, StepState, trim};
 use crate::window::identity;
 use crate::window::time::EventTimes;
 
 const FORM: &str = "ordered/1";
-/// Chunks as they have arrived. In a stream, their slot is their least time.
+/// The rows without results. In a stream, the slot of a chunk is its least time. A job sorts them into runs while they arrive,
+/// but a checkpoint does not record that.
 const WAITING: usize = 0;
-/// Sorted runs, which exist only during a pass.
+/// The sorted runs of a stream, which exist only during a pass.
 const RUNS: usize = 1;
 /// In a stream, by key: the rows that later frames need, and what is known of those before them.
 const RECENT: usize = 2;
@@ -86,7 +87,12 @@ pub(crate) fn build(
         input: step.input.clone(),
         times: times.transpose()?,
         state: StepState::new(FORM, kinds.into(), grouping.retention.max_bytes, context)?,
-        sorter: Sorter::new(step, &grouping.key, typed.order.clone())?,
+        sorter: Sorter::new(
+            step,
+            &grouping.key,
+            typed.order.clone(),
+            if grouping.window.is_some() { RUNS } else { WAITING },
+        )?,
         partitions: (!compute.is_empty())
             .then(|| Partitions::new(step, &settings, typed.clone()))
             .transpose()?,
@@ -99,13 +105,24 @@ pub(crate) fn build(
 
 impl InOrder {
     fn hold(&mut self, rows: &RecordBatch) -> Result<()> {
-        let times = self.times.as_ref().map(|times| times.read(rows)).transpose()?;
-        self.state.extend(WAITING, times.and_then(|times| min(&times)).unwrap_or(0), HashRange::ALL, rows)
+        match &self.times {
+            Some(times) => {
+                self.state.extend(WAITING, min(&times.read(rows)?).unwrap_or(0), HashRange::ALL, rows)
+            }
+            None => self.sorter.add(trim(rows)?, &mut self.state),
+        }
     }
 
     /// Starts a pass over the rows before `limit`.
     fn release(&mut self, limit: Watermark) -> Result<()> {
-        for id in self.state.chunks(WAITING, i64::MIN..=limit.0, HashRange::ALL) {
+        let sorted = self.sorter.chunks();
+        self.is_passing = self.times.is_none();
+        for id in self
+            .state
+            .chunks(WAITING, i64::MIN..=limit.0, HashRange::ALL)
+            .into_iter()
+            .filter(|id| !sorted.contains(id))
+        {
             if id.slot == limit.0 && limit < Watermark::MAX {
                 break;
             }
@@ -157,7 +174,11 @@ impl Operator for InOrder {
     }
 
     fn on_barrier(&mut self, _: &mut Emitter) -> Result<()> {
-        if self.times.is_some() { self.release(self.state.watermark()) } else { Ok(()) }
+        if self.times.is_some() {
+            return self.release(self.state.watermark());
+        }
+        self.sorter.write_run(&mut self.state)?;
+        self.state.account(0).map(drop)
     }
 
     fn on_final(&mut self, _: &mut Emitter) -> Result<()> {

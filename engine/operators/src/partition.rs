@@ -75,7 +75,7 @@ pub fn subtask_of(hash: u64, parallelism: u32) -> u32 {
 }
 
 /// Encodes the key columns of batches of one schema.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct KeyEncoder {
     columns: Vec<usize>,
     converter: Arc<RowConverter>,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use conveyor_epoch::Backoff;
 use conveyor_model::plan::{Node, SourcePlan};
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::source::{Source, SourceContext};
 use conveyor_model::{Error, Result, TaskId, level};
 
@@ -75,6 +76,9 @@ impl Builder<'_> {
                         opened.set_applied(keys);
                     }
                     opened.set_waiting(waits.place());
+                    if is_rebuild(self.plan()) {
+                        opened.set_rebuild();
+                    }
                     if let Some(event_time) = &source.event_time {
                         let reader = Arc::new(TimeReader::new(self.plan(), node)?);
                         opened.set_first_event_time(first_time(

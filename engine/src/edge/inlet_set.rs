@@ -28,6 +28,8 @@ pub(crate) enum Arrival {
     Idle,
     /// A channel is active again.
     Awake,
+    /// One input of a join is complete, and the other is not.
+    InputEnd(Port),
     /// All channels have ended.
     End,
 }
@@ -169,9 +171,17 @@ impl InletSet {
                 self.align();
                 if self.channels.iter().all(|c| c.ended) {
                     self.ready.push_back(Arrival::End);
+                } else if self.is_complete_join_input(self.channels[at].port) {
+                    self.ready.push_back(Arrival::InputEnd(self.channels[at].port));
                 }
             }
         }
+    }
+
+    fn is_complete_join_input(&self, port: Port) -> bool {
+        let mut all = self.channels.iter().zip(&self.times.channels);
+        all.all(|(channel, time)| channel.port != port || channel.ended && time.over)
+            && self.channels.iter().any(|c| c.port == Port::Right)
     }
 
     fn barrier(&mut self, at: usize, epoch: Epoch) {
@@ -262,6 +272,7 @@ mod tests {
                 Ok(Arrival::Idle) => "idle".into(),
                 Ok(Arrival::Awake) => "awake".into(),
                 Ok(Arrival::End) => "end".into(),
+                Ok(Arrival::InputEnd(port)) => format!("end of {port:?}"),
                 Err(error) => {
                     all.push(error.code().into());
                     return all;

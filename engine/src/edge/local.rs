@@ -22,7 +22,7 @@ pub(crate) fn overhead(columns: usize) -> u64 {
 
 /// The credit cost of a batch: its rows plus overhead.
 pub(crate) fn cost(batch: &Batch) -> u64 {
-    let listed: u64 = batch.origin().segments().iter().map(|s| 64 + 8 * s.rows.len() as u64).sum();
+    let listed = batch.origin().bytes() as u64;
     let marks = batch.origin().marks().map_or(0, |marks| 8 * marks.len() as u64);
     credit::cost(batch.rows()) + 64 * batch.rows().num_columns() as u64 + listed + marks
 }

@@ -19,6 +19,7 @@ use crate::batch_size::BatchSizer;
 use crate::corrections::RecordCorrector;
 use crate::event_time::EventTimes;
 use crate::failpoints::{self, pass};
+use crate::join_schedule::SourceSchedule;
 use crate::metrics::StageMeter;
 use crate::operator::StepInfo;
 use crate::operators::time_reader::TimeReader;
@@ -46,6 +47,7 @@ pub(crate) struct SourceTask {
     /// The batch size that the source was given last.
     pub(crate) batch_rows: usize,
     pub(crate) limit: ReadLimit,
+    pub(crate) schedule: SourceSchedule,
     /// The next barrier was requested for a waiting client.
     pub(crate) epoch_requested: bool,
     /// Rows that were read last, and the time that they have taken so far, in microseconds.
@@ -66,6 +68,14 @@ impl SourceTask {
             self.follow(&progress).await?;
             if self.worker.has_ended() {
                 self.worker.progress_changed().await;
+                continue;
+            }
+            if self.schedule.must_wait() && !self.draining {
+                // Both are cancel-safe.
+                tokio::select! {
+                    filters = self.schedule.wait() => self.source.set_key_filters(filters),
+                    () = self.worker.progress_changed() => {}
+                }
                 continue;
             }
             if !self.epoch_requested && self.limit.is_published() && self.source.wants_epoch() {
@@ -256,6 +266,7 @@ impl SourceTask {
         if let Some(corrector) = &self.corrector {
             corrector.apply(&mut read)?;
         }
+        self.schedule.filter(&mut read)?;
         let rows_in = records(&read);
         let span = self.meter.first_span(rows_in);
         let SourceRows { batch, split, rejected, pruned, bytes } = read;

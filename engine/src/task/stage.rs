@@ -124,6 +124,7 @@ impl StageTask {
             Arrival::Watermark(watermark) => self.worker.advance(watermark).await,
             Arrival::Idle => self.worker.set_idle(true).await,
             Arrival::Awake => self.worker.set_idle(false).await,
+            Arrival::InputEnd(port) => self.worker.end_input(port),
             Arrival::End => self.worker.end(self.whole).await,
         }
     }

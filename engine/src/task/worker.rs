@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use conveyor_model::plan::Port;
 use conveyor_model::progress::Progress;
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::source::RecordChange;
 use conveyor_model::{Batch, Epoch, Frame, Kind, Result, RowCounters, TaskId, Watermark, planted};
 use tokio::sync::watch;
@@ -333,6 +334,18 @@ impl Worker {
         }
         self.ended = true;
         self.control(Frame::End).await
+    }
+
+    /// Tells the join of a rebuild that one of its inputs is complete.
+    pub(crate) fn end_input(&mut self, port: Port) -> Result<()> {
+        let Some((info, join)) = self.chain.operators().next().filter(|_| is_rebuild(&self.shared.plan))
+        else {
+            return Ok(());
+        };
+        let ended = join
+            .on_input_end(port)
+            .and_then(|()| self.shared.joins.report(self.id.node, port, join.as_ref()));
+        ended.map_err(|e| e.at(&info.name))
     }
 
     fn notify_drain(&mut self) {

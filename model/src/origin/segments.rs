@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, LazyLock};
 
-use super::{RowIds, Segment};
+use super::{Origin, Segment};
 
 type Compute<T> = Box<dyn FnOnce() -> T + Send>;
 
@@ -20,18 +20,17 @@ pub(super) struct Lazy {
     pub(super) split: Arc<str>,
     pub(super) len: usize,
     /// A panic poisons it, so no partial value can be seen.
-    segment: AssertUnwindSafe<LazyLock<Segment, Compute<Segment>>>,
+    segments: AssertUnwindSafe<LazyLock<Vec<Segment>, Compute<Vec<Segment>>>>,
 }
 
 impl Segments {
-    pub(super) fn lazy(source: Arc<str>, split: Arc<str>, len: usize, rows: Compute<RowIds>) -> Self {
-        let names = (source.clone(), split.clone());
-        let compute: Compute<Segment> = Box::new(move || {
-            let rows = rows();
-            assert_eq!(rows.len(), len, "a lazy origin has the length that was announced");
-            Segment { source: names.0, split: names.1, rows }
+    pub(super) fn lazy(source: Arc<str>, split: Arc<str>, len: usize, origin: Compute<Origin>) -> Self {
+        let compute: Compute<Vec<Segment>> = Box::new(move || {
+            let origin = origin();
+            assert_eq!(origin.len(), len, "a lazy origin has the length that was announced");
+            origin.segments.to_vec()
         });
-        Self::Lazy(Arc::new(Lazy { source, split, len, segment: AssertUnwindSafe(LazyLock::new(compute)) }))
+        Self::Lazy(Arc::new(Lazy { source, split, len, segments: AssertUnwindSafe(LazyLock::new(compute)) }))
     }
 
     pub(super) fn to_mut(&mut self) -> &mut [Segment] {
@@ -52,7 +51,7 @@ impl Deref for Segments {
     fn deref(&self) -> &[Segment] {
         match self {
             Self::Known(all) => all,
-            Self::Lazy(lazy) => std::slice::from_ref(&*lazy.segment.0),
+            Self::Lazy(lazy) => &lazy.segments.0,
         }
     }
 }

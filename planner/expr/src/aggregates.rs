@@ -16,6 +16,7 @@ pub(crate) use call::is_aggregate;
 pub use call::{AggregateCall, AggregateFunction};
 pub use extended::Extended;
 
+use crate::cache::Cache;
 use crate::compile::logical;
 use crate::error::{ExprError, nearest, unknown_column};
 use crate::expr::Expr;
@@ -43,6 +44,26 @@ impl Aggregates {
     /// # Errors
     /// The index of the first entry that does not compile, and why.
     pub fn compile(
+        compute: &[NamedExpr],
+        input: &SchemaRef,
+        group: &[FieldRef],
+    ) -> Result<Self, (usize, ExprError)> {
+        static CACHE: Cache<(Vec<NamedExpr>, SchemaRef, Vec<FieldRef>), Aggregates> = Cache::new();
+        let is_small = |all: &Self| {
+            all.calls
+                .iter()
+                .flat_map(|call| call.operands().chain(&call.filter))
+                .chain(&all.results)
+                .all(Expr::is_small)
+        };
+        CACHE.get(
+            (compute.to_vec(), input.clone(), group.to_vec()),
+            || Self::plan(compute, input, group),
+            is_small,
+        )
+    }
+
+    fn plan(
         compute: &[NamedExpr],
         input: &SchemaRef,
         group: &[FieldRef],

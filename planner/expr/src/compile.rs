@@ -184,7 +184,7 @@ pub(crate) fn finish(
     let data_type = physical.data_type(&schema).map_err(plan_error)?;
     let nullable = physical.nullable(&schema).map_err(plan_error)?;
     let constant = bounded::largest_constant(&physical);
-    let fast = fast::with_narrow_decimals(Arc::clone(&physical), &schema).map_err(plan_error)?;
+    let fast = fast::with_fast_kernels(Arc::clone(&physical), &schema).map_err(plan_error)?;
     Ok(Compiled {
         logical,
         physical,

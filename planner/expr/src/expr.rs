@@ -17,6 +17,7 @@ use datafusion_expr::{BinaryExpr, Operator};
 use crate::bisect::run;
 use crate::bounded::{self, MAX_TOGETHER, Oversize, TooMuch};
 use crate::by_day::ByDay;
+use crate::cache::Cache;
 use crate::checked::Node;
 use crate::compile::{Compiled, finish, logical};
 use crate::error::ExprError;
@@ -70,7 +71,7 @@ impl Expr {
     /// assert_eq!(error.help.as_deref(), Some("did you mean `distance`?"));
     /// ```
     pub fn compile(sql: &str, input: &SchemaRef) -> Result<Expr, ExprError> {
-        parse::planning(|| Self::plan(sql, input, false))
+        Self::cached(sql, input, false)
     }
 
     /// As [`Expr::compile`], for a condition.
@@ -82,7 +83,21 @@ impl Expr {
     /// # Errors
     /// As for [`Expr::compile`], and if the expression is not boolean.
     pub fn compile_boolean(sql: &str, input: &SchemaRef) -> Result<Expr, ExprError> {
-        parse::planning(|| Self::plan(sql, input, true))
+        Self::cached(sql, input, true)
+    }
+
+    fn cached(sql: &str, input: &SchemaRef, boolean: bool) -> Result<Expr, ExprError> {
+        static CACHE: Cache<(String, bool, SchemaRef), Expr> = Cache::new();
+        CACHE.get(
+            (sql.to_owned(), boolean, input.clone()),
+            || parse::planning(|| Self::plan(sql, input, boolean)),
+            Self::is_small,
+        )
+    }
+
+    /// Whether its text, its constants and its schema take little memory.
+    pub(crate) fn is_small(&self) -> bool {
+        self.sql().len().max(self.compiled().constant as usize).max(self.input().fields().len()) <= 1000
     }
 
     /// Compiles on the present stack.
@@ -272,6 +287,11 @@ impl Expr {
                 Ok(node.evaluate(&used)?.finish(&compiled.data_type))
             }
         }
+    }
+
+    /// Whether it is known that no row can fail.
+    pub fn cannot_fail(&self) -> bool {
+        pushdown::cannot_fail(&self.compiled().physical)
     }
 
     /// Splits a condition into a predicate that a source can test and the residual SQL.

@@ -1,8 +1,25 @@
 //! Faster ways to the values of the libraries' kernels. They decline whatever could fail.
 
+mod conversions;
 mod decimals;
+mod kernel;
+mod like;
+mod repeated_text;
 
-pub(crate) use decimals::with_narrow_decimals;
+use std::sync::Arc;
+
+use arrow_schema::SchemaRef;
+use datafusion_common::Result;
+use datafusion_physical_expr::PhysicalExpr;
+
+pub(crate) fn with_fast_kernels(
+    physical: Arc<dyn PhysicalExpr>,
+    schema: &SchemaRef,
+) -> Result<Arc<dyn PhysicalExpr>> {
+    [decimals::with_narrow_decimals, like::rewrite, conversions::rewrite, repeated_text::rewrite]
+        .iter()
+        .try_fold(physical, |physical, rewrite| rewrite(physical, schema))
+}
 
 #[cfg(test)]
 mod tests {

@@ -18,6 +18,7 @@ mod arith;
 mod bisect;
 mod bounded;
 mod by_day;
+mod cache;
 mod cast;
 mod checked;
 mod coalesce;

@@ -197,7 +197,7 @@ fn constant(column: &str, value: &Logical, input: &SchemaRef) -> Option<Constant
 }
 
 /// Whether it is infallible; conservatively false if unknown.
-fn cannot_fail(expr: &Arc<dyn PhysicalExpr>) -> bool {
+pub(crate) fn cannot_fail(expr: &Arc<dyn PhysicalExpr>) -> bool {
     let known =
         expr.downcast_ref::<ScalarFunctionExpr>().is_some_and(|call| is_canonical_function(call.fun()))
             || expr.is::<Column>()

@@ -27,7 +27,12 @@ pub use crate::steps::{REPORTED, Step, Steps, Table};
 pub fn plan(sql: &str, steps: &mut (dyn Steps + Send)) -> Result<usize, conveyor_expr::ExprError> {
     planning(|| {
         let (mut result, form, mut shared) = bind::script(sql, steps)?;
-        result.rel = optimize::optimize(result.rel, &mut shared, !steps.is_stream());
+        result.rel = optimize::optimize(result.rel, &mut shared, steps);
         lower::lower(sql, result, form, shared, steps)
     })
+}
+
+/// Runs `work` on the thread that plans SQL, if it can be started. Otherwise each expression in it would start that thread.
+pub fn on_planning_thread<T: Send>(work: impl Fn() -> T + Sync) -> T {
+    planning(|| Ok(work())).unwrap_or_else(|_| work())
 }

@@ -1,16 +1,19 @@
-//! Rewrites that do not depend on the data, so that a text always gives the same steps: inlines what is used once, and moves
-//! conditions towards the tables.
+//! Inlines what is used once, moves conditions towards the tables, and orders joins.
+//!
+//! Only the joins of a rebuild depend on the data. For any other pipeline, a text always gives the same steps, which find their state.
 
+mod estimates;
 mod joins;
 
 use conveyor_sql::ast::{BinaryOperator as Operator, Expr};
 use conveyor_sql::tree::{bare, integer, name_of};
 
+use self::estimates::Estimator;
 use crate::relation::{Op, Over, Rel, Values};
+use crate::steps::Steps;
 use crate::trees::{Ids, chain, id_of, ids, is_small, split, substituted};
 
-/// With `reorders`, joins need not keep their written order.
-pub(crate) fn optimize(mut rel: Rel, shared: &mut [Rel], reorders: bool) -> Rel {
+pub(crate) fn optimize(mut rel: Rel, shared: &mut [Rel], steps: &dyn Steps) -> Rel {
     let mut uses = vec![0; shared.len()];
     count_uses(&mut rel, &mut uses);
     // Each refers only to earlier ones.
@@ -24,9 +27,13 @@ pub(crate) fn optimize(mut rel: Rel, shared: &mut [Rel], reorders: bool) -> Rel 
         inline(&mut rest[0], earlier, &uses);
     }
     inline(&mut rel, shared, &uses);
-    let optimizer = Optimizer { reorders };
-    shared.iter_mut().for_each(|rel| *rel = optimizer.push(std::mem::take(rel), Vec::new()));
-    optimizer.push(rel, Vec::new())
+    let mut sizes = Estimator::new(steps);
+    for rel in shared.iter_mut().chain([&mut rel]) {
+        *rel =
+            Optimizer { reorders: !steps.is_stream(), sizes: &sizes }.push(std::mem::take(rel), Vec::new());
+        sizes.add_shared(rel);
+    }
+    rel
 }
 
 fn count_uses(rel: &mut Rel, uses: &mut [usize]) {
@@ -135,11 +142,13 @@ fn limit(over: &Over, conditions: &[Expr]) -> Option<(u64, bool)> {
 }
 
 #[derive(Clone, Copy)]
-struct Optimizer {
+struct Optimizer<'a> {
+    /// Joins need not keep their written order.
     reorders: bool,
+    sizes: &'a Estimator<'a>,
 }
 
-impl Optimizer {
+impl Optimizer<'_> {
     /// The relation with these conditions, each as early as it can be.
     ///
     /// ```text

@@ -1,5 +1,6 @@
 //! The relational operators between binding and lowering.
 
+use conveyor_model::plan::Port;
 use conveyor_sql::ast::{Expr, OrderByExpr};
 use serde_json::Value;
 
@@ -65,6 +66,8 @@ pub(crate) struct Join {
     pub(crate) right: Rel,
     pub(crate) kind: Kind,
     pub(crate) is_as_of: bool,
+    /// The input that is estimated to be smaller.
+    pub(crate) first: Option<Port>,
     pub(crate) on: Vec<Expr>,
     pub(crate) at: Offset,
 }
@@ -116,8 +119,15 @@ impl Rel {
     }
 
     pub(crate) fn join(&mut self, kind: Kind, right: Self, on: Vec<Expr>, at: Offset) {
-        *self =
-            Self::Join(Box::new(Join { left: std::mem::take(self), right, kind, is_as_of: false, on, at }));
+        *self = Self::Join(Box::new(Join {
+            left: std::mem::take(self),
+            right,
+            kind,
+            is_as_of: false,
+            first: None,
+            on,
+            at,
+        }));
     }
 
     pub(crate) fn inputs(&mut self) -> Vec<&mut Self> {

@@ -3,6 +3,8 @@
 use arrow::datatypes::SchemaRef;
 use conveyor_expr::ExprError;
 use conveyor_expr::dialect::Dialect;
+use conveyor_model::plan::Port;
+use conveyor_model::statistics::Statistics;
 use conveyor_model::windows::TimeColumn;
 use serde_json::Value;
 
@@ -50,6 +52,14 @@ pub trait Steps {
 
     /// Those that hold its event time.
     fn event_times(&self, step: usize) -> &[TimeColumn];
+
+    /// The size of a source, if it is known and the plan may depend on it.
+    fn statistics(&self, _step: usize) -> Option<Statistics> {
+        None
+    }
+
+    /// Says which input of a join to read first.
+    fn set_first_input(&mut self, _step: usize, _port: Port) {}
 
     /// Whether its rows can be retracted.
     fn has_changes(&self, step: usize) -> bool;

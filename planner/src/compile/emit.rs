@@ -142,7 +142,7 @@ struct Emitter<'a> {
     out: Vec<SchemaRef>,
     /// By source.
     omitted: Vec<Omitted>,
-    predicates: BTreeMap<usize, conveyor_model::predicate::Predicate>,
+    predicates: BTreeMap<String, conveyor_model::predicate::Predicate>,
 }
 
 fn identity(columns: &[String]) -> Vec<(String, String)> {
@@ -218,12 +218,12 @@ impl Emitter<'_> {
         let config = self.catalog.settings.get(&def.name.value).cloned().unwrap_or(config);
         let plan = SourcePlan {
             omitted: self.omitted[source].clone(),
-            name: def.name.value.clone(),
+            name: self.flow[v].id.clone(),
             connector,
             config,
             full_schema: full,
             projection,
-            predicate: self.predicates.get(&source).cloned().unwrap_or_default(),
+            predicate: self.predicates.get(&self.flow[v].id).cloned().unwrap_or_default(),
             event_time: def.event_time.as_ref().map(|e| e.value.clone()),
             retry: def.retry.unwrap_or(self.graph.retry),
         };

@@ -14,20 +14,20 @@ use crate::graph::Graph;
 
 pub(crate) struct Optimized {
     pub(crate) flow: Vec<Vertex>,
-    /// By index of the pipeline's source.
-    pub(crate) predicates: BTreeMap<usize, Predicate>,
+    /// By the id of a source's vertex.
+    pub(crate) predicates: BTreeMap<String, Predicate>,
 }
 
 /// Applies all rewrites, ordered so that each can exploit the previous ones.
 pub(crate) fn optimize(flow: Vec<Vertex>, graph: &Graph, catalog: &Catalog) -> Optimized {
     let flow = remove_passes(flow);
-    let flow = merge_equal(flow);
+    let flow = merge_equal(super::shared_scans::separate(flow, graph, catalog));
     let mut flow = remove_unused(flow);
     let mut predicates = BTreeMap::new();
     for v in 0..flow.len() {
         if let Kind::Source(source) = flow[v].kind {
             let predicate = push_down(&mut flow, v, &graph.sources[source], catalog);
-            predicates.insert(source, predicate);
+            predicates.insert(flow[v].id.clone(), predicate);
         }
     }
     let flow = remove_unused(remove_passes(flow));

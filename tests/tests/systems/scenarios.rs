@@ -50,6 +50,11 @@ fn clickhouse_examples_and_grpc() {
 }
 
 #[test]
+fn joins_of_large_tables() {
+    pytest(&["test_sql_joins.py"]);
+}
+
+#[test]
 fn rebuilds() {
     pytest(&[
         "test_rebuild_inputs.py",

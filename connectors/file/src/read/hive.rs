@@ -15,6 +15,7 @@ use conveyor_formats::convert::typed;
 use conveyor_formats::predicate::evaluate;
 use conveyor_formats::read::{Piece, ReadRequest};
 use conveyor_model::batch::record_batch;
+use conveyor_model::key_filter::KeyFilter;
 use conveyor_model::origin::RowIds;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::source::{Reread, Rereader};
@@ -258,6 +259,10 @@ impl SplitReader for HiveReader<Box<dyn SplitReader>> {
 
     fn position(&self) -> u64 {
         self.inner.position()
+    }
+
+    fn set_key_filters(&mut self, filters: &[(String, KeyFilter)]) {
+        self.inner.set_key_filters(filters);
     }
 
     fn marks(&self) -> super::identity::Signature {

@@ -11,7 +11,7 @@ use arrow::buffer::ScalarBuffer;
 use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use arrow::error::ArrowError;
 use async_trait::async_trait;
-use conveyor_data_files::parquet::flat::{FlatReader, Scan, Test};
+use conveyor_data_files::parquet::flat::{ColumnTest, FlatReader, Scan, Test};
 use conveyor_data_files::parquet::{hints, intervals, prune};
 use conveyor_formats::columnar::{Columns, ROW};
 use conveyor_formats::convert::{Meaning, canonical_field};
@@ -19,6 +19,7 @@ use conveyor_formats::guard::{corrupt, guarded, guarded_async};
 use conveyor_formats::predicate::evaluate;
 use conveyor_formats::read::{Piece, ReadRequest};
 use conveyor_model::dropped::Unplanned;
+use conveyor_model::key_filter::KeyFilter;
 use conveyor_model::origin::RowIds;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::{Error, Result};
@@ -56,8 +57,15 @@ fn unreadable(split: &Split, e: ParquetError) -> Error {
 }
 
 /// Reads the footer. A decoder panic on malformed bytes becomes an ordinary error.
-async fn footer(file: &Arc<SourceFile>, options: ArrowReaderOptions) -> Result<ArrowReaderMetadata> {
-    let mut reader = Ranges { file: file.clone(), gzip: None };
+pub(super) async fn footer(
+    file: &Arc<SourceFile>,
+    options: ArrowReaderOptions,
+) -> Result<ArrowReaderMetadata> {
+    read_footer(Ranges { file: file.clone(), gzip: None, may_block: false }, options).await
+}
+
+async fn read_footer(mut reader: Ranges, options: ArrowReaderOptions) -> Result<ArrowReaderMetadata> {
+    let file = reader.file.clone();
     let whole = ArrowReaderMetadata::load_async(&mut reader, options.clone());
     if let Ok(Ok(found)) = guarded_async(&file.url, whole).await {
         return Ok(found);
@@ -159,7 +167,16 @@ impl ParquetReader {
         let policy =
             if wanted.predicate.all.is_empty() { PageIndexPolicy::Skip } else { PageIndexPolicy::Optional };
         let plain = ArrowReaderOptions::new().with_page_index_policy(policy);
-        let found = footer(file, plain.clone()).await?;
+        let read = || read_footer(Ranges { file: file.clone(), gzip: None, may_block: true }, plain.clone());
+        let found = match &split.footer {
+            Some(shared) => shared
+                .get_or_try_init(|| async { Ok::<_, Error>((file.clone(), read().await?)) })
+                .await?
+                .clone(),
+            None => (file.clone(), read().await?),
+        };
+        // An unread file may have been replaced since then.
+        let found = if Arc::ptr_eq(&found.0, file) { found.1 } else { read().await? };
         guarded(&file.url, || Self::plan(split, wanted, from, plain, &found, fast))
     }
 
@@ -193,30 +210,27 @@ impl ParquetReader {
         let ranges = selected(found, &inside, &kept, &first_rows, start);
         let total = kept.iter().map(|&g| (first_rows[g + 1] - first_rows[g]) as usize).sum();
 
-        let bytes = Ranges { file: file.clone(), gzip: Some(gzip_columns(found.metadata())) };
+        let bytes =
+            Ranges { file: file.clone(), gzip: Some(gzip_columns(found.metadata())), may_block: true };
         let indices = columns.indices(found.schema());
         let roots = ProjectionMask::roots(found.parquet_schema(), indices.clone());
         let batch_rows = batch_rows(kept.iter().map(|&group| &all[group]), &roots, wanted.batch_rows);
-        let tested =
-            Vec::from_iter(inside.all.iter().filter_map(|c| found.schema().index_of(c.column()).ok()));
-        let mask = ProjectionMask::roots(found.parquet_schema(), tested.clone());
         // The fast path fetches whole columns, and begins with a row group.
         let fast = fast
             && kept.iter().all(|&g| first_rows[g] >= start)
             && 2 * ranges.iter().map(Range::len).sum::<usize>() > total;
         let groups = kept.iter().map(|&group| (group, first_rows[group])).collect();
-        let scan = Scan { groups, columns: indices, tested, test: test(wanted, &inside), batch_rows };
-        let flat = fast.then(|| FlatReader::new(bytes.clone(), metadata.clone(), scan)).flatten();
+        let scan =
+            Scan { groups, columns: indices, tested: Vec::new(), test: test(wanted, &inside), batch_rows };
+        let tests = fast.then(|| column_tests(found, wanted, &inside));
+        let flat = tests.and_then(|all| FlatReader::with_tests(bytes.clone(), metadata.clone(), scan, all));
         let mut builder = ParquetRecordBatchStreamBuilder::new_with_metadata(bytes, metadata)
             .with_batch_size(batch_rows)
             .with_row_groups(kept)
             .with_row_selection(RowSelection::from_consecutive_ranges(ranges.into_iter(), total))
             .with_projection(roots);
         if !inside.all.is_empty() {
-            builder = builder.with_row_filter(RowFilter::new(vec![Box::new(ArrowPredicateFn::new(
-                mask,
-                test(wanted, &inside),
-            ))]));
+            builder = builder.with_row_filter(row_filter(found, wanted, &inside));
         }
         let rows = end.saturating_sub(start).max(1);
         Ok(Self {
@@ -263,7 +277,9 @@ impl ParquetReader {
 
     /// Accounts for any rows after the last match.
     async fn rest(&mut self) -> Result<Next> {
-        if !self.split.file.same(&self.split.file.now().await?) {
+        if ranges::open_unchanged(&self.split.file).is_none()
+            && !self.split.file.same(&self.split.file.now().await?)
+        {
             return Err(file_changed(&self.split.file.url));
         }
         if self.next >= self.end {
@@ -326,6 +342,25 @@ impl SplitReader for ParquetReader {
     fn position(&self) -> u64 {
         self.next
     }
+
+    fn set_key_filters(&mut self, filters: &[(String, KeyFilter)]) {
+        let Some((flat, wanted)) = &mut self.flat else { return };
+        for (name, mut filter) in filters.iter().filter(|(name, _)| wanted.projection.contains(name)).cloned()
+        {
+            // A value that has to be converted may be a dead letter, even if its row matches nothing.
+            let mut read = wanted
+                .projection
+                .iter()
+                .map(String::as_str)
+                .chain(wanted.predicate.all.iter().map(|c| c.column()));
+            if read.all(|column| same_type(flat.file(), wanted, column))
+                && let Ok(column) = flat.file().schema().index_of(&name)
+            {
+                flat.add_test(ColumnTest::new(column, move |values| Some(filter.test(values))));
+                self.filtered = true;
+            }
+        }
+    }
 }
 
 /// The first row of each row group, followed by the file's row count.
@@ -377,6 +412,31 @@ fn selected(
         before += rows;
     }
     ranges
+}
+
+/// A predicate for the library's reader.
+fn row_filter(found: &ArrowReaderMetadata, wanted: &ReadRequest, predicate: &Predicate) -> RowFilter {
+    let tested = predicate.all.iter().filter_map(|c| found.schema().index_of(c.column()).ok());
+    let mask = ProjectionMask::roots(found.parquet_schema(), tested);
+    RowFilter::new(vec![Box::new(ArrowPredicateFn::new(mask, test(wanted, predicate)))])
+}
+
+/// A predicate as one test for each of its columns, all of which the file has.
+fn column_tests(found: &ArrowReaderMetadata, wanted: &ReadRequest, predicate: &Predicate) -> Vec<ColumnTest> {
+    let tests = found.schema().fields().iter().enumerate().filter_map(|(column, field)| {
+        let all = Vec::from_iter(predicate.all.iter().filter(|one| one.column() == field.name()).cloned());
+        let (test, field) = ((!all.is_empty()).then(|| test(wanted, &Predicate { all }))?, field.clone());
+        Some(ColumnTest::new(column, move |values| {
+            Some(
+                RecordBatch::try_from_iter([(field.name(), values.clone())])
+                    .and_then(&test)
+                    .ok()?
+                    .into_parts()
+                    .0,
+            )
+        }))
+    });
+    tests.collect()
 }
 
 fn test(wanted: &ReadRequest, predicate: &Predicate) -> Test {

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use conveyor_model::hash::fnv1a;
 use conveyor_model::{Error, Position, Result, SplitState};
+use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use serde::{Deserialize, Serialize};
+use tokio::sync::OnceCell;
 
 use super::fingerprint::Content;
 use super::identity::Signature;
@@ -25,6 +27,9 @@ pub(crate) struct Piece {
     pub(crate) total: u64,
 }
 
+/// With the version of the file that it was read from.
+type SharedFooter = Arc<OnceCell<(Arc<SourceFile>, ArrowReaderMetadata)>>;
+
 /// One split.
 #[derive(Clone)]
 pub(crate) struct Split {
@@ -36,12 +41,14 @@ pub(crate) struct Split {
     pub(crate) piece: Option<Piece>,
     /// Which of the file's splits it is.
     pub(crate) number: u64,
+    /// The footer of a Parquet file, which its pieces share.
+    pub(crate) footer: Option<SharedFooter>,
 }
 
 impl Split {
     /// The whole file as one split.
     pub(crate) fn whole(file: &Arc<SourceFile>) -> Self {
-        Split { id: file.url.clone(), file: file.clone(), piece: None, number: 0 }
+        Split { id: file.url.clone(), file: file.clone(), piece: None, number: 0, footer: None }
     }
 
     /// The pieces that begin at `starts` (ascending, the first is 0), the last of which ends at `total`.
@@ -49,6 +56,7 @@ impl Split {
         if starts.len() < 2 {
             return vec![Split::whole(file)];
         }
+        let footer = Arc::default();
         let ends = starts[1..].iter().copied().chain([total]);
         let pieces = starts.iter().copied().zip(ends).enumerate();
         pieces
@@ -57,6 +65,7 @@ impl Split {
                 file: file.clone(),
                 piece: Some(Piece { start, end, total }),
                 number: number as u64,
+                footer: Some(Arc::clone(&footer)),
             })
             .collect()
     }

@@ -9,6 +9,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_formats::read::ReadRequest;
+use conveyor_model::key_filter::KeyFilter;
 use conveyor_model::origin::RowIds;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
@@ -73,6 +74,8 @@ pub(crate) struct FileSource {
     skipped: (Vec<Work>, u64),
     /// A file that cannot be read is skipped, as in a stream.
     pub(crate) skips_unreadable: bool,
+    is_rebuild: bool,
+    key_filters: Vec<(String, KeyFilter)>,
     draining: bool,
     total_bytes: u64,
     read_bytes: u64,
@@ -104,6 +107,8 @@ impl FileSource {
             idle: false,
             aside: Quarantine::default(),
             skipped: (Vec::new(), 0),
+            is_rebuild: false,
+            key_filters: Vec::new(),
             draining: false,
             total_bytes,
             read_bytes: 0,
@@ -164,9 +169,11 @@ impl FileSource {
             return Ok(Some(Read::Rows(rows)));
         }
         match read::open(&work.split, &self.config, &self.wanted, at.map(|at| at.next)).await {
-            Ok(reader) => {
+            Ok(mut reader) => {
+                reader.set_key_filters(&self.key_filters);
                 let whole = match at {
                     Some(at) => at.content,
+                    None if self.is_rebuild => None,
                     None => fingerprint::of_columns(&work.split, &self.config).await,
                 };
                 self.current = Some(Current { work, reader, from: at, whole, begun: at.is_some() });
@@ -393,6 +400,14 @@ impl Source for FileSource {
 
     fn set_batch_rows(&mut self, rows: usize) {
         self.batch_rows = rows.max(1);
+    }
+
+    fn set_rebuild(&mut self) {
+        self.is_rebuild = true;
+    }
+
+    fn set_key_filters(&mut self, filters: &[(String, KeyFilter)]) {
+        self.key_filters = filters.to_vec();
     }
 
     fn drain(&mut self) {

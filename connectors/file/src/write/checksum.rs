@@ -1,7 +1,7 @@
 //! Checksums of output that is not visible yet. They are part of its name, which earlier releases treat as opaque.
 
 use conveyor_model::{Error, Result};
-use flate2::Crc;
+use crc32fast::Hasher;
 
 use super::target::Target;
 use crate::codes;
@@ -37,9 +37,9 @@ pub(crate) async fn verify(target: &Target, name: &str) -> Result<()> {
 }
 
 async fn sum(target: &Target, name: &str) -> Result<u32> {
-    let (mut crc, size) = (Crc::new(), target.size(name).await?);
+    let (mut crc, size) = (Hasher::new(), target.size(name).await?);
     for start in (0..size).step_by(READ_BYTES) {
         crc.update(&target.read_range(name, start, READ_BYTES.min((size - start) as usize)).await?);
     }
-    Ok(crc.sum())
+    Ok(crc.finalize())
 }

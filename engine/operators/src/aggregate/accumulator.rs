@@ -1,6 +1,7 @@
 //! Accumulators: the state of one aggregate call for all groups of a table. No result depends on the order of rows
 //! or of merges. The stored forms are described in `docs/storage.md`; no bytes mean no values.
 
+use std::any::Any;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -37,6 +38,15 @@ pub(super) trait Function: Send + Sync + 'static {
 
     /// Adds a stored state that is not empty; `None` if it is malformed.
     fn merge(&self, state: &mut Self::State, stored: &[u8]) -> Option<()>;
+
+    /// Adds another state.
+    fn combine(&self, state: &mut Self::State, other: &Self::State) {
+        let mut stored = Vec::new();
+        Self::write(other, &mut stored);
+        if !stored.is_empty() {
+            self.merge(state, &stored).expect("it was just written");
+        }
+    }
 
     /// Takes back the values of `other`; `None` if there are not so many. Only counts and sums are ever given any.
     fn subtract(_state: &mut Self::State, _other: Self::State) -> Option<()> {
@@ -80,7 +90,7 @@ impl<F: Function> States<F> {
 }
 
 /// A [`Function`] with its states, whatever their type.
-pub(crate) trait Accumulator: Send {
+pub(crate) trait Accumulator: Any + Send {
     /// One of the same function without groups.
     fn empty(&self) -> Box<dyn Accumulator>;
     fn resize(&mut self, groups: usize);
@@ -88,6 +98,8 @@ pub(crate) trait Accumulator: Send {
     fn add(&mut self, groups: &[u32], operands: &[ArrayRef]) -> Result<()>;
     fn add_to_few(&mut self, counts: &[u64], groups: &[u32], operands: &[ArrayRef]) -> bool;
     fn merge_one(&mut self, group: u32, stored: &[u8]) -> Result<()>;
+    /// Adds states of another accumulator of the same function to a group, which may be a new last one.
+    fn combine(&mut self, group: usize, other: &dyn Accumulator, theirs: Range<usize>);
     fn subtract(&mut self, group: u32, stored: &[u8]) -> Option<()>;
     /// Skips null states.
     fn merge(&mut self, groups: &[u32], stored: &BinaryArray) -> Result<()>;
@@ -147,6 +159,18 @@ impl<F: Function> Accumulator for Typed<F> {
         self.merge_each(&[group], [stored])
     }
 
+    fn combine(&mut self, group: usize, other: &dyn Accumulator, theirs: Range<usize>) {
+        let other: &Self = (other as &dyn Any).downcast_ref().expect("both have the same function");
+        let States { groups, heap } = &mut self.states;
+        if group == groups.len() {
+            groups.push(Default::default());
+        }
+        let state = &mut groups[group];
+        *heap -= F::heap(state);
+        other.states.groups[theirs].iter().for_each(|one| self.function.combine(state, one));
+        *heap += F::heap(state);
+    }
+
     fn subtract(&mut self, group: u32, stored: &[u8]) -> Option<()> {
         let (mut other, mut done) = (F::State::default(), Some(()));
         if !stored.is_empty() {
@@ -186,6 +210,10 @@ fn scatter<S, V>(
     for (row, (group, value)) in groups.iter().zip(values).enumerate() {
         if let Some(later) = later.get(row) {
             prefetch(states, *later as usize);
+            // A large state ends in the cache line in which the next one begins.
+            if size_of::<S>() > 16 {
+                prefetch(states, *later as usize + 1);
+            }
         }
         apply(&mut states[*group as usize], value);
     }
@@ -233,6 +261,10 @@ impl Function for Count {
     fn merge(&self, state: &mut u64, mut stored: &[u8]) -> Option<()> {
         *state += codec::unsigned::<u64>(&mut stored)?;
         Some(())
+    }
+
+    fn combine(&self, state: &mut u64, other: &u64) {
+        *state += other;
     }
 
     fn subtract(state: &mut u64, other: u64) -> Option<()> {

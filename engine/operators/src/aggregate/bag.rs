@@ -1,22 +1,28 @@
-//! Aggregates that need all values of a group: percentiles, `mode`, lists, and sums of distinct values.
+//! Aggregates that need all values of a group: discrete percentiles, `mode`, lists, and sums of distinct values.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray as _, Float64Array, ListArray, StringViewArray};
+use ahash::RandomState;
+use arrow::array::{ArrayRef, AsArray as _, ListArray, StringViewArray};
 use arrow::buffer::{NullBuffer, OffsetBuffer};
-use arrow::datatypes::{Field, Float64Type};
+use arrow::datatypes::Field;
 use conveyor_expr::{AggregateFunction, Extended};
 use conveyor_model::Result;
 
 use super::accumulator::{self, Count, Function, Overflows, States};
 use super::codec::{self, Encoding};
 use super::sum::sum_of;
+use crate::byte_sort;
 use crate::layout::kernel;
 
 /// The limit of a list or text, as for those that expressions make.
 const MAX_VALUE_BYTES: u64 = 8 << 20;
-/// A bag is compacted when it has doubled, and grown by this much.
-const SLACK_BYTES: usize = 4096;
+/// A bag is compacted when it has grown by this much beyond its `limit`.
+pub(super) const SLACK_BYTES: usize = 4096;
+
+/// The most by which that limit exceeds twice the compacted size.
+const MAX_EXCESS_BYTES: usize = 4 << 20;
 
 pub(super) struct BagFunction {
     pub(super) function: Extended,
@@ -30,7 +36,8 @@ type Entry<'a> = (&'a [u8], u64);
 #[derive(Default)]
 pub(super) struct Bag {
     stored: Vec<u8>,
-    compacted_bytes: usize,
+    /// A multiple of its size after the last compaction.
+    limit: usize,
 }
 
 pub(super) fn write_entry((operands, count): Entry<'_>, out: &mut Vec<u8>) {
@@ -42,20 +49,40 @@ fn read_entry<'a>(stored: &mut &'a [u8]) -> Option<Entry<'a>> {
     codec::bytes(stored).zip(codec::unsigned(stored))
 }
 
+/// The limit after a compaction from `before` bytes to `after`. Values that rarely repeat are not compacted again so soon.
+pub(super) fn next_limit(before: usize, after: usize) -> usize {
+    (after * if 2 * after > before { 16 } else { 4 }).min(2 * after + MAX_EXCESS_BYTES)
+}
+
 impl Bag {
     fn add(&mut self, entry: Entry<'_>) {
         write_entry(entry, &mut self.stored);
-        if self.stored.len() > 2 * self.compacted_bytes + SLACK_BYTES {
-            let mut stored = Vec::new();
-            self.sorted().into_iter().for_each(|entry| write_entry(entry, &mut stored));
-            *self = Self { compacted_bytes: stored.len(), stored };
+        self.compact();
+    }
+
+    #[inline]
+    fn compact(&mut self) {
+        if self.stored.len() > self.limit + SLACK_BYTES {
+            std::hint::cold_path();
+            let (mut counts, mut stored) =
+                (HashMap::<_, u64, _>::with_hasher(RandomState::with_seeds(1, 2, 3, 4)), Vec::new());
+            self.entries()
+                .into_iter()
+                .for_each(|(operands, count)| *counts.entry(operands).or_default() += count);
+            counts.into_iter().for_each(|entry| write_entry(entry, &mut stored));
+            *self = Self { limit: next_limit(self.stored.len(), stored.len()), stored };
         }
     }
 
-    fn sorted(&self) -> Vec<Entry<'_>> {
+    fn entries(&self) -> Vec<Entry<'_>> {
         let mut rest = self.stored.as_slice();
-        let mut entries = Vec::from_iter(std::iter::from_fn(|| read_entry(&mut rest)));
-        entries.sort();
+        std::iter::from_fn(|| read_entry(&mut rest)).collect()
+    }
+
+    fn sorted(&self) -> Vec<Entry<'_>> {
+        let all = self.entries();
+        let order = byte_sort::sorted(&Vec::from_iter(all.iter().map(|entry| entry.0)), |_| {});
+        let mut entries = Vec::from_iter(order.into_iter().map(|at| all[at as usize]));
         entries.dedup_by(|next, kept| {
             kept.1 += if next.0 == kept.0 { next.1 } else { 0 };
             next.0 == kept.0
@@ -64,37 +91,30 @@ impl Bag {
     }
 }
 
-fn total(entries: &[Entry<'_>]) -> f64 {
+pub(super) fn total<T>(entries: &[(T, u64)]) -> f64 {
     entries.iter().map(|(_, count)| count).sum::<u64>() as f64
 }
 
-/// The value at this position, from 0.
-fn nth<'a>(entries: &[Entry<'a>], position: f64) -> Option<&'a [u8]> {
-    let mut seen = 0;
-    entries.iter().find_map(|(operands, count)| {
-        seen += count;
-        (seen > position as u64).then_some(*operands)
-    })
+/// The value at this position in order, from 0. It is a quickselect, which reorders the entries.
+pub(super) fn nth<T: Copy + Ord>(mut entries: &mut [(T, u64)], position: f64) -> Option<T> {
+    let mut position = position as u64;
+    while !entries.is_empty() {
+        let pivot = if total(entries) as usize == entries.len() {
+            (position as usize).min(entries.len() - 1)
+        } else {
+            entries.len() / 2
+        };
+        let (before, &mut (value, count), after) = entries.select_nth_unstable_by_key(pivot, |entry| entry.0);
+        match position.checked_sub(total(before) as u64) {
+            None => entries = before,
+            Some(rest) if rest < count => return Some(value),
+            Some(rest) => (entries, position) = (after, rest - count),
+        }
+    }
+    None
 }
 
 impl BagFunction {
-    fn interpolated(&self, groups: &[Vec<Entry<'_>>], fraction: f64) -> Result<ArrayRef> {
-        let position = |entries| (total(entries) - 1.0) * fraction;
-        let [low, high] = [f64::floor, f64::ceil]
-            .map(|round| self.encoding.or_nulls(groups.iter().map(|of| nth(of, round(position(of))))));
-        let (low, high) = (low?, high?);
-        let pairs = low.as_primitive::<Float64Type>().iter().zip(high.as_primitive::<Float64Type>().values());
-        let between = pairs.zip(groups).map(|((low, high), of)| {
-            let (low, share) = (low?, position(of).fract());
-            Some(match high - low {
-                _ if share == 0.0 => low,
-                distance if distance.is_finite() => low + distance * share,
-                _ => low * (1.0 - share) + high * share,
-            })
-        });
-        Ok(Arc::new(between.collect::<Float64Array>()))
-    }
-
     fn lists(
         &self,
         mut groups: Vec<Vec<Entry<'_>>>,
@@ -150,10 +170,13 @@ impl Function for BagFunction {
         Ok(())
     }
 
-    fn merge(&self, bag: &mut Bag, mut stored: &[u8]) -> Option<()> {
-        while !stored.is_empty() {
-            bag.add(read_entry(&mut stored)?);
+    fn merge(&self, bag: &mut Bag, stored: &[u8]) -> Option<()> {
+        let mut rest = stored;
+        while !rest.is_empty() {
+            read_entry(&mut rest)?;
         }
+        bag.stored.extend_from_slice(stored);
+        bag.compact();
         Some(())
     }
 
@@ -162,12 +185,15 @@ impl Function for BagFunction {
     }
 
     fn finish(&self, bags: &[Bag], overflows: &mut Overflows) -> Result<ArrayRef> {
-        let mut groups = Vec::from_iter(bags.iter().map(Bag::sorted));
+        let needs_order = !matches!(self.function, Extended::Percentile { .. });
+        let mut groups = Vec::from_iter(bags.iter().filter(|_| needs_order).map(Bag::sorted));
         match self.function {
-            Extended::Percentile { fraction, is_continuous: true } => self.interpolated(&groups, fraction),
             Extended::Percentile { fraction, .. } => {
                 let position = |rows: f64| rows - (rows - rows * fraction).floor() - 1.0;
-                self.encoding.or_nulls(groups.iter().map(|of| nth(of, position(total(of)))))
+                self.encoding.or_nulls(bags.iter().map(Bag::entries).map(|mut entries| {
+                    let position = position(total(&entries));
+                    nth(&mut entries, position)
+                }))
             }
             Extended::Distinct(function) => {
                 let mut inner = match function {

@@ -130,8 +130,9 @@ impl Aggregate {
         let groups = table.assign(key, rows)?;
         retracted.iter_mut().for_each(|accumulator| accumulator.resize(table.len()));
         let new = self.compiled.part(table, keys.len()..table.len())?;
+        let encoded = self.compiled.encode(&new.keys)?;
         for (at, group) in new.groups.enumerate() {
-            keys.push(new.encoded.get(at).to_vec());
+            keys.push(encoded.get(at).to_vec());
             let mut load = |mut stored: &[u8]| -> Result<Vec<u8>> {
                 table.rows[group] = codec::unsigned(&mut stored).ok_or_else(codec::unreadable)?;
                 for column in &mut table.columns {

@@ -12,6 +12,7 @@ use conveyor_model::{Batch, Result, Watermark};
 
 use super::arguments::{Evaluation, evaluate};
 use super::distinct::Distinct;
+use super::functions::has_bag;
 use super::{Compiled, Table};
 use crate::layout::{conform, kernel};
 use crate::plan_error;
@@ -25,6 +26,8 @@ const MAX_PANES: usize = 256;
 /// If more than [`MAX_KEPT_PERCENT`] of so many rows remain after combining, [`PAUSE_ROWS`] pass as they are.
 const SAMPLE_ROWS: usize = 100_000;
 const MAX_KEPT_PERCENT: usize = 80;
+/// The same for tables that have filled up. A partial row costs about as much as three plain ones.
+const MAX_SENT_PERCENT: usize = 33;
 const PAUSE_ROWS: usize = 50 * SAMPLE_ROWS;
 
 /// A table for each pane, without saved state.
@@ -46,6 +49,10 @@ enum Assigned {
     All(i64),
     /// The rows of each pane; `None` for those that the step must judge.
     Mixed(BTreeMap<Option<i64>, Vec<u32>>),
+}
+
+fn entries(table: &Table) -> usize {
+    table.sets().map(Distinct::len).fold(table.len(), usize::max)
 }
 
 impl Combiner {
@@ -118,7 +125,7 @@ impl Combiner {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(self.empty.empty()?),
         };
-        let entries = |table: &Table| table.sets().map(Distinct::len).fold(table.len(), usize::max);
+
         let before = entries(table);
         table.add(&self.compiled.keys(rows), rows.num_rows(), &operands)?;
         self.kept += entries(table) - before;
@@ -137,6 +144,15 @@ impl Combiner {
 
     /// Removes the panes that end at or before `up_to`, as partial rows.
     pub fn take(&mut self, up_to: Watermark) -> Result<Vec<RecordBatch>> {
+        let rows = || self.panes.values().flat_map(|table| &table.rows).sum::<u64>() as usize;
+        // The state of a median or a list grows with its rows. Without a key, combining at least spreads the work.
+        let has_bags = !self.compiled.key_fields.is_empty()
+            && self.compiled.aggregates.extended().iter().any(|of| has_bag(of.as_ref()));
+        if self.is_full()
+            && (has_bags || self.panes.values().map(entries).sum::<usize>() * 100 > rows() * MAX_SENT_PERCENT)
+        {
+            self.paused = PAUSE_ROWS / 5;
+        }
         let mut batches = Vec::new();
         while let Some(first) = self.panes.first_entry().filter(|first| *first.key() <= up_to.0) {
             let (pane, table) = first.remove_entry();

@@ -34,7 +34,7 @@ impl ExtremeNumber {
 }
 
 /// Maps the bits of a float to an integer with the same order, and back.
-fn ordered(bits: i64) -> i64 {
+pub(super) fn ordered(bits: i64) -> i64 {
     bits ^ ((bits >> 63) & i64::MAX)
 }
 
@@ -58,6 +58,10 @@ impl Function for ExtremeNumber {
 
     fn merge(&self, best: &mut Option<i64>, mut stored: &[u8]) -> Option<()> {
         codec::signed(&mut stored).map(|value| self.offer(best, value))
+    }
+
+    fn combine(&self, best: &mut Option<i64>, other: &Option<i64>) {
+        other.iter().for_each(|value| self.offer(best, *value));
     }
 
     fn write(best: &Option<i64>, out: &mut Vec<u8>) {

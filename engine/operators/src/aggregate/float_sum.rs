@@ -43,7 +43,7 @@ pub(super) struct ExactSum {
 }
 
 impl ExactSum {
-    #[inline]
+    #[inline(always)]
     pub(super) fn add(&mut self, value: f64) {
         self.count += 1;
         if !value.is_finite() {
@@ -55,7 +55,7 @@ impl ExactSum {
         let (sign, exponent) = (bits >> 63, (bits >> 52) as u16 & 0x7ff);
         let mantissa = (bits & ((1 << 52) - 1)) | (i64::from(exponent > 0) << 52);
         let (term, position) = (i128::from((mantissa ^ sign) - sign), exponent.saturating_sub(1));
-        let shift = position.wrapping_sub(self.position);
+        let shift = if term == 0 { 0 } else { position.wrapping_sub(self.position) };
         if shift < 64
             && let Some(sum) = self.narrow.0.checked_add(term << shift)
         {
@@ -79,6 +79,17 @@ impl ExactSum {
             .chain(wide)
             .filter(|(term, _)| *term != 0);
         all.map(|(term, position)| (term >> term.trailing_zeros(), position + term.trailing_zeros()))
+    }
+
+    /// Writes the stored form of the total of these sums.
+    #[inline]
+    pub(super) fn write_total(sums: &[Self], out: &mut Vec<u8>) {
+        codec::put_unsigned(sums.iter().map(|sum| sum.count).sum::<u64>(), out);
+        codec::put_unsigned(sums.iter().fold(0, |all, sum| all | sum.infinities), out);
+        sums.iter().flat_map(Self::terms).for_each(|(term, position)| {
+            codec::put_signed(term, out);
+            codec::put_unsigned(position, out);
+        });
     }
 
     /// Adds `term * 2^position`.
@@ -192,13 +203,18 @@ impl Function for FloatSum {
         Some(())
     }
 
+    fn combine(&self, sum: &mut ExactSum, other: &ExactSum) {
+        sum.count += other.count;
+        sum.infinities |= other.infinities;
+        match other.wide {
+            Some(_) => other.terms().for_each(|(term, position)| sum.add_term(term, position as u16)),
+            None if { sum.narrow.0 } == 0 => (sum.narrow, sum.position) = (other.narrow, other.position),
+            None => sum.add_term(other.narrow.0, other.position),
+        }
+    }
+
     fn write(sum: &ExactSum, out: &mut Vec<u8>) {
-        codec::put_unsigned(sum.count, out);
-        codec::put_unsigned(sum.infinities, out);
-        sum.terms().for_each(|(term, position)| {
-            codec::put_signed(term, out);
-            codec::put_unsigned(position, out);
-        });
+        ExactSum::write_total(std::slice::from_ref(sum), out);
     }
 
     fn subtract(sum: &mut ExactSum, other: ExactSum) -> Option<()> {

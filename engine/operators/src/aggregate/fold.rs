@@ -95,7 +95,7 @@ impl Folding {
     /// Counts the distinct values; with a `slot`, only those that no earlier update of its window has counted.
     fn count_sets(&self, table: &mut Table, state: &mut StepState, slot: Option<i64>) -> Result<()> {
         let earlier = match slot.filter(|_| !self.sets.is_empty()) {
-            Some(slot) => Some((slot, self.compiled.part(table, 0..table.len())?.encoded)),
+            Some(slot) => Some((slot, self.compiled.encode(&table.groups.keys(0..table.len())?)?)),
             None => None,
         };
         for set in &self.sets {
@@ -260,15 +260,15 @@ impl Fold for Folding {
     ) -> Result<bool> {
         let is_empty = pane.table.len() == 0;
         let part = self.next_part(pane, state, Some(slot))?;
-        let rows = part.groups.len();
-        let (earlier, owners) = state.get_rows(TOTALS, slot, (0..rows).map(|row| part.encoded.get(row)))?;
+        let (rows, encoded) = (part.groups.len(), self.compiled.encode(&part.keys)?);
+        let (earlier, owners) = state.get_rows(TOTALS, slot, (0..rows).map(|row| encoded.get(row)))?;
         if is_empty && !owners.is_empty() {
             return Ok(false);
         }
         let groups: Vec<u32> = owners.iter().map(|row| row + part.groups.start as u32).collect();
         pane.table.merge(&groups, earlier.columns())?;
         let totals = self.batch(TOTALS, pane.table.states(part.groups.clone())?)?;
-        state.put_rows(TOTALS, slot, &totals, (0..rows).map(|row| (part.encoded.get(row), row..row + 1)))?;
+        state.put_rows(TOTALS, slot, &totals, (0..rows).map(|row| (encoded.get(row), row..row + 1)))?;
         self.emit(&pane.table, &part, window, out)?;
         if !self.upserts.is_empty() && !owners.is_empty() {
             let (mut before, mut old, mut new) =

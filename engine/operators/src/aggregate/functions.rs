@@ -10,6 +10,7 @@ use super::bag::BagFunction;
 use super::codec::Encoding;
 use super::extreme::{ExtremeNumber, ExtremeRow};
 use super::moments::Moments;
+use super::percentile::Percentile;
 use super::sketch::ApproxDistinct;
 use super::sum::sum_of;
 
@@ -19,9 +20,13 @@ pub(crate) fn accumulator_of(
     extended: Option<&Extended>,
 ) -> Result<Box<dyn Accumulator>> {
     if let Some(function) = extended.cloned() {
-        return Ok(match has_bag(extended) {
-            true => accumulator::of(BagFunction { function, encoding: Encoding::new(call)? }),
-            false => accumulator::of(Moments(function)),
+        return Ok(match function {
+            Extended::Percentile { fraction, is_continuous: true } => accumulator::of(Percentile(fraction)),
+            _ if has_bag(extended) => {
+                accumulator::of(BagFunction { function, encoding: Encoding::new(call)? })
+            }
+            _ if call.operands().count() == 1 => accumulator::of(Moments::<3>(function)),
+            _ => accumulator::of(Moments::<8>(function)),
         });
     }
     let greatest = takes_greatest(call);

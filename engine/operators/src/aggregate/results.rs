@@ -5,10 +5,10 @@ use std::ops::Range;
 use arrow::array::{ArrayRef, BooleanArray, Int64Array};
 use arrow::compute::{cast, nullif};
 use conveyor_model::windows::Emit;
-use conveyor_model::{Batch, Result};
+use conveyor_model::{Batch, Origin, Result};
 
 use super::functions::overflow;
-use super::{Compiled, EncodedKeys, Table};
+use super::{Compiled, Table};
 use crate::failed::Failed;
 use crate::layout::{conform, kernel};
 use crate::operator::Emitter;
@@ -20,13 +20,32 @@ pub(super) struct Part {
     pub(super) groups: Range<usize>,
     /// The table's key columns.
     pub(super) keys: Vec<ArrayRef>,
-    pub(super) encoded: EncodedKeys,
 }
 
 impl Compiled {
     pub(super) fn part(&self, table: &Table, groups: Range<usize>) -> Result<Part> {
         let keys = table.groups.keys(groups.clone())?;
-        Ok(Part { encoded: self.encode(&keys)?, groups, keys })
+        Ok(Part { groups, keys })
+    }
+
+    /// The identities of results follow from their keys and the starts of their windows.
+    fn origin(&self, table: &Table, part: &Part, starts: Option<Int64Array>) -> Origin {
+        let (encoder, key, rows) =
+            (self.key_encoder.clone(), part.keys[..self.key_fields.len()].to_vec(), part.groups.len());
+        let positions = move || {
+            let hashes = if key.is_empty() {
+                vec![hash_key(&[]); rows]
+            } else {
+                encoder.hash_columns(&key).expect("a table has the types of its key")
+            };
+            let start = |row| starts.as_ref().map_or(0, |starts| starts.value(row) as u64);
+            hashes.into_iter().enumerate().map(|(row, hash)| identity::combine(hash, start(row))).collect()
+        };
+        let counts = table.rows[part.groups.clone()].iter().map(|rows| *rows as u32);
+        match self.grouping.emit {
+            Emit::Updates => identity::results(&self.name, positions(), Some(counts.collect())),
+            Emit::Final => identity::lazy_results(&self.name, rows, positions),
+        }
     }
 
     /// Emits the groups of a part, or `only` some. `bounds` has the start and the end of each one's window.
@@ -53,12 +72,7 @@ impl Compiled {
             }
             columns.push(values);
         }
-        let start = |row| bounds.as_ref().map_or(0, |[starts, _]| starts.value(row) as u64);
-        let positions =
-            (0..part.groups.len()).map(|row| identity::combine(hash_key(part.encoded.get(row)), start(row)));
-        let counts = table.rows[part.groups.clone()].iter().map(|rows| *rows as u32);
-        let sub = (self.grouping.emit == Emit::Updates).then(|| counts.collect());
-        let origin = identity::results(&self.name, positions.collect(), sub);
+        let origin = self.origin(table, part, bounds.map(|[starts, _]| starts));
         let mut values = Batch::new(conform(self.aggregates.values(), columns, part.groups.len())?, origin);
         if let Some(only) = only {
             values = values.filter(only).map_err(kernel)?;

@@ -127,8 +127,9 @@ impl Sessions {
         let (state, mut open) = (&self.fragments.state, self.open);
         for chunk in state.chunks(DUE, i64::MIN..=i64::MAX, HashRange::ALL) {
             let (_, part) = self.table_of(&state.read(chunk, HashRange::ALL)?)?;
+            let encoded = self.compiled.encode(&part.keys)?;
             for (row, cell) in self.cells(&part).iter().enumerate() {
-                let key = part.encoded.get(row);
+                let key = encoded.get(row);
                 let Some(span) = self.fragments.span(key, *cell)? else { continue };
                 open.sessions += u64::from(self.predecessor(key, span)?.is_none());
                 open.newest = open.newest.max(span.last);
@@ -141,7 +142,7 @@ impl Sessions {
     fn table_of(&self, listed: &RecordBatch) -> Result<(Table, Part)> {
         let (mut table, keys) = (self.empty.empty()?, listed.columns()[..listed.num_columns() - 1].to_vec());
         table.resize(listed.num_rows());
-        Ok((table, Part { groups: 0..listed.num_rows(), encoded: self.compiled.encode(&keys)?, keys }))
+        Ok((table, Part { groups: 0..listed.num_rows(), keys }))
     }
 
     /// Reduces rows to fragments, and adds each to the stored one.
@@ -157,9 +158,10 @@ impl Sessions {
             spans[*group as usize].extend(Span { first: time, last: time });
         }
         let (part, lists) = (self.compiled.part(&table, 0..table.len())?, table.take_lists()?);
+        let encoded = self.compiled.encode(&part.keys)?;
         let mut new = Vec::new();
         for (group, (span, &cell)) in spans.into_iter().zip(self.cells(&part)).enumerate() {
-            let mut fragment = Fragment::new(part.encoded.get(group), group, span);
+            let mut fragment = Fragment::new(encoded.get(group), group, span);
             let before = self.fragments.load(cell, &mut fragment, &mut table)?;
             for (call, lists) in
                 lists.iter().enumerate().filter_map(|(call, lists)| Some((call, lists.as_ref()?)))
@@ -277,13 +279,14 @@ impl Operator for Sessions {
     fn next_part(&mut self, out: &mut Emitter) -> Result<()> {
         let listed = self.take_due()?;
         let (mut table, part) = self.table_of(&listed)?;
+        let encoded = self.compiled.encode(&part.keys)?;
         let due = listed.column(part.keys.len()).as_primitive::<Int64Type>().values();
         let (mut postponed, mut ended) = (Vec::new(), vec![None; due.len()]);
         for (row, (&cell, &due)) in self.cells(&part).iter().zip(due).enumerate() {
             let visited = if due > self.fragments.state.watermark().0 {
                 Visited::Postponed(due)
             } else {
-                self.visit(cell, Fragment::new(part.encoded.get(row), row, Span::EMPTY), &mut table)?
+                self.visit(cell, Fragment::new(encoded.get(row), row, Span::EMPTY), &mut table)?
             };
             match visited {
                 Visited::Postponed(due) => postponed.push((due, row as u32)),

@@ -85,6 +85,10 @@ impl Function for IntegerSum {
         Some(())
     }
 
+    fn combine(&self, total: &mut Self::State, other: &Self::State) {
+        total.add(other.count, other.sum);
+    }
+
     fn subtract(total: &mut Self::State, other: Self::State) -> Option<()> {
         *total = Total { sum: total.sum - other.sum, count: total.count.checked_sub(other.count)? };
         Some(())
@@ -169,6 +173,11 @@ impl Function for DecimalSum {
         total.add_decimal(codec::unsigned(&mut stored)?, codec::signed(&mut stored)?);
         total.sum.high += codec::signed::<i64>(&mut stored)?;
         Some(())
+    }
+
+    fn combine(&self, total: &mut Self::State, other: &Self::State) {
+        total.add_decimal(other.count, other.sum.low);
+        total.sum.high += other.sum.high;
     }
 
     fn subtract(total: &mut Self::State, other: Self::State) -> Option<()> {

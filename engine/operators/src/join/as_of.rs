@@ -41,7 +41,9 @@ pub(super) fn join(
     // The newest first, so that few versions are copied in vain.
     runs.sort_by_key(|run| std::cmp::Reverse(*run.times.end()));
     for run in runs {
-        search.in_run(run, store)?;
+        if !search.has_newer_than(*run.times.end()) {
+            search.in_run(run, store)?;
+        }
     }
     let found = rows.iter().copied().zip(search.best);
     let mut found: Vec<_> = found.filter(|(_, best)| best.is_some() || output.keeps_left).collect();
@@ -53,8 +55,13 @@ pub(super) fn join(
     }
     // An origin is compact only if the rows of a split are together.
     let identities = Identities::new(left.shape.identities(chunk));
-    found.sort_by_cached_key(|&(row, _)| identities.get(row));
-
+    let ranks = Identities::ranks([&identities].into_iter());
+    let key = |row| identities.sort_key(row, &ranks[0]);
+    // Integers sort several times faster than tuples. The second sort then finds almost all in order.
+    let mut order = Vec::from_iter(found.iter().zip(0..).map(|((row, _), at)| key(*row).1 << u32::BITS | at));
+    order.sort_unstable();
+    found = order.into_iter().map(|entry| found[entry as u32 as usize]).collect();
+    found.sort_by_key(|&(row, _)| key(row));
     let hits: NullBuffer = found.iter().map(|(_, best)| best.is_some()).collect();
     let picks: Vec<_> = found.iter().map(|(_, best)| best.unwrap_or((0, 0))).collect();
     let mut values: Vec<ArrayRef> = if search.versions.is_empty() {
@@ -85,6 +92,12 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
+    /// Whether each row has a version after this time already.
+    fn has_newer_than(&self, time: i64) -> bool {
+        let times = Vec::from_iter(self.versions.iter().map(|chunk| self.right.shape.event_times(chunk)));
+        self.best.iter().all(|best| best.is_some_and(|(of, row)| times[of][row] > time))
+    }
+
     /// Within a run a key's versions are ever newer, so each row needs the last one at or before its time.
     fn in_run(&mut self, run: &Run, store: &mut Store) -> Result<()> {
         let (left, rows) = (self.left, self.rows);

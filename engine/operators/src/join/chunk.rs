@@ -89,6 +89,7 @@ impl Shape {
     }
 
     /// The nanoseconds that order a version among those of its [`SortKey`]. A mark has none.
+    #[inline]
     pub(super) fn sort_nanos(&self, chunk: &Chunk, row: usize) -> i16 {
         match chunk.nanos(row) {
             nanos if nanos != 0 && self.is_as_of && self.event_times(chunk)[row] == chunk.times[row] => nanos,

@@ -25,7 +25,8 @@ impl Side {
     /// Stores new rows as a run.
     pub(super) fn add(&mut self, rows: Chunk, needs_pairing: bool, store: &mut Store) -> Result<()> {
         let mut order: Vec<(u64, usize)> = rows.hashes.iter().copied().zip(0..).collect();
-        order.sort_unstable_by_key(|&(hash, _)| hash);
+        // Stable, because rows usually arrive in the order of their times.
+        order.sort_by_key(|&(hash, _)| hash);
         for of_hash in order.chunk_by_mut(|a, b| a.0 == b.0) {
             of_hash.sort_unstable_by_key(|&(_, row)| (rows.times[row], self.shape.sort_nanos(&rows, row)));
         }

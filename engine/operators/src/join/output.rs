@@ -177,29 +177,52 @@ impl Output {
     /// The same from the identity and the values. Only the right input needs its `keys`.
     pub(super) fn alone(&self, side: usize, keys: Vec<ArrayRef>, columns: &[ArrayRef]) -> Result<Batch> {
         let (identities, values) = columns.split_at(columns.len() - self.values[side].fields().len());
-        let (fields, count) = (self.values[1 - side].fields(), identities[0].len());
-        let mut absent: Vec<_> =
-            fields.iter().map(|field| new_null_array(field.data_type(), count)).collect();
-        let rows = if self.only.is_some() {
-            conform(&self.values[LEFT], values.to_vec(), count)?
-        } else if side == LEFT {
-            self.assemble(values, &absent, Some(NullBuffer::new_null(count)), count)?
-        } else {
-            for (&column, key) in self.left_keys.iter().zip(keys).rev() {
-                absent[column] = key;
-            }
-            self.assemble(&absent, values, None, count)?
-        };
+        let rows = self.padded(side, keys, values, identities[0].len())?;
         // An as-of join has the event time and the whole identity in place of its hash.
         if identities.len() > 1 {
             return Ok(Batch::new(rows, identity::origin(&identities[1..])));
         }
-        let position =
-            |own| if side == LEFT { identity::combine(own, ABSENT) } else { identity::combine(ABSENT, own) };
-        Ok(Batch::new(
-            rows,
-            identity::results(&self.name, hashes(&identities[0]).map(position).collect(), None),
-        ))
+        let own = identities[0].clone();
+        Ok(self.identified(side, rows, || own))
+    }
+
+    /// The output columns for values of one input that have no match.
+    pub(super) fn padded(
+        &self,
+        side: usize,
+        keys: Vec<ArrayRef>,
+        values: &[ArrayRef],
+        count: usize,
+    ) -> Result<RecordBatch> {
+        let fields = self.values[1 - side].fields();
+        let mut absent: Vec<_> =
+            fields.iter().map(|field| new_null_array(field.data_type(), count)).collect();
+        if self.only.is_some() {
+            conform(&self.values[LEFT], values.to_vec(), count)
+        } else if side == LEFT {
+            self.assemble(values, &absent, Some(NullBuffer::new_null(count)), count)
+        } else {
+            for (&column, key) in self.left_keys.iter().zip(keys).rev() {
+                absent[column] = key;
+            }
+            self.assemble(&absent, values, None, count)
+        }
+    }
+
+    /// Gives such rows their identities. `own` computes the hashes of those that they had in the input.
+    pub(super) fn identified(
+        &self,
+        side: usize,
+        rows: RecordBatch,
+        own: impl FnOnce() -> ArrayRef + Send + 'static,
+    ) -> Batch {
+        let position = move |own| {
+            if side == LEFT { identity::combine(own, ABSENT) } else { identity::combine(ABSENT, own) }
+        };
+        let origin = identity::lazy_results(&self.name, rows.num_rows(), move || {
+            hashes(&own()).map(position).collect()
+        });
+        Batch::new(rows, origin)
     }
 }
 

@@ -2,10 +2,12 @@
 //!
 //! Rows are stored as they arrive. At the end, the smaller input becomes a hash table, and the other one is looked up in it.
 //! If it is a few times too large for that, it is taken in parts; if it is larger, both are first divided by their keys.
+//! In a rebuild, the larger input need not be stored: see [`streaming`].
 
 pub(super) mod band;
 mod pass;
 mod rows;
+mod streaming;
 mod table;
 
 use std::ops::RangeInclusive;
@@ -23,6 +25,7 @@ use conveyor_model::{Batch, Result, Watermark, credit};
 
 use self::pass::Pass;
 use self::rows::Rows;
+use self::streaming::Streaming;
 use self::table::Table;
 use super::chunk::Shape;
 use super::input::Input;
@@ -32,7 +35,7 @@ use super::{FORM, LEFT, RIGHT};
 use crate::groups::ABSENT;
 use crate::key_index::null_keys;
 use crate::layout::{conform, kernel, zeros};
-use crate::operator::{BuildContext, Emitter, Operator};
+use crate::operator::{BuildContext, Emitter, KeyNumbers, Operator};
 use crate::state::{Changes, ChunkId, HashRange, StateKind, StepState};
 use crate::window::identity;
 
@@ -56,6 +59,7 @@ struct HashJoin {
     /// The keys that are still to be joined, once the input has ended.
     ranges: Option<Vec<HashRange>>,
     pass: Option<Pass>,
+    streaming: Streaming,
     is_done: bool,
 }
 
@@ -78,8 +82,24 @@ pub(super) fn build(
     });
     let schemas = kinds.each_ref().map(|kind| kind.schema.clone());
     let state = StepState::new(FORM, kinds.into(), max_bytes, context)?;
-    let (small, role, setting, ranges, pass, is_done) = Default::default();
-    Ok(Box::new(HashJoin { inputs, schemas, output, state, small, role, setting, ranges, pass, is_done }))
+    let (small, role, setting, ranges, pass, streaming, is_done) = Default::default();
+    Ok(Box::new(HashJoin {
+        inputs,
+        schemas,
+        output,
+        state,
+        small,
+        role,
+        setting,
+        ranges,
+        pass,
+        streaming,
+        is_done,
+    }))
+}
+
+fn side_of(port: Port) -> usize {
+    if port == Port::Right { RIGHT } else { LEFT }
 }
 
 /// The most bytes of rows in a hash table.
@@ -183,6 +203,7 @@ impl HashJoin {
             self.state.set_fact(HAS_EARLIER, self.earlier_runs() + 1);
         }
         (self.ranges, self.is_done) = (None, true);
+        self.end_streaming();
         self.state.count_tables(0).map(drop)
     }
 }
@@ -193,7 +214,11 @@ impl Operator for HashJoin {
     }
 
     fn on_input(&mut self, port: Port, batch: Batch, out: &mut Emitter) -> Result<()> {
-        let side = if port == Port::Right { RIGHT } else { LEFT };
+        let side = side_of(port);
+        self.check_not_ended(side)?;
+        if let Streaming::Active = self.streaming {
+            return self.stream(side, batch, out);
+        }
         let (input, count) = (&self.inputs[side], batch.num_rows());
         let mut columns = input.keys(batch.rows())?;
         let nulls = null_keys(&columns);
@@ -202,11 +227,16 @@ impl Operator for HashJoin {
         columns.extend(identity::columns(batch.origin()));
         let rows = input.matchable(conform(&self.schemas[side], columns, count)?, nulls, out)?;
         self.is_done = false;
-        if rows.num_rows() >= 1024 || credit::cost(&rows) >= SMALL_BYTES {
-            return self.store(side, &rows);
+        let bytes = credit::cost(&rows);
+        if rows.num_rows() >= 1024 || bytes >= SMALL_BYTES {
+            self.store(side, &rows)?;
+        } else {
+            self.small[side].push(credit::detached(&rows, 0..rows.num_rows()).map_err(kernel)?);
         }
-        self.small[side].push(credit::detached(&rows, 0..rows.num_rows()).map_err(kernel)?);
-        if self.small[side].len() >= GATHERED { self.store_small(side) } else { Ok(()) }
+        if self.small[side].len() >= GATHERED {
+            self.store_small(side)?;
+        }
+        self.count_stored(bytes as usize)
     }
 
     fn on_barrier(&mut self, _: &mut Emitter) -> Result<()> {
@@ -220,6 +250,9 @@ impl Operator for HashJoin {
     fn on_final(&mut self, out: &mut Emitter) -> Result<()> {
         if self.is_done {
             return Ok(());
+        }
+        if let Streaming::Active = self.streaming {
+            return self.finish();
         }
         self.on_barrier(out)?;
         let ranges = self.state.split_until(&[LEFT, RIGHT], ALL, |state, ids| {
@@ -237,13 +270,26 @@ impl Operator for HashJoin {
         (self.role, self.setting, self.output.earlier) = (role, setting, Earlier::new(role, setting));
     }
 
+    fn on_input_end(&mut self, port: Port) -> Result<()> {
+        self.end_input(side_of(port))
+    }
+
+    fn key_numbers(&self, port: Port, keys: &[usize]) -> Result<Option<Vec<KeyNumbers>>> {
+        self.numbers_of(side_of(port), keys)
+    }
+
     fn has_more(&self) -> bool {
-        self.ranges.is_some()
+        self.ranges.is_some() || self.pass.as_ref().is_some_and(|pass| !pass.is_idle())
     }
 
     fn next_part(&mut self, out: &mut Emitter) -> Result<()> {
-        let pass =
-            self.pass.take().or_else(|| self.ranges.as_mut()?.pop().map(|range| Pass::new(self, range)));
+        if let Streaming::Active = self.streaming {
+            return self.stream_part(out);
+        }
+        let pass = self
+            .pass
+            .take()
+            .or_else(|| self.ranges.as_mut()?.pop().map(|range| Pass::new(self, range, None)));
         let Some(mut pass) = pass else { return self.finish() };
         self.pass = pass.next_part(self, out)?.then_some(pass);
         Ok(())

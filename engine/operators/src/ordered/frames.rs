@@ -219,7 +219,10 @@ impl<'a> Sorted<'a> {
             let counted = Vec::from_iter(
                 partition.rows.clone().filter(|row| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(*row))),
             );
-            let before = |row: usize| counted.partition_point(|other| *other < row);
+            let first = partition.rows.start;
+            let before = |row: usize| {
+                if nulls.is_some() { counted.partition_point(|other| *other < row) } else { row - first }
+            };
             let shifted =
                 |from: usize, by: i64| counted.get(before(from).checked_add_signed(by as isize)?).copied();
             let (mut found, mut needed) = (None, partition.kept);

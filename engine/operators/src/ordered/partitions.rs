@@ -138,7 +138,12 @@ impl Partitions {
     ) -> Result<()> {
         let due = Vec::from_iter(partitions.iter().flat_map(|of| of.due.clone()).map(|row| row as u32));
         for (number, due) in due.chunks(BATCH_ROWS).enumerate() {
-            let rows = take_record_batch(rows, &UInt32Array::from(due.to_vec())).map_err(kernel)?;
+            let rows = match (due[due.len() - 1] - due[0]) as usize + 1 == due.len()
+                && rows.num_rows() <= 2 * due.len()
+            {
+                true => rows.slice(due[0] as usize, due.len()),
+                false => take_record_batch(rows, &UInt32Array::from(due.to_vec())).map_err(kernel)?,
+            };
             let (columns, identities) = rows.columns().split_at(rows.num_columns() - 3);
             let columns = columns
                 .iter()

@@ -18,8 +18,8 @@ use crate::layout::kernel;
 const FRAME_BYTES: usize = 1 << 20;
 
 pub(super) struct Sliding {
-    /// The stored state of each row alone, and where each ends.
-    singles: (Vec<u8>, Vec<usize>),
+    /// The state of each row alone.
+    singles: Box<dyn Accumulator>,
     /// A state grows with its rows, so a frame that loses rows is added up again.
     has_bag: bool,
     frame: Range<usize>,
@@ -38,28 +38,24 @@ pub(super) struct Sliding {
     of_rows: Vec<u32>,
     values: Vec<ArrayRef>,
     overflows: HashMap<usize, String>,
-    buffer: Vec<u8>,
 }
 
 impl Sliding {
     pub(super) fn new(call: &AggregateCall, extended: Option<&Extended>, rows: &RecordBatch) -> Result<Self> {
         let distinct = Extended::Distinct(AggregateFunction::Count);
         let extended = extended.or((call.function == AggregateFunction::CountDistinct).then_some(&distinct));
-        let (mut back, mut singles) = (accumulator_of(call, extended)?, (Vec::new(), vec![0]));
+        let mut back = accumulator_of(call, extended)?;
+        let (mut singles, mut numbers) = (back.empty(), 0..);
+        singles.resize(rows.num_rows());
         arguments::each_part(std::slice::from_ref(call), rows, &mut |rows, operands| {
-            let (mut each, count) = (back.empty(), rows.num_rows());
-            each.resize(count);
-            each.add(&operands[0].groups(&Vec::from_iter(0..count as u32)), &operands[0].columns)?;
-            for row in 0..count {
-                each.write(row, &mut singles.0);
-                singles.1.push(singles.0.len());
-            }
-            Ok(())
+            singles.add(
+                &operands[0].groups(&Vec::from_iter(numbers.by_ref().take(rows.num_rows()))),
+                &operands[0].columns,
+            )
         })?;
         back.resize(1);
         let (front, frames, has_bag) = (back.empty(), back.empty(), has_bag(extended));
-        let (frame, middle, finished, count, is_current, of_rows, values, overflows, buffer) =
-            Default::default();
+        let (frame, middle, finished, count, is_current, of_rows, values, overflows) = Default::default();
         Ok(Self {
             singles,
             has_bag,
@@ -74,7 +70,6 @@ impl Sliding {
             of_rows,
             values,
             overflows,
-            buffer,
         })
     }
 
@@ -97,12 +92,9 @@ impl Sliding {
         if !self.is_current || frame != self.frame {
             self.slide(frame)?;
             let at = self.count - self.finished;
-            self.frames.resize(at + 1);
-            let front = (self.middle - self.frame.start).checked_sub(1).map(|oldest| (&self.front, oldest));
-            for (stack, group) in front.into_iter().chain([(&self.back, 0)]) {
-                self.buffer.clear();
-                stack.write(group, &mut self.buffer);
-                self.frames.merge_one(at as u32, &self.buffer)?;
+            self.frames.combine(at, &*self.back, 0..1);
+            if let Some(oldest) = (self.middle - self.frame.start).checked_sub(1) {
+                self.frames.combine(at, &*self.front, oldest..oldest + 1);
             }
             (self.count, self.is_current) = (self.count + 1, true);
         }
@@ -118,20 +110,17 @@ impl Sliding {
         {
             self.start(to.start..to.start, &[])?;
         }
-        let single = |row: usize| &self.singles.0[self.singles.1[row]..self.singles.1[row + 1]];
         if to.start > self.middle {
-            (self.front, self.middle) = (self.front.empty(), self.frame.end);
-            self.front.resize(self.middle - to.start);
+            self.middle = self.frame.end;
+            self.front.resize(0);
             self.back.reset(0..1);
-            self.buffer.clear();
             for (row, at) in (to.start..self.middle).rev().zip(0..) {
-                self.front.merge_one(at, &self.buffer)?;
-                self.front.merge_one(at, single(row))?;
-                self.buffer.clear();
-                self.front.write(at as usize, &mut self.buffer);
+                self.back.combine(0, &*self.singles, row..row + 1);
+                self.front.combine(at, &*self.back, 0..1);
             }
+            self.back.reset(0..1);
         }
-        (self.frame.end..to.end).try_for_each(|row| self.back.merge_one(0, single(row)))?;
+        self.back.combine(0, &*self.singles, self.frame.end..to.end);
         self.frame = to;
         Ok(())
     }

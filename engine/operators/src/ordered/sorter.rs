@@ -1,10 +1,10 @@
 //! An external merge sort. Its runs are chunks of the step's state, so they spill with it.
 
 use std::cmp::Ordering;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
-use arrow::array::RecordBatch;
-use arrow::compute::{SortOptions, interleave_record_batch};
+use arrow::array::{RecordBatch, UInt32Array};
+use arrow::compute::{SortOptions, concat, take};
 use arrow_row::{RowConverter, Rows, SortField};
 use conveyor_expr::Expr;
 use conveyor_model::batch::BATCH_ROWS;
@@ -12,16 +12,18 @@ use conveyor_model::floats::canonical;
 use conveyor_model::step::Step;
 use conveyor_model::{Result, credit};
 
-use super::RUNS;
-use crate::layout::{column_index, kernel};
-use crate::state::{ChunkId, HashRange, StepState, trim};
+use crate::byte_sort;
+use crate::layout::{column_index, conform, kernel};
+use crate::state::{ChunkId, HashRange, StepState};
 use crate::window::identity::Identities;
 
 /// Most runs that are merged at once. One chunk of each takes as much memory as one unsorted run.
-const FAN_IN: usize = 32;
+const FAN_IN: usize = 64;
 
 /// Orders rows by their key, then by the terms, then by their identity, which is in their last columns.
 pub(super) struct Sorter {
+    /// The kind of chunks that its runs are.
+    kind: usize,
     key: Vec<usize>,
     terms: Vec<(Expr, SortOptions)>,
     converter: RowConverter,
@@ -34,6 +36,7 @@ pub(super) struct Sorter {
 
 struct Block {
     rows: RecordBatch,
+    row_bytes: usize,
     order: Option<Rows>,
     identities: Identities,
     /// The first row that is not merged yet.
@@ -62,37 +65,63 @@ fn run_bytes(state: &StepState) -> usize {
     (2 * state.work_bytes()).max(1 << 20)
 }
 
+fn chunk_bytes(state: &StepState) -> usize {
+    run_bytes(state) / FAN_IN
+}
+
 /// The rows of each block from its next one up to `end`, in order and in batches of about `bytes`.
 fn sorted(blocks: &[(&Block, usize)], bytes: usize) -> Result<Vec<RecordBatch>> {
-    // Most comparisons are decided by the first bytes, which need no further memory access.
-    let prefix =
-        |order: &[u8]| u128::from_be_bytes(std::array::from_fn(|at| order.get(at).copied().unwrap_or(0)));
-    let all = blocks.iter().enumerate().flat_map(|(at, (block, end))| {
-        (block.next..*end).map(move |row| (prefix(block.order(row)), at, row))
+    let count = blocks.iter().map(|(block, end)| end - block.next).sum();
+    let (mut keys, mut places) = (Vec::with_capacity(count), Vec::with_capacity(count));
+    for ((block, end), at) in blocks.iter().zip(0_u32..) {
+        keys.extend((block.next..*end).map(|row| block.order(row)));
+        places.extend((block.next as u32..*end as u32).map(|row| (at, row)));
+    }
+    let place = |index: &u32| (places[*index as usize].0 as usize, places[*index as usize].1 as usize);
+    let ranks = Identities::ranks(blocks.iter().map(|(block, _)| &block.identities));
+    let identity = |(at, row): (usize, usize)| blocks[at].0.identities.sort_key(row, &ranks[at]);
+    let all = byte_sort::sorted(&keys, |ties| match ties.len() {
+        ..8 => ties.sort_by_key(|index| identity(place(index))),
+        _ => ties.sort_by_cached_key(|index| identity(place(index))),
     });
-    let mut all = Vec::from_iter(all);
-    all.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| blocks[a.1].0.compare(a.2, (blocks[b.1].0, b.2))));
-    let batches = Vec::from_iter(blocks.iter().map(|(block, _)| &block.rows));
-    let (size, rows) = batches
-        .iter()
-        .fold((1, 0), |(size, rows), of| (size + credit::cost(of) as usize, rows + of.num_rows()));
-    let part = |rows: &[(u128, usize, usize)]| {
-        trim(
-            &interleave_record_batch(&batches, &Vec::from_iter(rows.iter().map(|row| (row.1, row.2))))
-                .map_err(kernel)?,
-        )
-    };
-    all.chunks((bytes * rows / size).clamp(1, BATCH_ROWS)).map(part).collect()
+    drop((keys, places));
+    let parts =
+        Vec::from_iter(blocks.iter().map(|(block, end)| block.rows.slice(block.next, end - block.next)));
+    let size: usize = blocks.iter().map(|(block, end)| block.row_bytes * (end - block.next)).sum();
+    gather(&parts, &all.into(), (bytes * count / size.max(1)).clamp(1, BATCH_ROWS))
+}
+
+/// The rows of `parts` in this order, in batches of `step` rows. One contiguous column at a time stays in the CPU cache.
+fn gather(parts: &[RecordBatch], order: &UInt32Array, step: usize) -> Result<Vec<RecordBatch>> {
+    let Some(schema) = parts.first().map(RecordBatch::schema) else { return Ok(Vec::new()) };
+    let mut batches = Vec::from_iter(
+        (0..order.len())
+            .step_by(step)
+            .map(|from| (order.slice(from, step.min(order.len() - from)), Vec::new())),
+    );
+    for column in 0..schema.fields().len() {
+        let all =
+            concat(&Vec::from_iter(parts.iter().map(|part| part.column(column).as_ref()))).map_err(kernel)?;
+        for (rows, columns) in &mut batches {
+            columns.push(take(&all, rows, None).map_err(kernel)?);
+        }
+    }
+    batches.into_iter().map(|(rows, columns)| conform(&schema, columns, rows.len())).collect()
 }
 
 impl Run {
-    fn extend(&mut self, batches: Vec<RecordBatch>, state: &mut StepState) -> Result<()> {
-        batches.into_iter().try_for_each(|rows| state.append(RUNS, 0, rows).map(|id| self.rest.push_back(id)))
+    fn extend(&mut self, kind: usize, batches: Vec<RecordBatch>, state: &mut StepState) -> Result<()> {
+        batches.into_iter().try_for_each(|rows| state.append(kind, 0, rows).map(|id| self.rest.push_back(id)))
     }
 }
 
 impl Sorter {
-    pub(super) fn new(step: &Step, key: &[String], terms: Vec<(Expr, SortOptions)>) -> Result<Self> {
+    pub(super) fn new(
+        step: &Step,
+        key: &[String],
+        terms: Vec<(Expr, SortOptions)>,
+        kind: usize,
+    ) -> Result<Self> {
         let key = key.iter().map(|name| column_index(step, name)).collect::<Result<Vec<_>>>()?;
         let of_key = key.iter().map(|at| SortField::new(step.input.field(*at).data_type().clone()));
         let of_terms = terms
@@ -100,7 +129,7 @@ impl Sorter {
             .map(|(term, options)| SortField::new_with_options(term.data_type().clone(), *options));
         let converter = RowConverter::new(of_key.chain(of_terms).collect()).map_err(kernel)?;
         let (unsorted, unsorted_bytes, runs, merged) = Default::default();
-        Ok(Self { key, terms, converter, unsorted, unsorted_bytes, runs, merged })
+        Ok(Self { kind, key, terms, converter, unsorted, unsorted_bytes, runs, merged })
     }
 
     fn block(&self, rows: RecordBatch) -> Result<Block> {
@@ -113,6 +142,7 @@ impl Sorter {
             .transpose()
             .map_err(kernel)?;
         Ok(Block {
+            row_bytes: credit::cost(&rows) as usize / rows.num_rows().max(1),
             identities: Identities::new(&rows.columns()[rows.num_columns() - 3..]),
             rows,
             order,
@@ -126,26 +156,29 @@ impl Sorter {
         if self.unsorted_bytes >= run_bytes(state) { self.write_run(state) } else { Ok(()) }
     }
 
-    fn sort_unsorted(&mut self, state: &StepState) -> Result<Vec<RecordBatch>> {
+    fn sort_unsorted(&mut self, bytes: usize) -> Result<Vec<RecordBatch>> {
         self.unsorted_bytes = 0;
         let blocks = std::mem::take(&mut self.unsorted);
-        sorted(
-            &Vec::from_iter(blocks.iter().map(|block| (block, block.rows.num_rows()))),
-            run_bytes(state) / FAN_IN,
-        )
+        sorted(&Vec::from_iter(blocks.iter().map(|block| (block, block.rows.num_rows()))), bytes)
     }
 
-    fn write_run(&mut self, state: &mut StepState) -> Result<()> {
+    /// Moves the rows that are not sorted yet into the state.
+    pub(super) fn write_run(&mut self, state: &mut StepState) -> Result<()> {
         let mut run = Run::default();
-        run.extend(self.sort_unsorted(state)?, state)?;
-        self.runs.push_back(run);
+        run.extend(self.kind, self.sort_unsorted(chunk_bytes(state))?, state)?;
+        self.runs.extend(Some(run).filter(|run| !run.rest.is_empty()));
         Ok(())
+    }
+
+    /// The chunks of its runs.
+    pub(super) fn chunks(&self) -> BTreeSet<ChunkId> {
+        self.runs.iter().flat_map(|run| &run.rest).copied().collect()
     }
 
     /// Ends the input, and merges runs until one pass suffices.
     pub(super) fn finish(&mut self, state: &mut StepState) -> Result<()> {
         if self.runs.is_empty() {
-            self.merged = self.sort_unsorted(state)?.into();
+            self.merged = self.sort_unsorted(chunk_bytes(state))?.into();
             return Ok(());
         }
         self.write_run(state)?;
@@ -155,7 +188,7 @@ impl Sorter {
                 Run::default(),
             );
             while !runs.is_empty() {
-                longer.extend(self.merge(&mut runs, state)?, state)?;
+                longer.extend(self.kind, self.merge(&mut runs, state)?, state)?;
             }
             self.runs.push_back(longer);
         }
@@ -187,7 +220,7 @@ impl Sorter {
             first_where(block.next..block.rows.num_rows(), |row| block.compare(row, limit).is_gt())
         }));
         let taken = blocks().zip(ends.iter().copied()).filter(|(block, end)| block.next < *end);
-        let merged = sorted(&Vec::from_iter(taken), run_bytes(state) / FAN_IN)?;
+        let merged = sorted(&Vec::from_iter(taken), chunk_bytes(state))?;
         for (run, next) in runs.iter_mut().zip(ends) {
             run.current = run
                 .current

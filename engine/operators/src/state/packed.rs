@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use arrow::array::ByteView;
 use arrow::array::{
     Array, ArrayData, ArrayRef, AsArray as _, BinaryArray, DictionaryArray, RecordBatch, StringArray,
     StringViewArray, UInt32Array, make_array,
@@ -13,7 +14,7 @@ use arrow::datatypes::{ArrowNativeType, DataType, SchemaRef, UInt32Type};
 use bytes::Bytes;
 use conveyor_model::Result;
 use conveyor_model::distinct::Distinct;
-use conveyor_model::simd::vectorized;
+use conveyor_model::simd::{PREFETCH_DISTANCE, prefetch, vectorized};
 
 use super::kind::{damaged, read_chunk, trim, trim_dictionary, write_chunk};
 use crate::layout::{conform, kernel, zeros};
@@ -90,7 +91,17 @@ fn put_values(column: &ArrayRef, out: &mut Vec<u8>) {
         // Bytes under a null are dropped.
         let length = |(row, view): (usize, &u128)| if texts.is_valid(row) { *view as i32 } else { 0 };
         i32::put(&Vec::from_iter(texts.views().iter().enumerate().map(length)), out);
-        return texts.iter().flatten().for_each(|text| out.extend_from_slice(text.as_bytes()));
+        for (row, text) in texts.iter().enumerate() {
+            // After a sort or a join, the texts are scattered over many buffers.
+            if let Some(later) = texts.views().get(row + PREFETCH_DISTANCE).map(|view| ByteView::from(*view))
+                && let Some(buffer) = texts.data_buffers().get(later.buffer_index as usize)
+            {
+                prefetch(buffer, later.offset as usize);
+                prefetch(buffer, later.offset as usize + later.length as usize);
+            }
+            out.extend_from_slice(text.unwrap_or_default().as_bytes());
+        }
+        return;
     }
     if let Some(values) = column.as_binary_opt::<i32>() {
         let offsets = values.value_offsets();

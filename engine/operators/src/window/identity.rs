@@ -1,6 +1,6 @@
 //! Row identities as stored columns, and the identities of results.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, DictionaryArray, StringArray, UInt32Array, UInt64Array};
@@ -65,7 +65,14 @@ pub(crate) fn columns(origin: &Origin) -> [ArrayRef; 3] {
 
 /// The inverse of [`columns`].
 pub(crate) fn origin(columns: &[ArrayRef]) -> Origin {
-    let Identities { names, splits, positions, subs, .. } = Identities::new(columns);
+    let all = Identities::new(columns);
+    let Some(last) = all.splits.last() else { return Origin::default() };
+    let (source, split) = all.names.value(*last as usize).split_once(SEPARATOR).unwrap_or_default();
+    // Sorted rows of several files need a segment each, and most sinks never ask for them.
+    Origin::deferred((source.into(), split.into()), all.splits.len(), || segments(all))
+}
+
+fn segments(Identities { names, splits, positions, subs, .. }: Identities) -> Origin {
     let mut parsed: Vec<Option<(Arc<str>, Arc<str>)>> = vec![None; names.len()];
     let (mut parts, mut from) = (Vec::new(), 0);
     for run in splits.chunk_by(|&a, &b| a == b || names.value(a as usize) == names.value(b as usize)) {
@@ -102,6 +109,22 @@ impl Identities {
             positions: columns[1].as_primitive::<UInt64Type>().values().clone(),
             subs: columns[2].as_primitive::<UInt32Type>().values().clone(),
         }
+    }
+
+    /// For each name in each of these, its rank among all names without its labels, and with them.
+    pub(crate) fn ranks<'a>(all: impl Iterator<Item = &'a Self> + Clone) -> Vec<Vec<(u32, u32)>> {
+        let names = |of: &'a Self| {
+            of.names.iter().map(Option::unwrap_or_default).map(|name| (labels::plain(name), name))
+        };
+        let sorted = Vec::from_iter(BTreeSet::from_iter(all.clone().flat_map(names)));
+        let rank = |name: (&str, &str)| sorted.partition_point(|other| *other < name) as u32;
+        all.map(|of| names(of).map(|name| (rank((name.0, "")), rank(name))).collect()).collect()
+    }
+
+    /// Numbers that sort as [`Self::get`] does, given its [`Self::ranks`].
+    pub(crate) fn sort_key(&self, row: usize, ranks: &[(u32, u32)]) -> (u32, u64, u32, u32) {
+        let (plain, labelled) = ranks[self.splits[row] as usize];
+        (plain, self.positions[row], self.subs[row], labelled)
     }
 
     /// A row's identity, which sorts as its `RowRef` does, with the labels of its split last.

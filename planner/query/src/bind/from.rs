@@ -303,7 +303,10 @@ impl Binder<'_> {
             )?;
         }
         let columns = if matches!(kind, Kind::Semi | Kind::Anti) { columns } else { scope.columns };
-        Ok((Rel::Join(Box::new(Join { left, right, kind, is_as_of: join.global, on, at })), columns))
+        Ok((
+            Rel::Join(Box::new(Join { left, right, kind, is_as_of: join.global, first: None, on, at })),
+            columns,
+        ))
     }
 }
 

@@ -87,6 +87,7 @@ impl Lowering<'_> {
         (settings["with"], settings["type"]) =
             ("query".into(), format!("{:?}", join.kind).to_lowercase().into());
         left.step = self.add_over(vec![left.step], Some(right.step), "join", settings, join.at)?;
+        join.first.into_iter().for_each(|port| self.steps.set_first_input(left.step, port));
         Ok(if only_filters { Rows { names: before, ..left } } else { left })
     }
 

@@ -1,11 +1,14 @@
 //! Gives joins their conditions, and orders inner joins.
 //!
-//! Tables are joined as written, except that a table waits until an equality connects it. Before that, a table that is restricted to
+//! With estimates for all tables, the join with the smallest result comes first.
+//!
+//! Otherwise tables are joined as written, except that a table waits until an equality connects it. Before that, a table that is restricted to
 //! some values and connected to just one other is joined with that one, since it can only narrow it.
 
 use conveyor_sql::ast::{BinaryOperator as Operator, Expr};
 use conveyor_sql::tree::bare;
 
+use super::estimates::Estimate;
 use super::{Optimizer, factored, has_window, take_within};
 use crate::relation::{Join, Kind, Op, Rel};
 use crate::trees::{Ids, Offset, chain, ids, sides, split};
@@ -119,7 +122,7 @@ fn owner<'r>(rel: &'r mut Rel, columns: &Ids) -> &'r mut Rel {
     }
 }
 
-impl Optimizer {
+impl Optimizer<'_> {
     /// Moves conditions into the inputs of a join, and a semi join down to the table that it tests.
     ///
     /// ```text
@@ -167,7 +170,12 @@ impl Optimizer {
             member.rel = self.push(std::mem::take(&mut member.rel), own);
         }
         if self.reorders && !members.iter().any(|member| member.rel.is_lookup() || has_window(&member.rel)) {
-            join_restricted(&mut members, &mut conditions);
+            let sizes: Option<Vec<_>> =
+                members.iter_mut().map(|member| self.sizes.of(&mut member.rel)).collect();
+            match sizes.filter(|sizes| sizes.iter().any(|size| size.has_large_table)) {
+                Some(sizes) => join_smallest(&mut members, sizes, &mut conditions),
+                None => join_restricted(&mut members, &mut conditions),
+            }
         }
         let mut all = members.remove(members.iter().position(|member| !member.rel.is_lookup()).unwrap_or(0));
         while !members.is_empty() {
@@ -203,5 +211,32 @@ fn join_restricted(members: &mut Vec<Member>, conditions: &mut Vec<Expr>) {
         let second = members.remove(second);
         members[first].join(second, conditions);
         latest = Some(first);
+    }
+}
+
+/// Repeatedly joins the two connected members that give the fewest rows. `sizes` has an entry for each member.
+///
+/// ```text
+/// before: Join(Join(sales, customers), Filter(day = 1, days))
+/// after:  Join(Join(sales, Filter(day = 1, days)), customers)
+/// ```
+fn join_smallest(members: &mut Vec<Member>, mut sizes: Vec<Estimate>, conditions: &mut Vec<Expr>) {
+    loop {
+        let used = Vec::from_iter(conditions.iter().map(|condition| ids([condition])));
+        let pairs = (0..members.len()).flat_map(|second| (0..second).map(move |first| (first, second)));
+        let candidates = pairs.filter_map(|(first, second)| {
+            let (left, right) = (&members[first], &members[second]);
+            let is_within =
+                |used: &Ids| used.iter().all(|id| left.columns.contains(id) || right.columns.contains(id));
+            let on = Vec::from_iter(
+                conditions.iter().zip(&used).filter(|(_, used)| is_within(used)).map(|(one, _)| one.clone()),
+            );
+            left.is_connected(right, &on)
+                .then(|| (first, second, sizes[first].pairs(&sizes[second], &on, &left.columns)))
+        });
+        let Some((first, second, rows)) = candidates.min_by(|a, b| a.2.total_cmp(&b.2)) else { return };
+        let (member, size) = (members.remove(second), sizes.remove(second));
+        members[first].join(member, conditions);
+        sizes[first].add(size, rows);
     }
 }

@@ -4,6 +4,7 @@ use arrow_schema::SchemaRef;
 use conveyor_expr::ExprError;
 use conveyor_expr::dialect::{Dialect, Translator};
 use conveyor_model::plan::Mode;
+use conveyor_model::statistics::Statistics;
 use conveyor_model::windows::TimeColumn;
 use conveyor_query::{REPORTED, Step, Steps, Table, TableName};
 use std::ops::ControlFlow;
@@ -11,6 +12,7 @@ use std::ops::ControlFlow;
 use super::steps::Part;
 use super::{Typed, Typing, Union};
 use crate::compile::flow::{Kind, Port};
+use crate::compile::shared_scans;
 use crate::diagnostic::{At, Located};
 use crate::graph::tables::is_input;
 use crate::graph::{From, GraphStep, Input};
@@ -178,6 +180,19 @@ impl Steps for Planning<'_, '_> {
 
     fn has_changes(&self, step: usize) -> bool {
         self.typing.has_changes(&[Port::of(self.typed(step).vertex)])
+    }
+
+    fn statistics(&self, step: usize) -> Option<Statistics> {
+        let Typing { graph, catalog, flow, .. } = &*self.typing;
+        let found = shared_scans::statistics(&flow[self.typed(step).vertex], catalog)?;
+        crate::rebuild::is_wanted(graph, graph.settings, &catalog.registry).then_some(found)
+    }
+
+    fn set_first_input(&mut self, step: usize, port: conveyor_model::plan::Port) {
+        let vertex = self.typed(step).vertex;
+        if let Kind::Op(op) = &mut self.typing.flow[vertex].kind {
+            op.set_first_input(port);
+        }
     }
 
     fn is_script(&self) -> bool {

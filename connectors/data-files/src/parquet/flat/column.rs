@@ -7,11 +7,12 @@ use arrow::array::{
     Array as _, ArrayRef, AsArray as _, BooleanArray, Decimal128Array, NullBufferBuilder, UInt32Array,
     new_empty_array,
 };
-use arrow::buffer::{BooleanBuffer, NullBuffer};
-use arrow::compute::{FilterPredicate, concat, take};
+use arrow::buffer::NullBuffer;
+use arrow::compute::{concat, take};
 use arrow::datatypes::{DataType, Int64Type, UInt32Type};
-use bytes::{Buf as _, Bytes};
-use parquet::basic::{Encoding, Type};
+use bytes::{Buf as _, Bytes, BytesMut};
+use conveyor_model::key_filter::bits_of;
+use parquet::basic::{Compression, Encoding, Type};
 use parquet::column::page::{Page, PageReader as _};
 use parquet::errors::Result;
 use parquet::file::metadata::ColumnChunkMetaData;
@@ -20,12 +21,32 @@ use parquet::file::serialized_reader::SerializedPageReader;
 use super::declined;
 use super::hybrid::Hybrid;
 use super::plain::Plain;
+use crate::parquet::PAGE_BYTES;
 
-/// Rows that are decoded at once to be skipped.
-const SKIPPED_ROWS: usize = 8192;
+/// Rows of a column before its dictionary is applied.
+pub(super) struct Encoded {
+    pub(super) values: ArrayRef,
+    /// The index in `values` of each row; `None` if they are the rows.
+    pub(super) places: Option<UInt32Array>,
+    /// `values` are the same for the whole row group.
+    pub(super) is_dictionary: bool,
+}
+
+impl Encoded {
+    /// Keeps only these rows.
+    pub(super) fn narrow(&mut self, rows: &UInt32Array) -> Result<()> {
+        self.places = Some(match &self.places {
+            Some(places) => take(places, rows, None)?.as_primitive::<UInt32Type>().clone(),
+            None => rows.clone(),
+        });
+        Ok(())
+    }
+}
 
 pub(super) struct Column {
     pages: SerializedPageReader<Bytes>,
+    /// For Snappy: the buffer of the current page. It is reused, while the library would fill a new one with zeros.
+    pub(super) buffer: Option<Bytes>,
     plain: Plain,
     is_optional: bool,
     /// The type of decimals that are stored in 64 bits. They are widened last, so that their dictionary is half as large.
@@ -56,15 +77,22 @@ impl Column {
                 .all(|one| matches!(one, PLAIN | PLAIN_DICTIONARY | RLE | RLE_DICTIONARY | BIT_PACKED))
     }
 
-    pub(super) fn new(bytes: Bytes, chunk: &ColumnChunkMetaData, to: &DataType) -> Result<Self> {
+    pub(super) fn new(
+        bytes: Bytes,
+        chunk: &ColumnChunkMetaData,
+        to: &DataType,
+        spare: Bytes,
+    ) -> Result<Self> {
+        let buffer = (chunk.compression() == Compression::SNAPPY).then_some(spare);
         let alone = ColumnChunkMetaData::builder(chunk.column_descr_ptr())
-            .set_compression(chunk.compression())
+            .set_compression(if buffer.is_some() { Compression::UNCOMPRESSED } else { chunk.compression() })
             .set_total_compressed_size(bytes.len() as i64);
         let rows = chunk.num_values().try_into()?;
         let decimal = Some(to.clone()).filter(|to| to.is_decimal() && chunk.column_type() == Type::INT64);
         let to = if decimal.is_some() { &DataType::Int64 } else { to };
         Ok(Self {
             decimal,
+            buffer,
             pages: SerializedPageReader::new(Arc::new(bytes), &alone.build()?, rows, None)?,
             plain: Plain::new(chunk.column_descr(), to).ok_or_else(declined)?,
             is_optional: chunk.column_descr().max_def_level() > 0,
@@ -80,52 +108,51 @@ impl Column {
         })
     }
 
-    /// The values of those rows that pass the filter. `None` also if it is already beyond them.
-    pub(super) fn read(&mut self, rows: Range<usize>, filter: Option<&FilterPredicate>) -> Option<ArrayRef> {
+    /// These rows, or the `chosen` ones, which count from the first. `None` also if it is already beyond them.
+    pub(super) fn read(&mut self, rows: Range<usize>, mut chosen: Option<&[u32]>) -> Option<Encoded> {
         self.skip_to(rows.start)?;
         let (mut valid, mut codes, mut parts) = (NullBufferBuilder::new(rows.len()), Vec::new(), Vec::new());
         while self.page.start < rows.end {
             while self.page.is_empty() {
                 self.next_page()?;
             }
-            let left = rows.end - self.page.start;
-            let count = self.read_levels(self.page.len().min(left), &mut valid)?;
-            match &mut self.values {
-                Values::Plain(bytes) => {
-                    parts.push(self.plain.read(bytes, count, self.dictionary.data_type())?)
+            let (first, end) = (self.page.start - rows.start, self.page.end.min(rows.end) - rows.start);
+            let mut own = chosen.as_mut().and_then(|rest| {
+                let own = rest.split_off(..rest.partition_point(|row| (*row as usize) < end))?;
+                Some(Vec::from_iter(own.iter().map(|row| row - first as u32)))
+            });
+            let (count, to) =
+                (self.read_levels(end - first, own.as_mut(), &mut valid)?, self.dictionary.data_type());
+            match (&mut self.values, own) {
+                (Values::Plain(bytes), None) => parts.push(self.plain.read(bytes, count, to)?),
+                (Values::Plain(bytes), Some(own)) => {
+                    parts.push(self.plain.read(&mut self.plain.choose(bytes, count, &own)?, own.len(), to)?)
                 }
-                Values::Codes(page) if parts.is_empty() => {
-                    codes.reserve(left + 8);
-                    page.read(count, &mut codes)?;
-                }
-                Values::Codes(_) => return None,
+                (Values::Codes(_), _) if !parts.is_empty() => return None,
+                (Values::Codes(page), None) => page.read(count, &mut codes)?,
+                (Values::Codes(page), Some(own)) => page.read_chosen(count, &own, &mut codes)?,
             }
         }
-        let kept =
-            |values: ArrayRef| filter.map_or(Some(values.clone()), |filter| filter.filter(&values).ok());
-        let (values, places) = if parts.is_empty() {
-            (
-                self.dictionary.clone(),
-                valid
-                    .finish()
-                    .map(|valid| spread(codes.iter().copied(), valid))
-                    .unwrap_or_else(|| codes.into()),
-            )
-        } else {
-            if !codes.is_empty() {
-                parts.insert(0, take(&self.dictionary, &UInt32Array::from(codes), None).ok()?);
-            }
-            let values = concat(&Vec::from_iter(parts.iter().map(AsRef::as_ref))).ok()?;
-            let Some(valid) = valid.finish() else { return self.pick(kept(values)?, None) };
-            (values, spread(0.., valid))
-        };
-        self.pick(values, Some(kept(Arc::new(places))?.as_primitive::<UInt32Type>()))
+        if parts.is_empty() {
+            let places = valid.finish().map(|valid| spread(&codes, valid)).unwrap_or_else(|| codes.into());
+            return Some(Encoded {
+                values: self.dictionary.clone(),
+                places: Some(places),
+                is_dictionary: true,
+            });
+        }
+        if !codes.is_empty() {
+            parts.insert(0, take(&self.dictionary, &UInt32Array::from(codes), None).ok()?);
+        }
+        let values = concat(&Vec::from_iter(parts.iter().map(AsRef::as_ref))).ok()?;
+        let places = valid.finish().map(|valid| spread(&Vec::from_iter(0..values.len() as u32), valid));
+        Some(Encoded { values, places, is_dictionary: false })
     }
 
     /// The values at these places, or all, in the column's type.
-    fn pick(&self, values: ArrayRef, places: Option<&UInt32Array>) -> Option<ArrayRef> {
+    pub(super) fn pick(&self, values: &ArrayRef, places: Option<&UInt32Array>) -> Option<ArrayRef> {
         let Some(decimal) = &self.decimal else {
-            return places.map_or(Some(values.clone()), |places| take(&values, places, None).ok());
+            return places.map_or(Some(values.clone()), |places| take(values, places, None).ok());
         };
         let values = values.as_primitive::<Int64Type>();
         let numbers = &values.values()[..];
@@ -141,7 +168,7 @@ impl Column {
     fn skip_to(&mut self, row: usize) -> Option<()> {
         while self.page.start < row {
             if row < self.page.end {
-                self.read(self.page.start..row.min(self.page.start + SKIPPED_ROWS), None)?;
+                self.read(self.page.start..row, Some(&[]))?;
                 continue;
             }
             self.page.start = self.page.end;
@@ -156,26 +183,61 @@ impl Column {
         (self.page.start == row).then_some(())
     }
 
-    /// Returns how many of the rows have a value.
-    fn read_levels(&mut self, rows: usize, valid: &mut NullBufferBuilder) -> Option<usize> {
+    /// Returns how many of the rows have a value. It turns the `chosen` rows into the places of their values.
+    fn read_levels(
+        &mut self,
+        rows: usize,
+        chosen: Option<&mut Vec<u32>>,
+        valid: &mut NullBufferBuilder,
+    ) -> Option<usize> {
         self.page.start += rows;
-        if let Some(page) = &mut self.levels
-            && !page.skip_ones(rows)?
-        {
-            let mut levels = Vec::new();
-            page.read(rows, &mut levels)?;
-            let nulls = NullBuffer::new(BooleanBuffer::collect_bool(rows, |row| levels[row] != 0));
+        let levels = if let Some(page) = &mut self.levels {
+            Some(NullBuffer::new(page.read_bits(rows)?))
+        } else {
+            None
+        };
+        let Some(nulls) = levels.filter(|nulls| nulls.null_count() > 0) else {
+            valid.append_n_non_nulls(chosen.map_or(rows, |chosen| chosen.len()));
+            return Some(rows);
+        };
+        if let Some(chosen) = chosen {
+            valid.append_buffer(&NullBuffer::new(bits_of(chosen, |row| nulls.is_valid(row as usize))));
+            to_ranks(chosen, &nulls);
+        } else {
             valid.append_buffer(&nulls);
-            return Some(rows - nulls.null_count());
         }
-        valid.append_n_non_nulls(rows);
-        Some(rows)
+        Some(rows - nulls.null_count())
+    }
+
+    fn decompressed(&mut self, page: &Page) -> Option<Bytes> {
+        let (buffer, levels) = match (&mut self.buffer, page) {
+            (None, _) | (_, Page::DataPageV2 { is_compressed: false, .. }) => {
+                return Some(page.buffer().clone());
+            }
+            (Some(buffer), Page::DataPageV2 { def_levels_byte_len, .. }) => {
+                (buffer, *def_levels_byte_len as usize)
+            }
+            (Some(buffer), _) => (buffer, 0),
+        };
+        let (levels, body) = page.buffer().split_at_checked(levels)?;
+        if body.is_empty() {
+            return Some(page.buffer().clone());
+        }
+        let length = levels.len()
+            + snap::raw::decompress_len(body).ok().filter(|length| *length as u64 <= PAGE_BYTES)?;
+        (self.levels, self.values) = (None, Values::Plain(Bytes::new()));
+        let spare = std::mem::take(buffer).try_into_mut().ok().filter(|spare| spare.len() >= length);
+        let mut out = spare.unwrap_or_else(|| BytesMut::zeroed(length + length / 32));
+        out[..levels.len()].copy_from_slice(levels);
+        snap::raw::Decoder::new().decompress(body, &mut out[levels.len()..length]).ok()?;
+        *buffer = out.freeze();
+        Some(buffer.slice(..length))
     }
 
     fn next_page(&mut self) -> Option<()> {
         use Encoding::{PLAIN, PLAIN_DICTIONARY, RLE, RLE_DICTIONARY};
         let page = self.pages.get_next_page().ok()??;
-        let (mut bytes, count) = (page.buffer().clone(), page.num_values() as usize);
+        let (mut bytes, count) = (self.decompressed(&page)?, page.num_values() as usize);
         let levels = match page {
             Page::DictionaryPage { encoding: PLAIN | PLAIN_DICTIONARY, .. }
                 if self.page.end == 0 && self.dictionary.is_empty() =>
@@ -207,9 +269,29 @@ impl Column {
     }
 }
 
+/// Replaces each row by the number of values before it, and removes those that are null.
+fn to_ranks(rows: &mut Vec<u32>, nulls: &NullBuffer) {
+    let mut total = 0;
+    let words = Vec::from_iter(nulls.inner().bit_chunks().iter_padded().map(|word| {
+        total += word.count_ones();
+        (word, total)
+    }));
+    rows.retain_mut(|row| {
+        let (word, through) = words[*row as usize / 64];
+        let rest = word >> (*row % 64);
+        *row = through - rest.count_ones();
+        rest & 1 == 1
+    });
+}
+
 /// Puts a number into each row that is not null.
-fn spread(numbers: impl Iterator<Item = u32>, valid: NullBuffer) -> UInt32Array {
-    let mut all = vec![0; valid.len()];
-    valid.valid_indices().zip(numbers).for_each(|(row, number)| all[row] = number);
+fn spread(numbers: &[u32], valid: NullBuffer) -> UInt32Array {
+    let (mut all, mut next) = (vec![0; valid.len()], 0);
+    for (rows, mut word) in all.chunks_mut(64).zip(valid.inner().bit_chunks().iter_padded()) {
+        for row in rows {
+            *row = numbers.get(next).copied().unwrap_or(0);
+            (next, word) = (next + (word & 1) as usize, word >> 1);
+        }
+    }
     UInt32Array::new(all.into(), Some(valid))
 }

@@ -1,7 +1,11 @@
 //! Decodes the hybrid of run-length encoding and bit packing, in which levels and dictionary codes are stored.
 
+use arrow::array::BooleanBufferBuilder;
+use arrow::buffer::BooleanBuffer;
 use bytes::{Buf as _, Bytes};
 use conveyor_formats::varint;
+
+use super::plain::leading;
 
 pub(super) struct Hybrid {
     bytes: Bytes,
@@ -9,13 +13,13 @@ pub(super) struct Hybrid {
     /// The values that are left of the current run, and the one that it repeats unless it is packed.
     left: usize,
     repeated: Option<u32>,
-    /// Unpacked values that were not asked for yet.
-    spare: Vec<u32>,
+    /// The number of the next value of a packed run, which begins with `bytes`.
+    next: usize,
 }
 
 impl Hybrid {
     pub(super) fn new(bytes: Bytes, bits: u8) -> Self {
-        Self { bytes, bits: bits.into(), left: 0, repeated: None, spare: Vec::new() }
+        Self { bytes, bits: bits.into(), left: 0, repeated: None, next: 0 }
     }
 
     /// Bits without a header, as plain booleans are.
@@ -24,7 +28,7 @@ impl Hybrid {
     }
 
     fn begin_run(&mut self) -> Option<()> {
-        let mut rest = &self.bytes[..];
+        let mut rest = self.bytes.get(std::mem::take(&mut self.next) / 8 * self.bits..)?;
         let header = u32::try_from(varint::unsigned(&mut rest)?).ok()? as usize;
         let length = self.bytes.len() - rest.len();
         self.bytes.advance(length);
@@ -35,37 +39,76 @@ impl Hybrid {
         (self.left > 0 && self.bits <= 32).then_some(())
     }
 
-    /// Skips so many values if they are a run of ones.
-    pub(super) fn skip_ones(&mut self, count: usize) -> Option<bool> {
-        if self.left == 0 && self.spare.is_empty() {
-            self.begin_run()?;
+    /// Consumes so many values, and calls `visit` with the number of those in each run.
+    #[inline(always)]
+    fn runs(&mut self, mut count: usize, mut visit: impl FnMut(&Self, usize)) -> Option<()> {
+        while count > 0 {
+            if self.left == 0 {
+                self.begin_run()?;
+            }
+            let length = self.left.min(count);
+            let end = if self.repeated.is_some() { 0 } else { self.next + length };
+            if end * self.bits > 8 * self.bytes.len() {
+                return None;
+            }
+            visit(self, length);
+            (self.next, self.left, count) = (end, self.left - length, count - length);
         }
-        let are_ones = self.repeated == Some(1) && self.left >= count;
-        self.left -= if are_ones { count } else { 0 };
-        Some(are_ones)
+        Some(())
+    }
+
+    /// Reads single values of the current packed run.
+    #[inline(always)]
+    fn getter(&self) -> impl Fn(usize) -> u32 + Copy {
+        let (bytes, bits) = (&self.bytes[..], self.bits);
+        move |at| {
+            (u64::from_le_bytes(leading(&bytes[at * bits / 8..])) >> (at * bits % 8) & ((1 << bits) - 1))
+                as u32
+        }
+    }
+
+    /// Reads so many values of one bit.
+    pub(super) fn read_bits(&mut self, count: usize) -> Option<BooleanBuffer> {
+        let mut out = BooleanBufferBuilder::new(count);
+        self.runs(count, |run, length| match run.repeated {
+            Some(value) => out.append_n(length, value != 0),
+            None => out.append_packed_range(run.next..run.next + length, &run.bytes),
+        })?;
+        Some(out.finish())
     }
 
     /// Appends so many values.
     pub(super) fn read(&mut self, count: usize, out: &mut Vec<u32>) -> Option<()> {
-        let end = out.len() + count;
-        out.reserve(count + 8);
-        out.append(&mut self.spare);
-        while out.len() < end {
-            if self.left == 0 {
-                self.begin_run()?;
+        out.reserve(count);
+        self.runs(count, |run, length| {
+            if let Some(value) = run.repeated {
+                return out.resize(out.len() + length, value);
             }
-            let (start, wanted) = (out.len(), self.left.min(end - out.len()));
-            if let Some(value) = self.repeated {
-                out.resize(start + wanted, value);
-            } else {
-                let packed = self.bytes.get(..wanted.div_ceil(8) * self.bits)?;
-                UNPACK[self.bits - 1](packed, out);
-                self.bytes.advance(packed.len());
+            let (end, first) = (run.next + length, run.next.div_ceil(8));
+            out.extend((run.next..end.min(8 * first)).map(run.getter()));
+            if 8 * first < end {
+                UNPACK[run.bits - 1](&run.bytes[first * run.bits..end / 8 * run.bits], out);
+                out.extend((end / 8 * 8..end).map(run.getter()));
             }
-            self.left -= out.len() - start;
-        }
-        self.spare.extend(out.drain(end..));
-        Some(())
+        })
+    }
+
+    /// Consumes so many values, and appends only those at the `chosen` places, which ascend.
+    pub(super) fn read_chosen(&mut self, count: usize, mut chosen: &[u32], out: &mut Vec<u32>) -> Option<()> {
+        let mut start = 0;
+        out.reserve(chosen.len());
+        self.runs(count, |run, length| {
+            let own;
+            (own, chosen) = chosen.split_at(
+                chosen[..length.min(chosen.len())].partition_point(|at| (*at as usize) < start + length),
+            );
+            let (get, shift) = (run.getter(), run.next.wrapping_sub(start));
+            match run.repeated {
+                Some(value) => out.resize(out.len() + own.len(), value),
+                None => out.extend(own.iter().map(move |at| get(shift.wrapping_add(*at as usize)))),
+            }
+            start += length;
+        })
     }
 }
 

@@ -44,6 +44,35 @@ impl Plain {
         })
     }
 
+    /// Takes so many values from the start of `bytes`, and returns those at the `chosen` places, still encoded.
+    pub(super) fn choose(&self, bytes: &mut Bytes, count: usize, chosen: &[u32]) -> Option<Bytes> {
+        fn fixed<const N: usize>(all: &[u8], chosen: &[u32]) -> Vec<u8> {
+            let all = all.as_chunks::<N>().0;
+            Vec::from_iter(chosen.iter().map(|at| all[*at as usize])).into_flattened()
+        }
+        let (all, mut out, mut end) = (&bytes[..], Vec::new(), 0);
+        if let Self::Fixed(width, _) = *self {
+            end = width * count;
+            match (all.get(..end)?, width) {
+                (all, 4) => out = fixed::<4>(all, chosen),
+                (all, 8) => out = fixed::<8>(all, chosen),
+                (all, _) => {
+                    chosen.iter().for_each(|at| out.extend_from_slice(&all[*at as usize * width..][..width]))
+                }
+            }
+        } else {
+            let mut chosen = chosen.iter().peekable();
+            for at in 0..count as u32 {
+                let start = end;
+                end += 4 + u32::from_le_bytes(*all.get(start..)?.first_chunk()?) as usize;
+                if chosen.next_if_eq(&&at).is_some() {
+                    out.extend_from_slice(all.get(start..end)?);
+                }
+            }
+        }
+        (end <= bytes.len()).then(|| bytes.advance(end)).map(|()| out.into())
+    }
+
     /// Takes so many values from the start of `bytes`.
     pub(super) fn read(&self, bytes: &mut Bytes, count: usize, to: &DataType) -> Option<ArrayRef> {
         match *self {
@@ -64,10 +93,10 @@ fn each<const N: usize, T: ArrowNativeType>(bytes: &[u8], convert: impl Fn([u8; 
 
 /// The first bytes, with zeros where they end.
 #[inline(always)]
-fn sixteen(bytes: &[u8]) -> [u8; 16] {
+pub(super) fn leading<const N: usize>(bytes: &[u8]) -> [u8; N] {
     bytes.first_chunk().copied().unwrap_or_else(|| {
         std::hint::cold_path();
-        let mut padded = [0; 16];
+        let mut padded = [0; N];
         padded[..bytes.len()].copy_from_slice(bytes);
         padded
     })
@@ -76,7 +105,7 @@ fn sixteen(bytes: &[u8]) -> [u8; 16] {
 fn big_endian(bytes: &[u8], width: usize) -> Buffer {
     Buffer::from_vec(
         (0..bytes.len() / width)
-            .map(|at| i128::from_be_bytes(sixteen(&bytes[at * width..])) >> (128 - 8 * width))
+            .map(|at| i128::from_be_bytes(leading(&bytes[at * width..])) >> (128 - 8 * width))
             .collect(),
     )
 }
@@ -87,7 +116,7 @@ fn texts(bytes: &mut Bytes, count: usize) -> Option<StringViewArray> {
     let all = bytes.get(..bytes.len().min(i32::MAX as usize)).filter(|all| count <= all.len() / 4)?;
     let (mut views, mut at, mut checked, mut has_long) = (Vec::with_capacity(count), 0, 0, false);
     for _ in 0..count {
-        let head = u128::from_le_bytes(sixteen(all.get(at..)?));
+        let head = u128::from_le_bytes(leading(all.get(at..)?));
         let length = head as u32;
         // A smaller length is ASCII, which no character can span, so it is validated with the texts around it.
         if length > 0x7f {

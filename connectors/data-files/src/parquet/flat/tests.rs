@@ -7,7 +7,7 @@ use arrow::compute::{cast, concat_batches, filter_record_batch};
 use arrow::datatypes::{Int64Type, TimeUnit};
 use bytes::Bytes;
 use parquet::arrow::ArrowWriter;
-use parquet::basic::Encoding;
+use parquet::basic::{Compression, Encoding};
 use parquet::file::properties::{WriterProperties, WriterVersion};
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -70,11 +70,13 @@ proptest! {
         numbers in numbers(),
         (group, page, batch_rows) in (select(vec![333, 9999]), select(vec![10, 101, 9999]), select(vec![13, 64, 8192])),
         (dictionary, version) in (select(vec![0, 100, 1 << 20]), select(vec![WriterVersion::PARQUET_1_0, WriterVersion::PARQUET_2_0])),
+        (column_tests, null_passes) in (any::<bool>(), any::<bool>()),
         (period, passing) in (select(vec![1, 7, 450]), 1..9_i64),
     ) {
         let (rows, last) = (table(&numbers), 16);
         let booleans = if version == WriterVersion::PARQUET_1_0 { Encoding::PLAIN } else { Encoding::RLE };
         let properties = WriterProperties::builder()
+            .set_compression(if passing % 2 == 0 { Compression::SNAPPY } else { Compression::UNCOMPRESSED })
             .set_writer_version(version).set_encoding(Encoding::PLAIN).set_column_encoding("0".into(), booleans)
             .set_dictionary_enabled(dictionary > 0).set_dictionary_page_size_limit(dictionary.max(1))
             .set_max_row_group_row_count(Some(group)).set_data_page_row_count_limit(page).set_write_batch_size(page);
@@ -84,11 +86,15 @@ proptest! {
 
         let test = move |rows: RecordBatch| Ok(BooleanArray::from_unary(rows["16"].as_primitive::<Int64Type>(), |row| (row + 200) % period < passing));
         let expected = filter_record_batch(&rows, &test(rows.clone()).unwrap()).unwrap();
+        let is_small = move |values: &ArrayRef| BooleanBuffer::from_iter(values.as_primitive::<Int64Type>().iter().map(|n| n.map_or(null_passes, |n| n % 9 < passing)));
+        let tests = if column_tests { vec![5, last] } else { Vec::new() };
+        let expected = tests.iter().fold(expected, |rows, at| filter_record_batch(&rows, &is_small(rows.column(*at)).into()).unwrap());
+        let tests = tests.into_iter().map(|at| ColumnTest::new(at, move |values| Some(is_small(values)))).collect();
         let groups = (0..numbers.len() as u64).step_by(group).enumerate().collect();
         let tested = if period == 1 { Vec::new() } else { vec![last, 5, last] };
         let scan = Scan { groups, columns: (0..last).collect(), tested, test: Box::new(test), batch_rows };
         let file = ArrowReaderMetadata::load(&bytes, Default::default()).unwrap();
-        let mut reader = FlatReader::new(Cursor::new(bytes), file, scan).unwrap();
+        let mut reader = FlatReader::with_tests(Cursor::new(bytes), file, scan, tests).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let read = Vec::from_iter(std::iter::from_fn(|| runtime.block_on(reader.next()).unwrap()));
         read.iter().for_each(|rows| rows["15"].to_data().validate_full().unwrap());

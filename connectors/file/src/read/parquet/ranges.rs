@@ -1,6 +1,9 @@
 //! Fetches the bytes of a Parquet file.
 
+use std::fs::File;
+use std::io::{Read as _, Seek as _, SeekFrom};
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -27,6 +30,8 @@ pub(super) struct Ranges {
     pub(super) file: Arc<SourceFile>,
     /// When reading pages: the byte ranges of gzip-compressed columns.
     pub(super) gzip: Option<Vec<Range<u64>>>,
+    /// A local file is read on the calling thread. Two hand-overs to the blocking pool take longer than most reads of a column.
+    pub(super) may_block: bool,
 }
 
 impl AsyncFileReader for Ranges {
@@ -35,6 +40,7 @@ impl AsyncFileReader for Ranges {
     }
 
     fn get_byte_ranges(&mut self, ranges: Vec<Range<u64>>) -> BoxFuture<'_, Result<Vec<Bytes>>> {
+        let local = self.may_block.then(|| open_unchanged(&self.file)).flatten();
         let (file, gzip, ours) = (&self.file, &self.gzip, |e: Error| ParquetError::External(Box::new(e)));
         async move {
             if let Some(Range { start, end }) =
@@ -46,9 +52,11 @@ impl AsyncFileReader for Ranges {
             for adjacent in Vec::from_iter(
                 ranges.chunk_by(|a, b| a.end == b.start && a.start / TOGETHER == b.start / TOGETHER),
             ) {
-                let mut all = get(file, adjacent[0].start..adjacent[adjacent.len() - 1].end, false)
-                    .await
-                    .map_err(ours)?;
+                let whole = adjacent[0].start..adjacent[adjacent.len() - 1].end;
+                let mut all = match local.as_ref().and_then(|local| read_at(local, whole.clone())) {
+                    Some(bytes) => bytes,
+                    None => get(file, whole, false).await.map_err(ours)?,
+                };
                 for range in adjacent {
                     let bytes = all.split_to((range.end - range.start) as usize);
                     if let Some(gzip) = gzip {
@@ -79,6 +87,23 @@ impl AsyncFileReader for Ranges {
         }
         .boxed()
     }
+}
+
+/// A local file, if it is still the listed version. Otherwise the store is asked, which words the errors.
+pub(super) fn open_unchanged(file: &SourceFile) -> Option<File> {
+    let inode = u64::from_str_radix(file.inode().filter(|_| file.handle.is_none())?, 16).ok()?;
+    let opened = File::open(format!("/{}", file.path)).ok()?;
+    let now = opened.metadata().ok()?;
+    let modified_us = now.mtime().checked_mul(1_000_000)?.checked_add(now.mtime_nsec() / 1000)?;
+    ((now.ino(), now.size(), modified_us) == (inode, file.size, file.modified_us)).then_some(opened)
+}
+
+/// Unlike `read_exact_at`, this needs no buffer of zeros.
+fn read_at(mut file: &File, range: Range<u64>) -> Option<Bytes> {
+    let length = range.end - range.start;
+    let mut bytes = Vec::with_capacity(length as usize);
+    file.seek(SeekFrom::Start(range.start)).and_then(|_| file.take(length).read_to_end(&mut bytes)).ok()?;
+    (bytes.len() as u64 == length).then(|| bytes.into())
 }
 
 fn page_too_large(url: &str, size: u64) -> Error {

@@ -4,6 +4,7 @@
 //! rows are not emitted. An outer join still finds them, to know which rows were written without a match.
 
 use arrow::array::{BooleanBufferBuilder, UInt32Array};
+use arrow::buffer::BooleanBuffer;
 use arrow::compute::take_arrays;
 use conveyor_model::Result;
 
@@ -12,7 +13,7 @@ use super::band::BandProbe;
 use super::rows::Rows;
 use super::table::Table;
 use crate::groups::ABSENT;
-use crate::join::output::{PART_BYTES, PART_ROWS};
+use crate::join::output::{Output, PART_BYTES, PART_ROWS};
 use crate::join::{LEFT, RIGHT};
 use crate::layout::kernel;
 use crate::operator::Emitter;
@@ -21,18 +22,20 @@ use crate::state::{ChunkId, HashRange};
 pub(super) struct Pass {
     range: HashRange,
     /// The input that tables are built from.
-    side: usize,
+    pub(super) side: usize,
     /// The chunks of the tables that are still to be built.
     unbuilt: Vec<(Vec<ChunkId>, Matches)>,
     table: Option<(Table, Matches)>,
-    /// The chunks of the other input, and how many were looked up in the table.
-    chunks: Vec<(ChunkId, Matches)>,
+    /// The chunks of the other input, and how many were looked up in the table. Streamed rows have no id.
+    chunks: Vec<(Option<ChunkId>, Matches)>,
     probed: usize,
     probe: Option<Probe>,
     /// Rows without a match that are still to be emitted, with their input.
     unmatched: Option<(usize, Rows, std::vec::IntoIter<u32>)>,
     /// Most rows of a part.
     limit: usize,
+    /// The most bytes of a row of the table.
+    width: usize,
 }
 
 /// What the rows of a table or a chunk have matched, if their input is an outer one.
@@ -79,16 +82,23 @@ impl Matches {
     fn unmatched(&mut self, of: &Rows, join: &HashJoin) -> Result<Vec<u32>> {
         self.bits.resize(2 * of.len());
         let bits = self.bits.finish();
+        // Tests both bits of 32 rows at once.
+        let rows_with = |test: &dyn Fn(u64, u64) -> u64| {
+            let words =
+                bits.bit_chunks().iter_padded().map(|word| (test(word, word >> 1) & (u64::MAX / 3)).to_le());
+            Vec::from_iter(
+                BooleanBuffer::new(words.collect(), 0, bits.len()).set_indices_u32().map(|bit| bit / 2),
+            )
+        };
         if join.output.is_semi() {
-            let is_due =
-                |row: &usize| if bits.value(2 * row + 1) { !self.are_written } else { bits.value(2 * row) };
-            return Ok((0..of.len()).filter(is_due).map(|row| row as u32).collect());
+            return Ok(rows_with(&|new, written| {
+                if self.are_written { new & !written } else { new | written }
+            }));
         }
-        let mut open = (0..of.len()).filter(|row| !bits.value(2 * row + 1));
         if !self.are_written {
-            return Ok(open.filter(|row| !bits.value(2 * row)).map(|row| row as u32).collect());
+            return Ok(rows_with(&|new, written| !(new | written)));
         }
-        if open.any(|row| bits.value(2 * row)) {
+        if !rows_with(&|new, written| new & !written).is_empty() {
             join.output.earlier.outdated()?;
         }
         Ok(Vec::new())
@@ -96,19 +106,22 @@ impl Matches {
 }
 
 impl Pass {
-    pub(super) fn new(join: &HashJoin, range: HashRange) -> Self {
+    /// If an input is `complete`, all of it becomes one table. Otherwise the smaller input is chosen.
+    pub(super) fn new(join: &HashJoin, range: HashRange, complete: Option<usize>) -> Self {
         let (state, both) = (&join.state, [LEFT, RIGHT].map(|side| join.chunks(side, range)));
         let bytes = both.each_ref().map(|chunks| state.row_bytes(chunks.iter().flatten()));
-        let side = if bytes[LEFT] < bytes[RIGHT] { LEFT } else { RIGHT };
+        let side = complete.unwrap_or(if bytes[LEFT] < bytes[RIGHT] { LEFT } else { RIGHT });
         let by_age = |side: usize| both[side].iter().zip([false, join.output.earlier.are_appended]);
         let mut unbuilt = Vec::from_iter(by_age(side).flat_map(|(chunks, are_written)| {
             join.parts(chunks).into_iter().map(move |part| (part, Matches::new(are_written)))
         }));
-        if unbuilt.is_empty() {
-            unbuilt.push((Vec::new(), Matches::new(false)));
+        if unbuilt.is_empty() || complete.is_some() {
+            unbuilt = vec![(both[side].concat(), Matches::new(false))];
         }
         let chunks = by_age(1 - side)
-            .flat_map(|(chunks, are_written)| chunks.iter().map(move |id| (*id, Matches::new(are_written))))
+            .flat_map(|(chunks, are_written)| {
+                chunks.iter().map(move |id| (Some(*id), Matches::new(are_written)))
+            })
             .collect();
         let widest = |side: usize| {
             both[side]
@@ -118,7 +131,34 @@ impl Pass {
                 .fold(1, usize::max)
         };
         let limit = PART_ROWS.min(PART_BYTES.div_ceil(widest(LEFT) + widest(RIGHT)));
-        Self { range, side, unbuilt, table: None, chunks, probed: 0, probe: None, unmatched: None, limit }
+        Self {
+            range,
+            side,
+            unbuilt,
+            table: None,
+            chunks,
+            probed: 0,
+            probe: None,
+            unmatched: None,
+            limit,
+            width: widest(side),
+        }
+    }
+
+    /// Whether the table is built, and all rows of the other input have their results.
+    pub(super) fn is_idle(&self) -> bool {
+        self.table.is_some()
+            && self.probed == self.chunks.len()
+            && self.unmatched.as_ref().is_none_or(|(.., rest)| rest.len() == 0)
+    }
+
+    /// Gives an idle pass further rows to look up.
+    pub(super) fn feed(&mut self, rows: Rows, output: &Output) -> Result<()> {
+        let (table, _) = self.table.as_ref().expect("the pass is idle");
+        self.limit = PART_ROWS.min(PART_BYTES.div_ceil(self.width + rows.bytes() / rows.len().max(1)));
+        self.probe = Some(Probe::new(rows, table, output.band.map(|columns| columns[1 - self.side]))?);
+        (self.chunks, self.probed) = (vec![(None, Matches::new(false))], 0);
+        Ok(())
     }
 
     /// Does the next piece of work, and returns whether there may be more.
@@ -126,12 +166,10 @@ impl Pass {
         if let Some((side, rows, mut rest)) = self.unmatched.take().filter(|(.., rest)| rest.len() > 0) {
             let part = UInt32Array::from_iter_values(rest.by_ref().take(self.limit));
             out.produced(part.len() as u64);
-            let columns = [vec![rows.hashes_at(&part)()], rows.values_at(&part)?].concat();
-            out.emit(join.output.alone(
-                side,
-                take_arrays(&rows.keys, &part, None).map_err(kernel)?,
-                &columns,
-            )?);
+            let keys =
+                take_arrays(if side == LEFT { &[] } else { &rows.keys }, &part, None).map_err(kernel)?;
+            let padded = join.output.padded(side, keys, &rows.values_at(&part)?, part.len())?;
+            out.emit(join.output.identified(side, padded, rows.hashes_at(&part)));
             self.unmatched = Some((side, rows, rest));
         } else if let Some((mut table, mut matches)) = self.table.take() {
             if self.probed < self.chunks.len() {
@@ -167,7 +205,7 @@ impl Pass {
                 return Ok(());
             }
             None => Probe::new(
-                join.read(*id, self.range)?,
+                join.read(id.expect("streamed rows come with their probe"), self.range)?,
                 table,
                 join.output.band.map(|columns| columns[other]),
             )?,

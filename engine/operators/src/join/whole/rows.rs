@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch, UInt8Array, UInt32Array, UInt64Array, new_empty_array};
 use arrow::compute::{BatchCoalescer, take};
 use arrow::datatypes::{DataType, Field, Schema};
-use conveyor_model::{Result, credit};
+use conveyor_model::{Origin, Result, credit};
 
 use crate::groups::GroupTable;
 use crate::labels::is_replayed;
@@ -16,6 +16,8 @@ pub(super) struct Rows {
     pub(super) keys: Vec<ArrayRef>,
     /// The columns of the identities, or one with their hashes.
     identities: Vec<ArrayRef>,
+    /// Takes the place of `identities` in streamed rows.
+    origin: Option<Origin>,
     values: Vec<Column>,
 }
 
@@ -33,7 +35,16 @@ impl Rows {
         // Rows of an earlier release have slots of their own, so no chunk has both forms.
         let identities = if hashes[0].null_count() > 0 { identities } else { hashes };
         let values = values.iter().map(|values| Column { values: values.clone(), codes: None }).collect();
-        Self { keys: keys.to_vec(), identities: identities.to_vec(), values }
+        Self { keys: keys.to_vec(), identities: identities.to_vec(), origin: None, values }
+    }
+
+    pub(super) fn streamed<'a>(
+        keys: Vec<ArrayRef>,
+        values: impl Iterator<Item = &'a ArrayRef>,
+        origin: Origin,
+    ) -> Self {
+        let values = values.map(|values| Column { values: values.clone(), codes: None }).collect();
+        Self { keys, identities: Vec::new(), origin: Some(origin), values }
     }
 
     /// Appends chunks with at most `len` rows in all. Unlike Arrow's `concat`, it frees each before the next is unpacked.
@@ -59,12 +70,13 @@ impl Rows {
         Ok(Self {
             keys: keys.into_iter().map(Plain::finish).collect::<Result<_>>()?,
             identities: vec![identities.finish()?],
+            origin: None,
             values: values.into_iter().map(Builder::finish).collect::<Result<_>>()?,
         })
     }
 
     pub(super) fn len(&self) -> usize {
-        self.identities[0].len()
+        self.origin.as_ref().map_or_else(|| self.identities[0].len(), Origin::len)
     }
 
     /// Tells whether a row of a chunk came from an inbox.
@@ -100,8 +112,9 @@ impl Rows {
 
     /// A function that gives the hashes of the identities of these rows.
     pub(super) fn hashes_at(&self, rows: &UInt32Array) -> impl FnOnce() -> ArrayRef + Send + use<> {
-        let (mut identities, rows) = (self.identities.clone(), rows.clone());
+        let (stored, origin, rows) = (self.identities.clone(), self.origin.clone(), rows.clone());
         move || {
+            let mut identities = origin.map_or(stored, |origin| identity::columns(&origin).into());
             if !is_all(&rows, identities[0].len()) {
                 identities
                     .iter_mut()
@@ -198,17 +211,18 @@ mod tests {
     use super::*;
 
     proptest! {
-        #[test]
-        fn texts_are_kept_on_both_sides_of_the_dictionary_limit(distinct in 250..262_usize, len in 0..1500_usize, chunk in 1..1500_usize, width in 0..20_usize) {
-            let texts = Vec::from_iter((0..len).map(|row| row / 2 % distinct).map(|n| (n != 9).then(|| format!("{n:width$}"))));
-            let rows = |texts: &[Option<String>]| Rows {
-                keys: Vec::new(),
-                identities: vec![Arc::new(UInt64Array::from_value(0, texts.len()))],
-                values: vec![Column { values: Arc::new(StringViewArray::from(texts.to_vec())), codes: None }],
-            };
-            let all = Rows::concat(&rows(&[]), len, texts.chunks(chunk).map(|texts| Ok(rows(texts)))).unwrap();
-            let taken = all.values_at(&(0..len as u32).rev().collect()).unwrap();
-            prop_assert!(taken[0].as_string_view().iter().rev().eq(texts.iter().map(Option::as_deref)));
+            #[test]
+            fn texts_are_kept_on_both_sides_of_the_dictionary_limit(distinct in 250..262_usize, len in 0..1500_usize, chunk in 1..1500_usize, width in 0..20_usize) {
+                let texts = Vec::from_iter((0..len).map(|row| row / 2 % distinct).map(|n| (n != 9).then(|| format!("{n:width$}"))));
+                let rows = |texts: &[Option<String>]| Rows {
+    origin: None,
+                    keys: Vec::new(),
+                    identities: vec![Arc::new(UInt64Array::from_value(0, texts.len()))],
+                    values: vec![Column { values: Arc::new(StringViewArray::from(texts.to_vec())), codes: None }],
+                };
+                let all = Rows::concat(&rows(&[]), len, texts.chunks(chunk).map(|texts| Ok(rows(texts)))).unwrap();
+                let taken = all.values_at(&(0..len as u32).rev().collect()).unwrap();
+                prop_assert!(taken[0].as_string_view().iter().rev().eq(texts.iter().map(Option::as_deref)));
+            }
         }
-    }
 }

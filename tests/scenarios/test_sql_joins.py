@@ -1,0 +1,145 @@
+"""The joins of a rebuild over large tables, against DuckDB: their order, runtime filters and streaming. SQL_QUERIES sets the number of queries."""
+
+import functools
+import os
+import random
+import re
+import signal
+import subprocess
+import time
+
+import pyarrow.parquet
+import pytest
+from answers import difference
+from queries import Queries
+from rigs import PROGRAM, SEED, reserved_port, until
+from sql_scripts import script
+from test_sql import BATCH, compare, tables
+
+QUERIES = int(os.environ.get("SQL_QUERIES", 100))
+
+
+@pytest.mark.parametrize("seed", range(SEED, SEED + QUERIES // BATCH))
+def test_seeded_queries_over_tables_that_look_large(seed, job, db):
+    """The planner sees many rows, of which a filter leaves few."""
+    dice = Queries(seed, [f"(SELECT k, v, s, d FROM '{name}.parquet' WHERE is_real)" for name in "aaabbc"])
+    tables(db, dice)
+    for name, rows in zip("abc", dice.sample([0, 100_000, 200_000], 3), strict=True):
+        real, padding = db.sql(f"SELECT *, true AS is_real FROM {name}").to_arrow_table(), db.sql(f"SELECT 1, 1, '', 1.0, false FROM range({rows})").to_arrow_table()
+        with pyarrow.parquet.ParquetWriter(f"{name}.parquet", real.schema) as file:
+            file.write_table(real)
+            file.write_table(padding.rename_columns(real.schema.names).cast(real.schema))
+    compare(job, db, "", [dice.report() for _ in range(BATCH)], "--parallelism", str(1 + seed % 3))
+
+
+def shop(db):
+    """Keys are dense, sparse and text. Some are null, repeat, or have no match."""
+    db.execute("""
+        CREATE TABLE sales AS SELECT range AS id, nullif(hash(id) % 30000, 7)::INT AS customer, (hash(id + 1) % 900)::BIGINT << 40 AS item,
+            'a shop with the number ' || nullif(hash(id + 2) % 60, 3) AS shop, (id % 97)::DECIMAL(9, 2) AS amount FROM range(120000);
+        CREATE TABLE customers AS SELECT range % 25000 AS customer, range % 11 AS kind, repeat(md5(range::TEXT), 4) AS note FROM range(26000);
+        CREATE TABLE items AS SELECT nullif(range, 5) << 40 AS item, range % 7 AS kind, range::TEXT AS note FROM range(100, 1000);
+        CREATE TABLE shops AS SELECT 'a shop with the number ' || range AS shop, range % 5 AS kind, '' AS note FROM range(50)""")
+    for name in (names := ["sales", "customers", "items", "shops"]):
+        db.execute(f"COPY {name} TO '{name}.parquet' (ROW_GROUP_SIZE 10000)")
+    return [{"name": name, "file": {"path": os.path.abspath(f"{name}.parquet"), "rangeBytes": "64KiB"}} for name in names]
+
+
+def star(dice, sales="sales"):
+    joins, tests, notes = "", ["true"], ["''"]
+    for key in dice.sample(["customer", "item", "shop"], 3):
+        table, on = f"(FROM {key}s WHERE kind {dice.choice(['<', '<>', '>'])} 2) {key}s", f"{key}s.{key} = s.{key}"
+        if (kind := dice.choice(["JOIN", "JOIN", "JOIN", "LEFT JOIN", "RIGHT JOIN", "EXISTS", "NOT EXISTS"])).endswith("JOIN"):
+            joins += f" {kind} {table} ON {on}"
+            notes.append(f"{key}s.note")
+        else:
+            tests.append(f"{kind} (FROM {table} WHERE {on})")
+    value = dice.choice(["amount", "sum(amount) OVER (PARTITION BY s.shop ORDER BY id ROWS 3 PRECEDING)", "median(amount::DOUBLE) OVER (PARTITION BY s.item)"])
+    return f"SELECT id, {value if 'customers ON' not in joins else 'amount'} AS v, concat({', '.join(notes)}) AS note FROM {sales} s{joins} WHERE {' AND '.join(tests)}"
+
+
+def test_shared_tables_are_scanned_for_each_use(job, db):
+    views, dice = "".join(f"CREATE VIEW {one['name']} AS FROM '{one['name']}.parquet';" for one in shop(db)), random.Random(SEED)
+    correlated = "SELECT id FROM sales s JOIN items USING (item) WHERE kind = 1 AND amount > (SELECT avg(amount) FROM sales WHERE item = s.item)"
+    compare(job, db, views, [(sql, False) for sql in [correlated, *(star(dice) for _ in range(QUERIES // 25))]])
+    assert ".scan-2" in script(job, views + correlated, verb="plan").stdout
+    # The plan changes with the size of the table.
+    db.execute("ALTER TABLE sales RENAME TO all_sales")
+    for rows in 5000, 120000, 100:
+        db.execute(f"CREATE OR REPLACE TABLE sales AS FROM all_sales LIMIT {rows}; COPY sales TO 'sales.parquet'")
+        compare(job, db, views, [(correlated, False)])
+
+
+def start_node(job, port, number):
+    """Node 0 is the router, and the others are sidecars."""
+    router = {"RAFT_NODE_ID": 1, "RAFT_PEERS": f"1=127.0.0.1:{port + 1}", "DATA_DIR": "router"}
+    own = reserved_port() if number else port
+    options = {"SIDECAR_ID": f"sidecar-{number}", "CLUSTER_ENDPOINT": f"127.0.0.1:{port + 1}"} if number else router
+    options |= {"HTTP_PORT": own, "GRPC_PORT": own + 1, "CONVEYOR_STORE": job.folder / "store"}
+    job.started.append(subprocess.Popen([PROGRAM, "sidecar" if number else "router"], env=os.environ | {name: str(value) for name, value in options.items()}))
+    return job.started[-1]
+
+
+@pytest.mark.parametrize("seed", range(SEED, SEED + max(1, QUERIES // 100)))
+@pytest.mark.parametrize("place", ["process", "little memory", "cluster"])
+def test_kills_between_checkpoints(place, seed, job, db, monkeypatch):
+    dice, out = random.Random(f"{seed} {place}"), job.folder / "out.parquet"
+    sql, sources = star(dice), shop(db)
+    rows = db.sql(sql).fetchall()
+    # The limit keeps the job from ending before its first kill.
+    limit = {"rate_limit": {"rowsPerSecond": len(rows) // 4, "burst": 100}, "parallelism": 1, "capacity": 200}
+    job.spec = {"edition": 2, "mode": "job", "laterRuns": "rebuild", "parallelism": 2, "checkpoint": {"interval": "100ms"}, "sources": sources,
+                "steps": [{"sql": sql}, limit], "sink": {"name": "out", "file": {"path": str(out)}}}
+
+    def checkpoints():
+        return {name for folder, _, names in os.walk(job.folder) for name in names if "manifest" in folder + name}
+
+    def await_checkpoint(workers):
+        """Pauses the workers most of the time, so that a checkpoint covers a part of the input at any speed."""
+        def has_passed(before):
+            for number in signal.SIGCONT, signal.SIGSTOP:
+                for worker in workers:
+                    worker.send_signal(number)
+                time.sleep(0.03)
+            return out.exists() or checkpoints() - before
+
+        until(functools.partial(has_passed, checkpoints()))
+        for worker in workers:
+            worker.send_signal(signal.SIGCONT)
+
+    if place == "little memory":
+        (job.folder / "proc").mkdir()
+        (job.folder / "proc/meminfo").write_text(f"MemTotal: {384 * 1024} kB\n")
+        monkeypatch.setenv("CONVEYOR_MACHINE_ROOT", str(job.folder))
+    if place == "cluster":
+        port = reserved_port()
+        nodes, endpoint = [start_node(job, port, number) for number in range(3)], f"--endpoint=http://127.0.0.1:{port}"
+        until(lambda: re.search("(?s)sidecar-1.*sidecar-2", subprocess.getoutput(f"{PROGRAM} cluster status {endpoint}")))
+        job.run("apply", endpoint)
+        await_checkpoint(nodes[1:])
+        nodes[1].kill()
+        assert not out.exists()
+        start_node(job, port, 1)
+        until(out.exists)
+    else:
+        for turn in range(4):
+            await_checkpoint([job.start()])
+            job.kill()
+            assert turn > 0 or not out.exists()
+        if not out.exists():
+            job.run()
+    assert not difference(db.sql("FROM 'out.parquet'").fetchall(), rows)
+
+
+def test_a_row_without_a_match_still_fails(job, db):
+    sql = "SELECT count(*) AS n FROM sales JOIN items USING (item) WHERE kind = 1 AND CAST(CASE WHEN id % 1000 = 0 THEN 'x' ELSE '1' END AS INT) = 1"
+    job.define(steps=[{"sql": sql}], sources=shop(db)[::2], laterRuns="rebuild").spec.pop("source")
+    job.run()
+    assert len(job.dead_letters()) == 120
+
+
+def test_large_parts_of_one_file_keep_their_page_indexes(job, db):
+    job.define(shop(db)[0], {"file": {"path": "out.parquet"}}, laterRuns="rebuild", parallelism=2).run()
+    assert pyarrow.parquet.ParquetFile("out.parquet").metadata.num_row_groups == 2
+    assert pyarrow.parquet.read_table("out.parquet").sort_by("id").to_pylist() == pyarrow.parquet.read_table("sales.parquet").to_pylist()
+    compare(job, db, "CREATE VIEW sales AS FROM 'out.parquet';", [("FROM sales WHERE id BETWEEN 109990 AND 110010", False)])

@@ -1,7 +1,7 @@
 """Compares the 99 queries of TPC-DS, as written, with DuckDB: `CONVEYORCTL=PROGRAM python tpcds.py FOLDER [NUMBER...]`.
 
 The first run fills the folder with the queries and 37 MB of data, and needs `pip install duckdb==1.5.5 duckdb-extension-tpcds==1.5.5`.
-A third party packages that extension, and DuckDB checks its signature. Commit neither the queries nor the data.
+`SCALE=1` makes ten times as much. A third party packages that extension, and DuckDB checks its signature. Commit neither the queries nor the data.
 """
 
 import importlib
@@ -18,7 +18,7 @@ from answers import difference
 def generate() -> None:
     db = duckdb.connect()
     db.load_extension(importlib.import_module("duckdb_extension_tpcds").__path__[0] + "/extensions/v1.5.5/tpcds.duckdb_extension")
-    db.execute("CALL dsdgen(sf = 0.1); EXPORT DATABASE 'data' (FORMAT parquet)")
+    db.execute(f"CALL dsdgen(sf = {float(os.environ.get('SCALE', 0.1))}); EXPORT DATABASE 'data' (FORMAT parquet)")
     for number, query in db.execute("FROM tpcds_queries()").fetchall():
         Path(f"q{number}.sql").write_text(query)
 

@@ -1,6 +1,9 @@
-"""The 22 queries derived from TPC-H, as SQL scripts over Parquet, in Conveyor and in DuckDB:
+"""SQL scripts over Parquet, in Conveyor and in DuckDB:
 
-    python3 benches/compare/tpch.py FOLDER_WITH_q1.sql
+    python3 benches/compare/sql.py events
+    python3 benches/compare/sql.py clicks
+    python3 benches/compare/sql.py tpch FOLDER_WITH_q1.sql
+    python3 benches/compare/sql.py tpcds FOLDER_MADE_BY_tpcds.py
 
 Runs the engines in turn, and fails if their results differ. With `--cluster` it measures nothing: each query runs on a router and
 two sidecars, and two of the three are killed meanwhile.
@@ -14,21 +17,33 @@ import statistics
 import subprocess
 import sys
 import time
+import tomllib
 from pathlib import Path
 
-from harness import ROOT, build, free_port, fresh, machine, measure, measure_peer, peers, ratio, say, span, table, target_dir
+from harness import ENGINES, build, free_port, fresh, machine, measure, measure_peer, peers, ratio, say, span, table, target_dir
 
 NAMES = ["first", "second"]
 DUCKDB = "import duckdb, sys; duckdb.execute(open(sys.argv[1]).read())"
-COMPARE = """import duckdb, sys; from answers import difference
-sys.exit(difference(*(duckdb.read_parquet(path).fetchall() for path in sys.argv[1:]), is_ordered=True) or None)"""
 
 
-def script(query: Path, data: Path, engine: str) -> Path:
+def inputs(suite: str, folder: Path, scale: str, python: Path) -> tuple[dict[str, str], Path]:
+    """The queries of a suite by name, and the folder of their tables."""
+    data = folder / "data" if suite == "tpcds" else target_dir() / "compare" / f"{'tpch' if suite == 'tpch' else 'events'}-tables-{scale}"
+    if suite == "tpch" and not data.exists():
+        subprocess.run([python.with_name("tpchgen-cli"), "parquet", "-s", scale, "--output-dir", data], check=True, stdout=sys.stderr)
+    if suite.startswith("tpc"):
+        return {f"q{n}": (folder / f"q{n}.sql").read_text() for n in range(1, 23 if suite == "tpch" else 100)}, data
+    if not data.exists():
+        subprocess.run([python, ENGINES / "web_events.py", data, scale], check=True, stdout=sys.stderr)
+    return tomllib.loads(Path(__file__).with_name(f"{suite}.toml").read_text()), data
+
+
+def script(name: str, query: str, data: Path, engine: str, options: str = "") -> Path:
     """The query as written, after a view for each of its tables, and inside a COPY."""
-    text, path = re.sub(r"(?m)^--.*", "", query.read_text()), fresh(engine) / query.name
-    views = [f"CREATE VIEW {file.stem} AS FROM '{file}'" for file in sorted(data.glob("*.parquet")) if re.search(rf"\b{file.stem}\b", text)]
-    copy = f"COPY ({{}}) TO '{path.with_suffix('.parquet')}'"
+    text, path = re.sub(r"(?m)^--.*", "", query), fresh(engine) / f"{name}.sql"
+    tables = {file.stem: file / "*.parquet" if file.is_dir() else file for file in sorted(data.iterdir()) if file.suffix != ".sql"}
+    views = [f"CREATE VIEW {stem} AS FROM '{files}'" for stem, files in tables.items() if re.search(rf"(?i)\b{stem}\b", text)]
+    copy = f"COPY ({{}}) TO '{path.with_suffix('.parquet')}' {options}"
     path.write_text(";\n".join(views + [copy.format(one) if re.match(r"(?i)\s*(select|with)", one) else one for one in text.split(";")]))
     return path
 
@@ -71,32 +86,36 @@ def on_cluster(program: Path, path: Path, seconds: float) -> int:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("folder", type=Path)
+    parser.add_argument("suite", choices=["events", "clicks", "tpch", "tpcds"])
+    parser.add_argument("folder", type=Path, nargs="?", default=Path())
     parser.add_argument("--scale", default="1")
-    parser.add_argument("--queries", type=int, nargs="+", default=range(1, 23))
+    parser.add_argument("--queries", nargs="+", help="these names instead of all")
     parser.add_argument("--pairs", type=int, default=3, help="runs of each engine")
+    parser.add_argument("--compression", help="of the result, in both engines; by default Conveyor takes zstd, and DuckDB Snappy")
     parser.add_argument("--cluster", action="store_true")
     parser.add_argument("--program", type=Path, help="the conveyorctl to measure; by default a release build of this tree")
     parser.add_argument("--python", type=Path, help="a Python that has DuckDB and tpchgen-cli; by default one is installed")
     given = parser.parse_args()
     program, python = (given.program or build("conveyor-cli", "conveyorctl")).resolve(), given.python or peers()
-    data, rows, ratios = target_dir() / "compare" / f"tpch-tables-{given.scale}", [], []
-    if not data.exists():
-        subprocess.run([python.with_name("tpchgen-cli"), "parquet", "-s", given.scale, "--output-dir", data], check=True, stdout=sys.stderr)
-    for query in (given.folder / f"q{number}.sql" for number in given.queries):
+    queries, data = inputs(given.suite, given.folder.resolve(), given.scale, python)
+    rows, ratios = [], []
+    for name in given.queries or queries:
         ours, theirs = [], []
         for _ in range(given.pairs):
-            paths = [script(query, data, engine) for engine in ("conveyor", "duckdb")]
+            paths = [script(name, queries[name], data, engine, f"(COMPRESSION {given.compression})" if given.compression else "") for engine in ("conveyor", "duckdb")]
             theirs.append(measure_peer("duckdb", [python, "-c", DUCKDB, paths[1]]))
             ours.append(measure([program, "run", paths[0], "--data-dir", paths[0].parent / "data"]))
         if given.cluster:
-            say(f"{query.stem}: {on_cluster(program, script(query, data, 'conveyor'), ours[0]['wall'])} kills")
-        subprocess.run([python, "-Bc", COMPARE, *(path.with_suffix(".parquet") for path in paths)], cwd=ROOT / "tests/scenarios", check=True)
+            say(f"{name}: {on_cluster(program, script(name, queries[name], data, 'conveyor'), ours[0]['wall'])} kills")
+        order = "ordered" if given.suite == "tpch" or name == "sort" else "any"
+        subprocess.run([python, ENGINES / "same_rows.py", order, *(path.with_suffix(".parquet") for path in paths)], check=True)
         ratios.append([ratio(ours, theirs, key) for key in ("cpu", "wall")])
-        rows.append([query.stem, span(ours, "cpu"), span(theirs, "cpu"), *(f"{one:.2f}" for one in ratios[-1]), span(ours, "rss", 0), span(theirs, "rss", 0)])
+        rows.append([name, span(ours, "cpu"), span(theirs, "cpu"), *(f"{one:.2f}" for one in ratios[-1]), span(ours, "rss", 0), span(theirs, "rss", 0)])
         say(" | ".join(rows[-1]))
     if not given.cluster:
-        rows.append(["geometric mean", "", "", *(f"{statistics.geometric_mean(all):.2f}" for all in zip(*ratios, strict=True)), "", ""])
+        halves = {" of the odd ones": ratios[::2], " of the even ones": ratios[1::2]} if given.suite in ("clicks", "tpcds") and not given.queries else {}
+        for which, some in ({"": ratios} | halves).items():
+            rows.append([f"geometric mean{which}", "", "", *(f"{statistics.geometric_mean(all):.2f}" for all in zip(*some, strict=True)), "", ""])
         print(machine(), table(["query", "CPU s", "DuckDB", "CPU ratio", "wall ratio", "MiB", "DuckDB"], rows), sep="\n\n")
 
 

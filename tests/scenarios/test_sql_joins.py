@@ -88,7 +88,7 @@ def test_kills_between_checkpoints(place, seed, job, db, monkeypatch):
     rows = db.sql(sql).fetchall()
     # The limit keeps the job from ending before its first kill.
     limit = {"rate_limit": {"rowsPerSecond": len(rows) // 4, "burst": 100}, "parallelism": 1, "capacity": 200}
-    job.spec = {"edition": 2, "mode": "job", "laterRuns": "rebuild", "parallelism": 2, "checkpoint": {"interval": "100ms"}, "sources": sources,
+    job.spec = {"edition": 2, "mode": "job", "laterRuns": "rebuild", "parallelism": 2, "checkpoint": {"interval": "10ms"}, "sources": sources,
                 "steps": [{"sql": sql}, limit], "sink": {"name": "out", "file": {"path": str(out)}}}
 
     def checkpoints():
@@ -97,10 +97,11 @@ def test_kills_between_checkpoints(place, seed, job, db, monkeypatch):
     def await_checkpoint(workers):
         """Pauses the workers most of the time, so that a checkpoint covers a part of the input at any speed."""
         def has_passed(before):
-            for number in signal.SIGCONT, signal.SIGSTOP:
+            # An optimized build reads all input in about 60 ms, so a turn must be far shorter.
+            for number in [signal.SIGCONT, signal.SIGSTOP] * 4:
                 for worker in workers:
                     worker.send_signal(number)
-                time.sleep(0.03)
+                time.sleep(0.008 if number == signal.SIGCONT else 0.016)
             return out.exists() or checkpoints() - before
 
         until(functools.partial(has_passed, checkpoints()))

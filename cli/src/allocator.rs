@@ -26,6 +26,13 @@ fn is_from_glibc(bytes: usize) -> bool {
         && matches!(bytes, MEDIUM_BYTES..LARGE_BYTES | HUGE_BYTES..)
 }
 
+/// Rounds a medium size up by at most a sixteenth. glibc searches its free blocks size by size, so few sizes keep that search short.
+#[inline]
+fn rounded(layout: Layout) -> Layout {
+    let step = if layout.size() < LARGE_BYTES / 8 { 1 << layout.size().ilog2().saturating_sub(4) } else { 1 };
+    Layout::from_size_align(layout.size().next_multiple_of(step), layout.align()).unwrap_or(layout)
+}
+
 /// Makes glibc reuse medium blocks instead of mapping each anew, in few arenas. Call it before any thread starts.
 #[allow(unsafe_code, reason = "the standard library has no `mallopt`")]
 pub(crate) fn configure() {
@@ -88,7 +95,11 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         granted(
             unsafe {
-                if is_from_glibc(layout.size()) { System.alloc(layout) } else { MiMalloc.alloc(layout) }
+                if is_from_glibc(layout.size()) {
+                    System.alloc(rounded(layout))
+                } else {
+                    MiMalloc.alloc(layout)
+                }
             },
             layout.size(),
         )
@@ -98,7 +109,7 @@ unsafe impl GlobalAlloc for Allocator {
         granted(
             unsafe {
                 if is_from_glibc(layout.size()) {
-                    System.alloc_zeroed(layout)
+                    System.alloc_zeroed(rounded(layout))
                 } else {
                     MiMalloc.alloc_zeroed(layout)
                 }
@@ -109,7 +120,16 @@ unsafe impl GlobalAlloc for Allocator {
 
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         match (is_from_glibc(layout.size()), is_from_glibc(bytes)) {
-            (true, true) => granted(unsafe { System.realloc(memory, layout, bytes) }, bytes),
+            (true, true) => granted(
+                unsafe {
+                    System.realloc(
+                        memory,
+                        rounded(layout),
+                        rounded(Layout::from_size_align_unchecked(bytes, layout.align())).size(),
+                    )
+                },
+                bytes,
+            ),
             (false, false) => {
                 advise(memory, layout.size(), false);
                 granted(unsafe { MiMalloc.realloc(memory, layout, bytes) }, bytes)
@@ -130,7 +150,7 @@ unsafe impl GlobalAlloc for Allocator {
         advise(memory, layout.size(), false);
         unsafe {
             if is_from_glibc(layout.size()) {
-                System.dealloc(memory, layout)
+                System.dealloc(memory, rounded(layout))
             } else {
                 MiMalloc.dealloc(memory, layout)
             }

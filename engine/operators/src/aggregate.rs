@@ -10,7 +10,7 @@ pub(crate) mod changes;
 mod codec;
 mod combiner;
 mod distinct;
-mod extreme;
+pub(crate) mod extreme;
 mod float_sum;
 mod fold;
 mod fragments;

@@ -1,12 +1,12 @@
 //! A vectorized hash table from keys to dense group numbers.
 //!
-//! Keys are held in the cheapest form that has fitted them so far: a few machine words for numbers, times and text of
-//! at most 12 bytes; the bytes of one text column; or Arrow's row encoding. Hashes are never stored or sent.
+//! Keys are held in the cheapest form that has fitted them so far: a few machine words for numbers, times and text;
+//! the bytes of one text column; or Arrow's row encoding. Hashes are never stored or sent.
 
 mod index;
+mod strings;
 mod words;
 
-use std::hash::{BuildHasher as _, Hasher as _};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -16,12 +16,12 @@ use arrow::datatypes::DataType;
 use arrow_row::{RowConverter, SortField};
 use conveyor_model::distinct::Distinct;
 use conveyor_model::floats::canonical;
-use conveyor_model::simd::prefetch;
 use conveyor_model::{Error, Result};
 
 use super::layout::kernel;
 use crate::codes;
-use index::{Index, Keys};
+use index::Index;
+use strings::Strings;
 use words::Words;
 
 /// In place of the group of an unknown key.
@@ -56,7 +56,7 @@ impl Form {
     }
 
     fn general(types: &[DataType]) -> Self {
-        let strings = Strings { bytes: Vec::new(), offsets: vec![0] };
+        let strings = Strings::new();
         if types == [DataType::Utf8View] { Self::Text(strings) } else { Self::Rows(strings) }
     }
 }
@@ -134,7 +134,7 @@ impl GroupTable {
     /// Changes to a form that fits these keys too. Groups keep their numbers.
     fn widen(&mut self, keys: &[ArrayRef], scratch: &mut Vec<u32>) -> Result<()> {
         let wider = match &self.form {
-            Form::Words(_) if keys.iter().any(words::has_long_text) => None,
+            Form::Words(_) if keys.len() == 1 && words::has_long_text(&keys[0]) => None,
             Form::Words(words) if words.lacks_nulls(keys) => Words::new(&self.types, true),
             _ => return Ok(()),
         };
@@ -157,9 +157,7 @@ impl GroupTable {
         let keys = match &self.form {
             Form::Single(_) => 0,
             Form::Words(words) => words.bytes(),
-            Form::Text(strings) | Form::Rows(strings) => {
-                strings.bytes.capacity() + strings.offsets.capacity() * size_of::<usize>()
-            }
+            Form::Text(strings) | Form::Rows(strings) => strings.memory(),
         };
         keys + self.index.bytes()
     }
@@ -193,44 +191,6 @@ impl GroupTable {
 
 fn texts(column: &ArrayRef) -> Vec<&[u8]> {
     column.as_string_view().iter().map(|text| text.map_or(NULL_TEXT, str::as_bytes)).collect()
-}
-
-/// Keys of any length, one after the other.
-struct Strings {
-    bytes: Vec<u8>,
-    offsets: Vec<usize>,
-}
-
-impl Strings {
-    fn get(&self, group: usize) -> &[u8] {
-        &self.bytes[self.offsets[group]..self.offsets[group + 1]]
-    }
-}
-
-impl Keys<&[u8]> for Strings {
-    fn hash(key: &&[u8]) -> u64 {
-        let mut hasher = const { ahash::RandomState::with_seeds(1, 2, 3, 4) }.build_hasher();
-        hasher.write(key);
-        hasher.finish()
-    }
-
-    fn prefetch(&self, group: usize) {
-        prefetch(&self.offsets, group);
-    }
-
-    fn prefetch_rest(&self, group: usize) {
-        let (start, end) = (self.offsets[group], self.offsets[group + 1]);
-        [start, start.midpoint(end), end].into_iter().for_each(|at| prefetch(&self.bytes, at));
-    }
-
-    fn equals(&self, group: usize, key: &&[u8]) -> bool {
-        self.get(group) == *key
-    }
-
-    fn append(&mut self, key: &&[u8]) {
-        self.bytes.extend_from_slice(key);
-        self.offsets.push(self.bytes.len());
-    }
 }
 
 #[cfg(test)]

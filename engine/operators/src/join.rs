@@ -17,6 +17,7 @@ mod output;
 mod pairs;
 mod run;
 mod side;
+mod versions;
 mod whole;
 
 use std::collections::VecDeque;
@@ -36,6 +37,7 @@ use self::output::{Output, PART_BYTES, PART_ROWS};
 use self::pairs::Pairing;
 use self::run::{overlap, span};
 use self::side::{Side, Store};
+use self::versions::Versions;
 use crate::operator::{BuildContext, Emitter, Operator};
 use crate::state::{Changes, StepState};
 
@@ -92,6 +94,9 @@ struct Join {
     store: Store,
     output: Output,
     keeping: Keeping,
+    /// The plan reads the right input first. Once that is complete, an as-of join may have it in `versions`.
+    is_right_first: bool,
+    versions: Option<Versions>,
     work: VecDeque<Work>,
     is_saved: bool,
     /// The last input watermark whose rows are released, and the output watermark that followed from it.
@@ -123,6 +128,8 @@ pub(crate) fn build(
         sides,
         store: Store::new(StepState::new(FORM, kinds, join.retention.max_bytes, context)?.unpacked()),
         keeping: Keeping::default(),
+        is_right_first: step.op.first_input() == Some(Port::Right),
+        versions: None,
         work: VecDeque::new(),
         is_saved: true,
         closed: Watermark::MIN,
@@ -302,6 +309,7 @@ impl Operator for Join {
 
     fn on_input(&mut self, port: Port, mut batch: Batch, out: &mut Emitter) -> Result<()> {
         let side = if port == Port::Right { RIGHT } else { LEFT };
+        input::check_not_ended(&self.store.state, side)?;
         if let Some(rows) = self.inputs[side].take_timeless(&mut batch, &self.sides[side], out)? {
             // A later run may have to write them again.
             if self.keeping.is_on() {
@@ -311,6 +319,9 @@ impl Operator for Join {
                 out.emit(self.output.unmatched(side, &self.sides, &rows, &Vec::from_iter(0..rows.len()))?);
             }
         }
+        if let Some(versions) = &self.versions {
+            return versions.join(self, batch, out);
+        }
         let rows = self.inputs[side].admit(batch, self.store.state.watermark(), &self.sides[side], out)?;
         self.add(side, rows)
     }
@@ -318,6 +329,7 @@ impl Operator for Join {
     fn on_watermark(&mut self, watermark: Watermark, _: &mut Emitter) -> Result<()> {
         let is_end = watermark == Watermark::MAX;
         if is_end {
+            self.drop_versions();
             self.prepare_end();
         }
         if is_end || self.by_watermark {
@@ -360,6 +372,10 @@ impl Operator for Join {
 
     fn keep_input(&mut self, role: Role, setting: Option<LaterRuns>) {
         self.start_keeping(role, setting);
+    }
+
+    fn on_input_end(&mut self, port: Port) -> Result<()> {
+        if port == Port::Right { self.index_versions() } else { Ok(()) }
     }
 
     fn has_more(&self) -> bool {

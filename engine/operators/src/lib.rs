@@ -2,13 +2,13 @@
 //! step; [`build_chain`] creates a sequence, fusing each filter with a following projection.
 
 mod aggregate;
-mod byte_sort;
 mod cast;
 mod changes;
 mod codec;
 pub mod codes;
 mod compute;
 mod dedupe;
+mod digit_sort;
 mod event_time;
 mod explode;
 mod failed;

@@ -2,6 +2,7 @@
 //! barrier, for the rows that the watermark has passed.
 
 mod frames;
+mod keys;
 mod partitions;
 mod sliding;
 mod sorter;

@@ -11,6 +11,8 @@
 //! K)`, where `fold` xors the halves of the 128-bit product. The result goes through the MurmurHash3
 //! finalizer.
 
+mod unencoded;
+
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray as _, RecordBatch};
@@ -30,10 +32,20 @@ pub fn hash_key(key: &[u8]) -> u64 {
         hash = fold(hash ^ u64::from_le_bytes(*word));
     }
     if !rest.is_empty() {
-        // Avoid a buffer here: a wide load after narrow stores stalls the processor.
-        hash = fold(hash ^ rest.iter().rfold(0, |last, byte| last << 8 | u64::from(*byte)));
+        hash = fold(hash ^ word_at(key, 8 * words.len()));
     }
     finish(hash)
+}
+
+/// Eight bytes as a little-endian word, with zeros beyond the end. A buffer is avoided: a wide load after narrow stores stalls the processor.
+#[inline(always)]
+pub(crate) fn word_at(bytes: &[u8], at: usize) -> u64 {
+    let from = at.min(bytes.len().saturating_sub(8));
+    let word = match bytes[from..].first_chunk() {
+        Some(word) => u64::from_le_bytes(*word),
+        None => bytes.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte)),
+    };
+    word.unbounded_shr(8 * (at - from).min(8) as u32)
 }
 
 /// [`hash_key`] of up to 7 numbers. Each is encoded as a 1, then big-endian with its sign bit flipped.
@@ -142,6 +154,7 @@ impl KeyEncoder {
             [Some(a), Some(b)] => {
                 a.values().iter().zip(b.values()).map(|(a, b)| hash_numbers([*a, *b])).collect()
             }
+            _ if let Some(hashes) = unencoded::hashes(columns) => hashes,
             _ => self.encode_columns(columns)?.iter().map(|row| hash_key(row.data())).collect(),
         })
     }

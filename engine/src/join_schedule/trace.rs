@@ -13,7 +13,7 @@ use conveyor_model::key_filter::KeyFilter;
 use conveyor_model::plan::{Node, Plan, Port};
 use conveyor_model::relational::Only;
 use conveyor_model::step::{LookupResult, Op, Step};
-use conveyor_model::windows::{Aggregate, Join, JoinType};
+use conveyor_model::windows::{Aggregate, Join, JoinType, TimeCondition};
 
 use crate::topology::settings;
 
@@ -23,7 +23,12 @@ pub(super) type Columns = BTreeSet<(String, usize)>;
 /// The sources that gain from waiting for the `first` input of a join: their rows are streamed through it, or filtered by it.
 pub(super) fn sources(plan: &Plan, node: &Node, first: Port, has_filters: bool) -> BTreeMap<NodeId, Columns> {
     let (mut trace, step) = (Trace { plan, found: BTreeMap::new() }, &node.steps[0]);
-    let Some(join) = settings::<Join>(node, Join::KEYWORD).filter(|join| join.times.is_none()) else {
+    let can_stream = |join: &Join| {
+        join.times.as_ref().is_none_or(|times| {
+            matches!(times.condition, TimeCondition::AsOf { .. }) && !join.retention.by_watermark
+        })
+    };
+    let Some(join) = settings(node, Join::KEYWORD).filter(can_stream) else {
         return trace.found;
     };
     let is_inner = join.join_type == JoinType::Inner;

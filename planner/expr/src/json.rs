@@ -1,5 +1,6 @@
 //! Functions over JSON text, with the names that DuckDB and PostgreSQL give them.
 
+mod members;
 pub(crate) mod operators;
 mod path;
 mod scan;
@@ -175,6 +176,12 @@ fn find_all<'a>(all: &'a StringViewArray, arguments: &[ColumnarValue]) -> Result
         [path] => steps(path.value(row)).map(Some),
         keys => Ok(Some(keys.iter().map(|key| Step::Either(key.value(row).to_owned())).collect())),
     };
+    if is_constant
+        && let Ok(Some(path)) = path_of(0)
+        && let Some(found) = members::find_all(all, &path)
+    {
+        return found.map_err(invalid);
+    }
     let (mut found, mut path) = (Vec::with_capacity(all.len()), None);
     for (row, json) in all.iter().enumerate() {
         if row < rows {

@@ -33,7 +33,48 @@ pub(crate) fn optimize(mut rel: Rel, shared: &mut [Rel], steps: &dyn Steps) -> R
             Optimizer { reorders: !steps.is_stream(), sizes: &sizes }.push(std::mem::take(rel), Vec::new());
         sizes.add_shared(rel);
     }
+    for at in (0..shared.len()).rev().filter(|at| uses[*at] > 1 && sizes.is_shared_large(*at)) {
+        let mut of_uses = Vec::new();
+        shared[at + 1..]
+            .iter_mut()
+            .chain([&mut rel])
+            .for_each(|user| collect_conditions(user, at, &mut of_uses));
+        let conditions = common_conditions(of_uses).unwrap_or_default();
+        if !conditions.is_empty() {
+            shared[at] =
+                Optimizer { reorders: true, sizes: &sizes }.push(std::mem::take(&mut shared[at]), conditions);
+            sizes.of(&mut shared[at]);
+        }
+    }
     rel
+}
+
+/// Adds the condition of each use of a shared relation.
+fn collect_conditions(rel: &mut Rel, shared: usize, all: &mut Vec<Option<Expr>>) {
+    let is_use = |rel: &Rel| matches!(rel, Rel::Shared(at, ..) if *at == shared);
+    match rel {
+        Rel::Unary(input, Op::Filter(own)) if is_use(input) => all.push(Some(chain(own, &Operator::And))),
+        _ if is_use(rel) => all.push(None),
+        _ => rel.inputs().into_iter().for_each(|input| collect_conditions(input, shared, all)),
+    }
+}
+
+/// For each column, a condition that every row passes which any use keeps.
+///
+/// ```text
+/// before: Join(Filter(year = 1 AND n > 0, Shared(0)), Filter(year = 2, Shared(0))), where 0 is t
+/// after:  the same, where 0 is Filter(year = 1 OR year = 2, t)
+/// ```
+fn common_conditions(of_uses: Vec<Option<Expr>>) -> Option<Vec<Expr>> {
+    let any =
+        chain(&of_uses.into_iter().collect::<Option<Vec<_>>>().filter(|all| !all.is_empty())?, &Operator::Or);
+    Some(
+        ids([&any])
+            .into_iter()
+            .filter_map(|id| joins::implied(&any, &[id].into()))
+            .flat_map(|one| factored(&one))
+            .collect(),
+    )
 }
 
 fn count_uses(rel: &mut Rel, uses: &mut [usize]) {

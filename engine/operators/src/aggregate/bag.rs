@@ -13,7 +13,7 @@ use conveyor_model::Result;
 use super::accumulator::{self, Count, Function, Overflows, States};
 use super::codec::{self, Encoding};
 use super::sum::sum_of;
-use crate::byte_sort;
+use crate::digit_sort;
 use crate::layout::kernel;
 
 /// The limit of a list or text, as for those that expressions make.
@@ -81,7 +81,7 @@ impl Bag {
 
     fn sorted(&self) -> Vec<Entry<'_>> {
         let all = self.entries();
-        let order = byte_sort::sorted(&Vec::from_iter(all.iter().map(|entry| entry.0)), |_| {});
+        let order = digit_sort::sorted(all.len(), &[digit_sort::bytes(|at| all[at].0, false)]);
         let mut entries = Vec::from_iter(order.into_iter().map(|at| all[at as usize]));
         entries.dedup_by(|next, kept| {
             kept.1 += if next.0 == kept.0 { next.1 } else { 0 };

@@ -34,7 +34,7 @@ impl ExtremeNumber {
 }
 
 /// Maps the bits of a float to an integer with the same order, and back.
-pub(super) fn ordered(bits: i64) -> i64 {
+pub(crate) fn ordered(bits: i64) -> i64 {
     bits ^ ((bits >> 63) & i64::MAX)
 }
 

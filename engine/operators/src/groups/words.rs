@@ -1,14 +1,21 @@
 //! Keys as a fixed number of 64-bit words: one or two for each column, and one for null flags if needed.
+//!
+//! A text of at most 12 bytes is its view. A longer one is stored once, and the key has its length and its number.
 
 use std::ops::Range;
+use std::sync::Arc;
 
-use arrow::array::{Array, ArrayData, ArrayRef, AsArray as _, MAX_INLINE_VIEW_LEN, make_array};
+use arrow::array::{
+    Array, ArrayData, ArrayRef, AsArray as _, Decimal128Array, MAX_INLINE_VIEW_LEN, StringViewBuilder,
+    make_array,
+};
 use arrow::buffer::{Buffer, NullBuffer};
 use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 use conveyor_model::simd::prefetch;
 
 use super::index::{Index, Keys};
+use super::strings::Strings;
 
 /// Most words of a key.
 const MAX_WIDTH: usize = 6;
@@ -18,6 +25,8 @@ pub(super) struct Words {
     /// The last word has a bit for each column that is null.
     nullable: bool,
     keys: Vec<u64>,
+    long_texts: Strings,
+    long_index: Index,
 }
 
 /// Whether a column has text that its view does not hold.
@@ -44,11 +53,13 @@ impl Words {
             width,
             nullable,
             keys: Vec::new(),
+            long_texts: Strings::new(),
+            long_index: Index::new(),
         })
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.keys.capacity() * size_of::<u64>()
+        self.keys.capacity() * size_of::<u64>() + self.long_texts.memory() + self.long_index.bytes()
     }
 
     /// Whether the columns have nulls and there is no word for them.
@@ -57,6 +68,8 @@ impl Words {
     }
 
     pub(super) fn assign(&mut self, index: &mut Index, columns: &[ArrayRef], groups: &mut [u32]) {
+        let columns =
+            &numbered(columns, |texts, numbers| self.long_index.assign(&mut self.long_texts, texts, numbers));
         let (keys, rows) = (&mut self.keys, groups.len());
         match self.width {
             1 => index.assign(keys, &pack::<1>(columns, rows), groups),
@@ -68,8 +81,9 @@ impl Words {
         }
     }
 
-    /// The view of a long text equals that of no short one, so such a key is absent, as it should be.
     pub(super) fn find(&self, index: &Index, columns: &[ArrayRef], groups: &mut [u32]) {
+        let columns =
+            &numbered(columns, |texts, numbers| self.long_index.find(&self.long_texts, texts, numbers));
         let (keys, rows) = (&self.keys, groups.len());
         match self.width {
             1 => index.find(keys, &pack::<1>(columns, rows), groups),
@@ -103,12 +117,57 @@ impl Words {
             at += value_bytes(data_type).div_ceil(8);
             let nulls: Option<NullBuffer> =
                 self.nullable.then(|| keys().map(|key| key[self.width - 1] >> number & 1 == 0).collect());
+            if *data_type == DataType::Utf8View && self.long_index.len() > 0 {
+                return self.texts(values.typed_data(), nulls.as_ref());
+            }
             let data =
                 ArrayData::builder(data_type.clone()).len(groups.len()).add_buffer(values).nulls(nulls);
             data.align_buffers(true).build().map(make_array)
         };
         types.iter().enumerate().map(column).collect()
     }
+
+    /// The inverse of [`numbered`].
+    fn texts(&self, words: &[u128], nulls: Option<&NullBuffer>) -> Result<ArrayRef, ArrowError> {
+        let mut all = StringViewBuilder::with_capacity(words.len());
+        let long = |row: usize| {
+            words
+                .get(row)
+                .filter(|word| **word as u32 > MAX_INLINE_VIEW_LEN)
+                .map(|word| (word >> 64) as usize)
+        };
+        for (row, word) in words.iter().enumerate() {
+            long(row + 16).inspect(|number| self.long_texts.prefetch(*number));
+            long(row + 8).inspect(|number| self.long_texts.prefetch_rest(*number));
+            let view = word.to_le_bytes();
+            let bytes = long(row)
+                .map_or_else(|| &view[4..][..usize::from(view[0])], |number| self.long_texts.get(number));
+            all.append_option(
+                Some(str::from_utf8(bytes)?).filter(|_| nulls.is_none_or(|nulls| nulls.is_valid(row))),
+            );
+        }
+        Ok(Arc::new(all.finish()))
+    }
+}
+
+/// Replaces each column that has long texts by the words of its keys. `number` looks those texts up.
+fn numbered(columns: &[ArrayRef], mut number: impl FnMut(&[&[u8]], &mut [u32])) -> Vec<ArrayRef> {
+    let replace = |column: &ArrayRef| -> ArrayRef {
+        if !has_long_text(column) {
+            return column.clone();
+        }
+        let (texts, is_long) = (column.as_string_view(), |length: u32| length > MAX_INLINE_VIEW_LEN);
+        let mut long = Vec::with_capacity(texts.len());
+        long.extend(texts.bytes_iter().filter(|text| is_long(text.len() as u32)));
+        let (mut numbers, mut words) =
+            (vec![0; long.len()], Vec::from_iter(texts.views().iter().map(|view| *view as i128)));
+        number(&long, &mut numbers);
+        for (word, number) in words.iter_mut().filter(|word| is_long(**word as u32)).zip(numbers) {
+            *word = i128::from(*word as u32) | i128::from(number) << 64;
+        }
+        Arc::new(Decimal128Array::new(words.into(), texts.nulls().cloned()))
+    };
+    columns.iter().map(replace).collect()
 }
 
 fn pack<const N: usize>(columns: &[ArrayRef], rows: usize) -> Vec<[u64; N]> {

@@ -9,6 +9,7 @@ use super::chunk::{Chunk, gather};
 use super::output::Output;
 use super::run::{Run, overlap, span};
 use super::side::{Side, Store};
+use crate::digit_sort;
 use crate::layout::kernel;
 use crate::window::identity::{self, Identities};
 
@@ -55,13 +56,8 @@ pub(super) fn join(
     }
     // An origin is compact only if the rows of a split are together.
     let identities = Identities::new(left.shape.identities(chunk));
-    let ranks = Identities::ranks([&identities].into_iter());
-    let key = |row| identities.sort_key(row, &ranks[0]);
-    // Integers sort several times faster than tuples. The second sort then finds almost all in order.
-    let mut order = Vec::from_iter(found.iter().zip(0..).map(|((row, _), at)| key(*row).1 << u32::BITS | at));
-    order.sort_unstable();
-    found = order.into_iter().map(|entry| found[entry as u32 as usize]).collect();
-    found.sort_by_key(|&(row, _)| key(row));
+    let order = digit_sort::sorted(found.len(), &identities.terms(|at| found[at].0));
+    found = order.into_iter().map(|at| found[at as usize]).collect();
     let hits: NullBuffer = found.iter().map(|(_, best)| best.is_some()).collect();
     let picks: Vec<_> = found.iter().map(|(_, best)| best.unwrap_or((0, 0))).collect();
     let mut values: Vec<ArrayRef> = if search.versions.is_empty() {

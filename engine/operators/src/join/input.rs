@@ -9,7 +9,7 @@ use arrow::datatypes::{DataType, SchemaRef};
 use conveyor_expr::keys::{fit, join_type};
 use conveyor_model::step::Step;
 use conveyor_model::windows::{Join, JoinType, TimeCondition};
-use conveyor_model::{Batch, Result, Watermark};
+use conveyor_model::{Batch, Error, Result, Watermark};
 
 use super::chunk::{Chunk, Shape};
 use super::side::{Reach, Side};
@@ -19,12 +19,25 @@ use crate::key_index::null_keys;
 use crate::layout::{column_index, conform, kernel, no_such_column};
 use crate::operator::Emitter;
 use crate::partition::KeyEncoder;
-use crate::plan_error;
+use crate::state::StepState;
 use crate::window::identity;
 use crate::window::time::EventTimes;
+use crate::{codes, plan_error};
 
 /// The stored time of each input's rows that have none: too far from any other for a match.
 const NO_TIME: [i64; 2] = [i64::MIN, i64::MIN / 2];
+
+/// The facts that say that an input is complete.
+pub(super) const ENDED: [&str; 2] = ["left.ended", "right.ended"];
+
+/// A rebuild continues only with unchanged input, but a file can appear just after that check.
+pub(super) fn check_not_ended(state: &StepState, side: usize) -> Result<()> {
+    if state.fact(ENDED[side]) != Some(1) {
+        return Ok(());
+    }
+    Err(Error::runtime(codes::INPUT_GREW, "an input of the join has grown since the run was interrupted")
+        .help("run the pipeline again; it then starts from the beginning"))
+}
 
 pub(super) struct Input {
     side: usize,
@@ -34,7 +47,7 @@ pub(super) struct Input {
     pub(super) is_paired: bool,
     /// Its rows are emitted even without a match.
     pub(super) is_outer: bool,
-    times: Option<EventTimes>,
+    pub(super) times: Option<EventTimes>,
     has_nanos: bool,
     keys: Vec<usize>,
     pub(super) key_types: Vec<DataType>,

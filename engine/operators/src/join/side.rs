@@ -27,11 +27,12 @@ pub(super) struct Store {
     cache: VecDeque<(ChunkId, Chunk)>,
     last_run: i64,
     directory_bytes: usize,
+    pub(super) index_bytes: usize,
 }
 
 impl Store {
     pub(super) fn new(state: StepState) -> Self {
-        Self { state, cache: VecDeque::new(), last_run: 0, directory_bytes: 0 }
+        Self { state, cache: VecDeque::new(), last_run: 0, directory_bytes: 0, index_bytes: 0 }
     }
 
     pub(super) fn chunk_bytes(&self) -> usize {
@@ -62,7 +63,7 @@ impl Store {
     pub(super) fn account(&mut self) -> Result<()> {
         // The cache is only needed within one operation.
         self.cache.clear();
-        self.state.account(self.directory_bytes).map(drop)
+        self.state.account(self.directory_bytes + self.index_bytes).map(drop)
     }
 
     fn in_slot(&self, kind: usize, slot: i64) -> Vec<ChunkId> {

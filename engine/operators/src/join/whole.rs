@@ -215,7 +215,7 @@ impl Operator for HashJoin {
 
     fn on_input(&mut self, port: Port, batch: Batch, out: &mut Emitter) -> Result<()> {
         let side = side_of(port);
-        self.check_not_ended(side)?;
+        super::input::check_not_ended(&self.state, side)?;
         if let Streaming::Active = self.streaming {
             return self.stream(side, batch, out);
         }

@@ -3,19 +3,18 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, VecDeque};
 
-use arrow::array::{RecordBatch, UInt32Array};
+use arrow::array::{ArrayRef, RecordBatch, UInt32Array, make_comparator};
 use arrow::compute::{SortOptions, concat, take};
-use arrow_row::{RowConverter, Rows, SortField};
 use conveyor_expr::Expr;
 use conveyor_model::batch::BATCH_ROWS;
-use conveyor_model::floats::canonical;
 use conveyor_model::step::Step;
 use conveyor_model::{Result, credit};
 
-use crate::byte_sort;
+use super::keys::{self, Key};
+use crate::digit_sort;
 use crate::layout::{column_index, conform, kernel};
 use crate::state::{ChunkId, HashRange, StepState};
-use crate::window::identity::Identities;
+use crate::window::identity::{self, Identities};
 
 /// Most runs that are merged at once. One chunk of each takes as much memory as one unsorted run.
 const FAN_IN: usize = 64;
@@ -26,7 +25,6 @@ pub(super) struct Sorter {
     kind: usize,
     key: Vec<usize>,
     terms: Vec<(Expr, SortOptions)>,
-    converter: RowConverter,
     unsorted: Vec<Block>,
     unsorted_bytes: usize,
     runs: VecDeque<Run>,
@@ -37,7 +35,7 @@ pub(super) struct Sorter {
 struct Block {
     rows: RecordBatch,
     row_bytes: usize,
-    order: Option<Rows>,
+    keys: Vec<Key>,
     identities: Identities,
     /// The first row that is not merged yet.
     next: usize,
@@ -50,14 +48,16 @@ struct Run {
 }
 
 impl Block {
-    fn order(&self, row: usize) -> &[u8] {
-        self.order.as_ref().map_or(&[], |order| order.row(row).data())
-    }
-
-    fn compare(&self, row: usize, (other, theirs): (&Self, usize)) -> Ordering {
-        self.order(row)
-            .cmp(other.order(theirs))
-            .then_with(|| self.identities.get(row).cmp(&other.identities.get(theirs)))
+    /// Compares its rows with the last row of another block.
+    fn compare_with_last<'a>(&'a self, other: &'a Self) -> impl Fn(usize) -> Ordering + 'a {
+        let (last, pairs) = (other.rows.num_rows() - 1, self.keys.iter().zip(&other.keys));
+        let by_key = Vec::from_iter(
+            pairs.map(|(a, b)| make_comparator(&a.0, &b.0, a.1).expect("keys are integers or bytes")),
+        );
+        move |row| {
+            let difference = by_key.iter().map(|compare| compare(row, last)).find(|order| order.is_ne());
+            difference.unwrap_or_else(|| self.identities.get(row).cmp(&other.identities.get(last)))
+        }
     }
 }
 
@@ -71,42 +71,50 @@ fn chunk_bytes(state: &StepState) -> usize {
 
 /// The rows of each block from its next one up to `end`, in order and in batches of about `bytes`.
 fn sorted(blocks: &[(&Block, usize)], bytes: usize) -> Result<Vec<RecordBatch>> {
-    let count = blocks.iter().map(|(block, end)| end - block.next).sum();
-    let (mut keys, mut places) = (Vec::with_capacity(count), Vec::with_capacity(count));
-    for ((block, end), at) in blocks.iter().zip(0_u32..) {
-        keys.extend((block.next..*end).map(|row| block.order(row)));
-        places.extend((block.next as u32..*end as u32).map(|row| (at, row)));
-    }
-    let place = |index: &u32| (places[*index as usize].0 as usize, places[*index as usize].1 as usize);
-    let ranks = Identities::ranks(blocks.iter().map(|(block, _)| &block.identities));
-    let identity = |(at, row): (usize, usize)| blocks[at].0.identities.sort_key(row, &ranks[at]);
-    let all = byte_sort::sorted(&keys, |ties| match ties.len() {
-        ..8 => ties.sort_by_key(|index| identity(place(index))),
-        _ => ties.sort_by_cached_key(|index| identity(place(index))),
-    });
-    drop((keys, places));
-    let parts =
-        Vec::from_iter(blocks.iter().map(|(block, end)| block.rows.slice(block.next, end - block.next)));
+    let Some((first, _)) = blocks.first() else { return Ok(Vec::new()) };
+    let (count, width) =
+        (blocks.iter().map(|(block, end)| end - block.next).sum(), first.rows.num_columns() - 3);
+    let column = |at| concatenated(blocks, |block| block.rows.column(at));
+    let split = first
+        .identities
+        .only_split()
+        .filter(|name| blocks.iter().all(|(block, _)| block.identities.only_split() == Some(name)));
+    let identities = match split {
+        Some(name) => identity::in_one_split(name, column(width + 1)?),
+        None => [column(width)?, column(width + 1)?, column(width + 2)?],
+    };
+    let order = {
+        let keys = (0..first.keys.len())
+            .map(|at| Ok((concatenated(blocks, |block| &block.keys[at].0)?, first.keys[at].1)));
+        let (keys, identities) = (keys.collect::<Result<Vec<Key>>>()?, Identities::new(&identities));
+        let terms = Vec::from_iter(keys.iter().flat_map(keys::terms).chain(identities.terms(|row| row)));
+        UInt32Array::from(digit_sort::sorted(count, &terms))
+    };
     let size: usize = blocks.iter().map(|(block, end)| block.row_bytes * (end - block.next)).sum();
-    gather(&parts, &all.into(), (bytes * count / size.max(1)).clamp(1, BATCH_ROWS))
-}
-
-/// The rows of `parts` in this order, in batches of `step` rows. One contiguous column at a time stays in the CPU cache.
-fn gather(parts: &[RecordBatch], order: &UInt32Array, step: usize) -> Result<Vec<RecordBatch>> {
-    let Some(schema) = parts.first().map(RecordBatch::schema) else { return Ok(Vec::new()) };
+    let step = (bytes * count / size.max(1)).clamp(1, BATCH_ROWS);
     let mut batches = Vec::from_iter(
-        (0..order.len())
-            .step_by(step)
-            .map(|from| (order.slice(from, step.min(order.len() - from)), Vec::new())),
+        (0..count).step_by(step).map(|from| (order.slice(from, step.min(count - from)), Vec::new())),
     );
-    for column in 0..schema.fields().len() {
-        let all =
-            concat(&Vec::from_iter(parts.iter().map(|part| part.column(column).as_ref()))).map_err(kernel)?;
+    // One contiguous column at a time stays in the CPU cache.
+    for all in (0..width).map(column).chain(identities.iter().filter(|_| split.is_none()).cloned().map(Ok)) {
+        let all = all?;
         for (rows, columns) in &mut batches {
             columns.push(take(&all, rows, None).map_err(kernel)?);
         }
     }
-    batches.into_iter().map(|(rows, columns)| conform(&schema, columns, rows.len())).collect()
+    let batch = |(rows, mut columns): (UInt32Array, Vec<ArrayRef>)| {
+        if let Some(name) = split {
+            columns.extend(identity::in_one_split(name, take(&identities[1], &rows, None).map_err(kernel)?));
+        }
+        conform(first.rows.schema_ref(), columns, rows.len())
+    };
+    batches.into_iter().map(batch).collect()
+}
+
+fn concatenated(blocks: &[(&Block, usize)], column: impl Fn(&Block) -> &ArrayRef) -> Result<ArrayRef> {
+    let parts =
+        Vec::from_iter(blocks.iter().map(|(block, end)| column(block).slice(block.next, end - block.next)));
+    concat(&Vec::from_iter(parts.iter().map(AsRef::as_ref))).map_err(kernel)
 }
 
 impl Run {
@@ -123,29 +131,20 @@ impl Sorter {
         kind: usize,
     ) -> Result<Self> {
         let key = key.iter().map(|name| column_index(step, name)).collect::<Result<Vec<_>>>()?;
-        let of_key = key.iter().map(|at| SortField::new(step.input.field(*at).data_type().clone()));
-        let of_terms = terms
-            .iter()
-            .map(|(term, options)| SortField::new_with_options(term.data_type().clone(), *options));
-        let converter = RowConverter::new(of_key.chain(of_terms).collect()).map_err(kernel)?;
         let (unsorted, unsorted_bytes, runs, merged) = Default::default();
-        Ok(Self { kind, key, terms, converter, unsorted, unsorted_bytes, runs, merged })
+        Ok(Self { kind, key, terms, unsorted, unsorted_bytes, runs, merged })
     }
 
     fn block(&self, rows: RecordBatch) -> Result<Block> {
-        let terms = self.terms.iter().map(|(term, _)| term.evaluate(&rows).values);
-        let columns = Vec::from_iter(
-            self.key.iter().map(|at| rows.column(*at).clone()).chain(terms).map(|column| canonical(&column)),
-        );
-        let order = (!columns.is_empty())
-            .then(|| self.converter.convert_columns(&columns))
-            .transpose()
-            .map_err(kernel)?;
+        let of_key = self.key.iter().map(|at| keys::key(rows.column(*at), SortOptions::default()));
+        let of_terms =
+            self.terms.iter().map(|(term, options)| keys::key(&term.evaluate(&rows).values, *options));
+        let keys = of_key.chain(of_terms).collect::<Result<_>>()?;
         Ok(Block {
             row_bytes: credit::cost(&rows) as usize / rows.num_rows().max(1),
             identities: Identities::new(&rows.columns()[rows.num_columns() - 3..]),
             rows,
-            order,
+            keys,
             next: 0,
         })
     }
@@ -214,10 +213,12 @@ impl Sorter {
         }
         runs.retain(|run| run.current.is_some());
         let blocks = || runs.iter().flat_map(|run| &run.current);
-        let lasts = blocks().map(|block| (block, block.rows.num_rows() - 1));
-        let Some(limit) = lasts.min_by(|a, b| a.0.compare(a.1, *b)) else { return Ok(Vec::new()) };
+        let Some(limit) = blocks().min_by(|a, b| a.compare_with_last(b)(a.rows.num_rows() - 1)) else {
+            return Ok(Vec::new());
+        };
         let ends = Vec::from_iter(blocks().map(|block| {
-            first_where(block.next..block.rows.num_rows(), |row| block.compare(row, limit).is_gt())
+            let compare = block.compare_with_last(limit);
+            first_where(block.next..block.rows.num_rows(), |row| compare(row).is_gt())
         }));
         let taken = blocks().zip(ends.iter().copied()).filter(|(block, end)| block.next < *end);
         let merged = sorted(&Vec::from_iter(taken), chunk_bytes(state))?;

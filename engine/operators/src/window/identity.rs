@@ -9,6 +9,7 @@ use arrow::datatypes::{DataType, Field, UInt32Type, UInt64Type};
 use conveyor_model::Origin;
 use conveyor_model::origin::RowIds;
 
+use crate::digit_sort::{self, Term};
 use crate::labels;
 use crate::layout::zeros;
 use crate::partition::hash_key;
@@ -33,13 +34,10 @@ pub(crate) fn columns(origin: &Origin) -> [ArrayRef; 3] {
     if let [only] = origin.segments()
         && let RowIds::Listed { at, sub: None } = &only.rows
     {
-        let name = StringArray::from(vec![format!("{}{SEPARATOR}{}", only.source, only.split)]);
-        let none = UInt32Array::new(zeros(rows), None);
-        return [
-            Arc::new(DictionaryArray::new(none.clone(), Arc::new(name))),
+        return in_one_split(
+            &format!("{}{SEPARATOR}{}", only.source, only.split),
             Arc::new(UInt64Array::new(at.clone(), None)),
-            Arc::new(none),
-        ];
+        );
     }
     let (mut names, mut known) = (Vec::new(), HashMap::<_, _, ahash::RandomState>::default());
     let (mut splits, mut subs) = (Vec::with_capacity(rows), Vec::<u32>::with_capacity(rows));
@@ -61,6 +59,16 @@ pub(crate) fn columns(origin: &Origin) -> [ArrayRef; 3] {
     }
     let splits = DictionaryArray::new(UInt32Array::from(splits), Arc::new(StringArray::from(names)));
     [Arc::new(splits), Arc::new(UInt64Array::from(positions)), Arc::new(UInt32Array::from(subs))]
+}
+
+/// The same for rows that differ only in their positions. The other two columns use shared zeros.
+pub(crate) fn in_one_split(name: &str, positions: ArrayRef) -> [ArrayRef; 3] {
+    let none = UInt32Array::new(zeros(positions.len()), None);
+    [
+        Arc::new(DictionaryArray::new(none.clone(), Arc::new(StringArray::from(vec![name])))),
+        positions,
+        Arc::new(none),
+    ]
 }
 
 /// The inverse of [`columns`].
@@ -111,20 +119,28 @@ impl Identities {
         }
     }
 
-    /// For each name in each of these, its rank among all names without its labels, and with them.
-    pub(crate) fn ranks<'a>(all: impl Iterator<Item = &'a Self> + Clone) -> Vec<Vec<(u32, u32)>> {
-        let names = |of: &'a Self| {
-            of.names.iter().map(Option::unwrap_or_default).map(|name| (labels::plain(name), name))
-        };
-        let sorted = Vec::from_iter(BTreeSet::from_iter(all.clone().flat_map(names)));
-        let rank = |name: (&str, &str)| sorted.partition_point(|other| *other < name) as u32;
-        all.map(|of| names(of).map(|name| (rank((name.0, "")), rank(name))).collect()).collect()
+    /// Terms that sort as [`Self::get`] does. `row_of` maps the indices of the sort to its rows.
+    pub(crate) fn terms<'a>(&'a self, row_of: impl Fn(usize) -> usize + Copy + 'a) -> [Term<'a>; 4] {
+        let names = Vec::from_iter(
+            self.names.iter().map(Option::unwrap_or_default).map(|name| (labels::plain(name), name)),
+        );
+        let sorted = Vec::from_iter(BTreeSet::from_iter(names.iter().copied()));
+        let rank = |name: (&str, &str)| sorted.partition_point(|other| *other < name) as u64;
+        let (plain, labelled) = names.iter().map(|name| (rank((name.0, "")), rank(*name))).unzip();
+        let by_rank =
+            |ranks: Vec<u64>| digit_sort::numbers(move |at| ranks[self.splits[row_of(at)] as usize]);
+        [
+            by_rank(plain),
+            digit_sort::numbers(move |at| self.positions[row_of(at)]),
+            digit_sort::numbers(move |at| self.subs[row_of(at)].into()),
+            by_rank(labelled),
+        ]
     }
 
-    /// Numbers that sort as [`Self::get`] does, given its [`Self::ranks`].
-    pub(crate) fn sort_key(&self, row: usize, ranks: &[(u32, u32)]) -> (u32, u64, u32, u32) {
-        let (plain, labelled) = ranks[self.splits[row] as usize];
-        (plain, self.positions[row], self.subs[row], labelled)
+    /// The name of its split, if its rows differ only in their positions.
+    pub(crate) fn only_split(&self) -> Option<&str> {
+        (self.names.len() == 1 && self.subs.iter().fold(0, |any, sub| any | sub) == 0)
+            .then(|| self.names.value(0))
     }
 
     /// A row's identity, which sorts as its `RowRef` does, with the labels of its split last.

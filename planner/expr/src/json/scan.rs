@@ -10,17 +10,32 @@ const MAX_DEPTH: usize = 32;
 
 /// As [`path::find`].
 pub(super) fn find<'a>(json: &'a str, path: &[Step]) -> serde_json::Result<Option<&'a str>> {
-    let mut scan = Scan { text: json.as_bytes(), found: None };
-    match scan.value(0, Some(path), 0).is_some_and(|end| scan.token(end).is_none()) {
-        true => Ok(scan.found.map(|bytes| &json[bytes])),
-        false => path::find(json, path),
-    }
+    find_and_list(json, path, None)
 }
+
+/// The same. If the fast path accepts the text, it also appends the members of the outermost object.
+pub(super) fn find_and_list<'a>(
+    json: &'a str,
+    path: &[Step],
+    members: Option<&mut Vec<Member>>,
+) -> serde_json::Result<Option<&'a str>> {
+    let before = members.as_ref().map_or(0, |all| all.len());
+    let mut scan = Scan { text: json.as_bytes(), found: None, members };
+    if scan.value(0, Some(path), 0).is_some_and(|end| scan.token(end).is_none()) {
+        return Ok(scan.found.map(|bytes| &json[bytes]));
+    }
+    scan.members.into_iter().for_each(|all| all.truncate(before));
+    path::find(json, path)
+}
+
+/// Where a key starts and ends, and where its value does. White space may precede the value.
+pub(super) type Member = [u32; 4];
 
 /// Its methods take an offset, and return the offset after what they have read.
 struct Scan<'a> {
     text: &'a [u8],
     found: Option<Range<usize>>,
+    members: Option<&'a mut Vec<Member>>,
 }
 
 impl Scan<'_> {
@@ -68,6 +83,11 @@ impl Scan<'_> {
             let (b':', value) = self.token(end)? else { return None };
             let rest = wanted.take_if(|key| **key == self.text[start..end - 1]).map(|_| &path[1..]);
             at = self.value(value, rest, depth)?;
+            if depth == 1
+                && let Some(members) = &mut self.members
+            {
+                members.push([start as u32, end as u32 - 1, value as u32, at as u32]);
+            }
             match self.token(at)? {
                 (b',', next) => at = next,
                 (last, end) => return (last == b'}').then_some(end),
@@ -151,15 +171,26 @@ mod tests {
         let json = r#" {"a": [0, -1.5e+3, {"b":"a long é \" \ud83d text"}, []], "b":{"a":null,"1":true},"a":false, "c":{}} "#;
         let paths = ["$", "$.a", "$.a[2].b", "$.a[-1]", "/b/1", "/a/1", "$.b.a", "$.c.d", "$[0]"]
             .map(|one| path::parse(one).unwrap());
-        assert!(Scan { text: json.as_bytes(), found: None }.value(0, Some(&paths[2]), 0).is_some());
+        assert!(
+            Scan { text: json.as_bytes(), found: None, members: None }.value(0, Some(&paths[2]), 0).is_some()
+        );
         for (at, old) in json.char_indices() {
             for new in [
                 "", "\"", "\\", "\\u0061", ",", ":", "{", "}", "[", "]", "0", "-", ".", "e", "\n", "\u{c}",
                 "é",
             ] {
                 let text = [&json[..at], new, &json[at + old.len_utf8()..]].concat();
+                let column = vec![None, Some(text.as_str())].into();
                 paths.iter().for_each(|path| {
-                    assert_eq!(find(&text, path).ok(), path::find(&text, path).ok(), "{text}")
+                    let expected = path::find(&text, path).ok();
+                    assert_eq!(find(&text, path).ok(), expected, "{text}");
+                    if let Some(found) = crate::json::members::find_all(&column, path) {
+                        assert_eq!(
+                            found.ok(),
+                            expected.map(|value| vec![None, Some(value.unwrap_or_default())]),
+                            "{text}"
+                        );
+                    }
                 });
             }
         }

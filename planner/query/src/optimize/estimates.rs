@@ -109,6 +109,10 @@ impl<'a> Estimator<'a> {
         Self { steps, shared: Vec::new() }
     }
 
+    pub(super) fn is_shared_large(&self, at: usize) -> bool {
+        self.shared[at].as_ref().is_some_and(|size| size.has_large_table)
+    }
+
     /// Estimates the next of the shared relations.
     pub(super) fn add_shared(&mut self, rel: &mut Rel) {
         self.shared.push(self.of(rel));
@@ -170,8 +174,8 @@ fn unary(op: &Op, mut input: Estimate) -> Estimate {
 }
 
 fn joined(join: &mut Join, mut left: Estimate, right: Estimate) -> Estimate {
-    if (left.has_large_table || right.has_large_table) && join.kind != Kind::Full && !join.is_as_of {
-        join.first = Some(if left.rows < right.rows { Port::Main } else { Port::Right });
+    if (left.has_large_table || right.has_large_table) && join.kind != Kind::Full {
+        join.first = Some(if left.rows < right.rows && !join.is_as_of { Port::Main } else { Port::Right });
     }
     let pairs = left.pairs(&right, &join.on, &join.left.columns());
     let rows = match join.kind {

@@ -69,7 +69,7 @@ fn flatten(rel: Rel, at: Offset, members: &mut Vec<Member>, conditions: &mut Vec
 /// before: Join(a.x = 1 AND b.y = 2 OR a.x = 3 AND b.y = 4, a, b)
 /// after:  Join(the same condition, Filter(x = 1 OR x = 3, a), Filter(y = 2 OR y = 4, b))
 /// ```
-fn implied(condition: &Expr, columns: &Ids) -> Option<Expr> {
+pub(super) fn implied(condition: &Expr, columns: &Ids) -> Option<Expr> {
     let of_branch = |branch: &Expr| {
         let mut parts = take_within(&mut split(branch, &Operator::And), columns);
         // Others could fail for rows that the rest of the condition excludes.

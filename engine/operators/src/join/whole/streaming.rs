@@ -4,19 +4,16 @@
 //! not seen the streamed rows. An input whose unmatched rows are emitted never becomes the table, because its matches would be state.
 
 use conveyor_model::key_filter::KeyFilter;
-use conveyor_model::{Batch, Error, Result};
+use conveyor_model::{Batch, Result};
 
 use super::pass::Pass;
 use super::rows::Rows;
 use super::{ALL, HashJoin, table_bytes};
 
-use crate::codes;
+use crate::join::input::ENDED;
 use crate::key_index::null_keys;
 use crate::operator::{Emitter, KeyNumbers};
 use crate::state::HashRange;
-
-/// The facts that say that an input is complete.
-const ENDED: [&str; 2] = ["left.ended", "right.ended"];
 
 #[derive(Default)]
 pub(super) enum Streaming {
@@ -40,15 +37,6 @@ impl HashJoin {
             self.streaming = Streaming::Pending { side, bytes };
         }
         Ok(())
-    }
-
-    /// A rebuild continues only with unchanged input, but a file can appear just after that check.
-    pub(super) fn check_not_ended(&self, side: usize) -> Result<()> {
-        if self.state.fact(ENDED[side]) != Some(1) {
-            return Ok(());
-        }
-        Err(Error::runtime(codes::INPUT_GREW, "an input of the join has grown since the run was interrupted")
-            .help("run the pipeline again; it then starts from the beginning"))
     }
 
     /// Starts to stream if that pays after these further bytes.

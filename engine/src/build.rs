@@ -394,6 +394,10 @@ impl Builder<'_> {
             let exchange = self.components.exchange.as_ref();
             let watchers = exchange.and_then(|x| x.watchers(&plan.pipeline, &edge.name, &edge.schema));
             Ok(OutEdge::new(index, edge, plan.node(edge.to), sent, channels, self.shared.least_rows)?
+                .hashing_directly(
+                    conveyor_model::rebuild::is_rebuild(plan)
+                        && plan.node(edge.to).steps.first().is_some_and(Step::folds_rows),
+                )
                 .watched_by(watchers))
         };
         let all = plan.edges.iter().enumerate();

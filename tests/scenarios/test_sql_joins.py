@@ -54,6 +54,9 @@ def star(dice, sales="sales"):
             notes.append(f"{key}s.note")
         else:
             tests.append(f"{kind} (FROM {table} WHERE {on})")
+    if dice.random() < 0.5:
+        joins += " ASOF LEFT JOIN (SELECT kind AS day, customer AS since, min(note) AS note FROM customers GROUP BY ALL) notes ON id % 12 = day AND id >= since"
+        notes.append("notes.note")
     value = dice.choice(["amount", "sum(amount) OVER (PARTITION BY s.shop ORDER BY id ROWS 3 PRECEDING)", "median(amount::DOUBLE) OVER (PARTITION BY s.item)"])
     return f"SELECT id, {value if 'customers ON' not in joins else 'amount'} AS v, concat({', '.join(notes)}) AS note FROM {sales} s{joins} WHERE {' AND '.join(tests)}"
 
@@ -144,3 +147,14 @@ def test_large_parts_of_one_file_keep_their_page_indexes(job, db):
     assert pyarrow.parquet.ParquetFile("out.parquet").metadata.num_row_groups == 2
     assert pyarrow.parquet.read_table("out.parquet").sort_by("id").to_pylist() == pyarrow.parquet.read_table("sales.parquet").to_pylist()
     compare(job, db, "CREATE VIEW sales AS FROM 'out.parquet';", [("FROM sales WHERE id BETWEEN 109990 AND 110010", False)])
+
+
+def test_as_of_joins_long_keys_and_filters_of_a_shared_query(job, db):
+    views = "".join(f"CREATE VIEW {one['name']} AS FROM '{one['name']}.parquet';" for one in shop(db))
+    prices = "(SELECT shop, nullif(id, 700) AS since, amount AS price FROM sales WHERE id % 100 = 0) p"
+    as_of = [f"SELECT id, price FROM sales s ASOF {kind} JOIN {prices} ON s.shop = p.shop AND nullif(id, 9) {sign} since" for kind, sign in [("", ">="), ("LEFT", ">"), ("LEFT", "<=")]]
+    long_keys = "SELECT shop, upper(note) AS note, kind, count(*) AS n FROM sales LEFT JOIN customers USING (customer) GROUP BY ALL"
+    shared = """WITH t AS (SELECT shop, id % 7 AS day, sum(amount) AS total FROM sales GROUP BY ALL)
+        SELECT a.shop, a.total - b.total AS growth FROM t a JOIN t b USING (shop) WHERE a.day = 1 AND b.day = 2"""
+    ordered = "SELECT id FROM sales ORDER BY shop DESC NULLS FIRST, amount, item DESC, customer, id"
+    compare(job, db, views, [*((sql, False) for sql in [*as_of, long_keys, shared]), (ordered, True)])

@@ -29,6 +29,13 @@ pub(crate) fn bytes<'a>(of_row: impl Fn(usize) -> &'a [u8] + 'a, is_descending: 
     let flip = if is_descending { u64::MAX } else { 0 };
     Box::new(move |rows, digit, digits| {
         let (from, mut has_more) = (digit * DIGIT_BYTES, false);
+        if digit <= 1
+            && let first = of_row(rows[0] as usize)
+            && rows[1..].iter().all(|row| of_row(*row as usize) == first)
+        {
+            digits.resize(rows.len(), 0);
+            return false;
+        }
         digits.extend(rows.iter().map(|row| {
             let all = of_row(*row as usize);
             let remaining = all.len().saturating_sub(from).min(DIGIT_BYTES + 1);
@@ -68,7 +75,12 @@ pub(crate) fn sorted(count: usize, terms: &[Term<'_>]) -> Vec<u32> {
                 (term, digit) = if has_more { (term, digit + 1) } else { (term + 1, 0) };
             }
         }
-        entries.sort_unstable();
+        // Without a closure, the compiler would reuse the sort of a crate that is optimized for size. The stable sort merges sorted runs.
+        match entries.windows(2).filter(|pair| pair[0] > pair[1]).count() {
+            0 => {}
+            descents if descents <= 8 && entries.len() > 1024 => entries.sort_by_key(|entry| *entry),
+            _ => entries.sort_unstable_by_key(|entry| *entry),
+        }
         rows.iter_mut()
             .zip(&entries)
             .for_each(|(row, entry)| *row = (entry & ((1 << index_bits) - 1)) as u32);

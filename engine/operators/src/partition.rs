@@ -11,7 +11,7 @@
 //! K)`, where `fold` xors the halves of the 128-bit product. The result goes through the MurmurHash3
 //! finalizer.
 
-mod unencoded;
+pub mod direct;
 
 use std::sync::Arc;
 
@@ -119,8 +119,7 @@ impl KeyEncoder {
     /// # Errors
     /// If the batch has another schema.
     pub fn encode(&self, rows: &RecordBatch) -> Result<Rows> {
-        let columns: Vec<ArrayRef> = self.columns.iter().map(|&i| rows.column(i).clone()).collect();
-        self.encode_columns(&columns)
+        self.encode_columns(&self.columns(rows))
     }
 
     /// Encodes keys given as the key columns, in order.
@@ -134,6 +133,11 @@ impl KeyEncoder {
             .map_err(|e| Error::runtime(codes::KEY_ENCODE, "the key columns cannot be encoded").because(e))
     }
 
+    /// The key columns of a batch.
+    pub fn columns(&self, rows: &RecordBatch) -> Vec<ArrayRef> {
+        self.columns.iter().map(|&i| rows.column(i).clone()).collect()
+    }
+
     /// The converter that decodes keys back into columns.
     pub fn converter(&self) -> &Arc<RowConverter> {
         &self.converter
@@ -141,7 +145,7 @@ impl KeyEncoder {
 
     /// The hash of every row's key.
     pub fn hash(&self, rows: &RecordBatch) -> Result<Vec<u64>> {
-        self.hash_columns(&Vec::from_iter(self.columns.iter().map(|&i| rows.column(i).clone())))
+        self.hash_columns(&self.columns(rows))
     }
 
     /// The same for keys given as the key columns, in order.
@@ -154,7 +158,6 @@ impl KeyEncoder {
             [Some(a), Some(b)] => {
                 a.values().iter().zip(b.values()).map(|(a, b)| hash_numbers([*a, *b])).collect()
             }
-            _ if let Some(hashes) = unencoded::hashes(columns) => hashes,
             _ => self.encode_columns(columns)?.iter().map(|row| hash_key(row.data())).collect(),
         })
     }

@@ -78,6 +78,7 @@ pub(crate) struct OutEdge {
     port: Port,
     combining: Option<Box<Combining>>,
     route: Route,
+    hashes_directly: bool,
     channels: Vec<OutChannel>,
     /// What each piece of a batch costs in addition to its rows.
     overhead: u64,
@@ -131,6 +132,7 @@ impl OutEdge {
             port: edge.port(),
             combining: None,
             route,
+            hashes_directly: false,
             channels,
             // A window that is small by its limit, and not by its receiver, is no reason for single rows.
             overhead: overhead(edge.schema.fields().len()).min(edge.window_bytes / 16),
@@ -144,6 +146,11 @@ impl OutEdge {
             sent_rows: 0,
             watchers: None,
         })
+    }
+
+    /// Uses the faster hash for a receiver that restores each subtask's state as it is.
+    pub(crate) fn hashing_directly(self, hashes_directly: bool) -> Self {
+        Self { hashes_directly, ..self }
     }
 
     /// Attaches watchers that see the rows sent.
@@ -177,7 +184,7 @@ impl OutEdge {
     /// Sends rows that have the edge's schema to their channels.
     pub(super) async fn distribute(&mut self, batch: Batch) -> Result<()> {
         self.sent_rows += counted_rows(self.port, &batch);
-        for (to, part) in self.route.split(batch, self.channels.len())? {
+        for (to, part) in self.route.split(batch, self.channels.len(), self.hashes_directly)? {
             let rows = compact(part.rows().clone());
             if let Some(watchers) =
                 self.watchers.as_ref().filter(|w| self.combining.is_none() && w.are_there())

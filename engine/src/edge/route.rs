@@ -8,7 +8,7 @@ use conveyor_model::plan::{Edge, Node, Partition};
 use conveyor_model::windows::Join;
 use conveyor_model::{Batch, Error, Result};
 
-use crate::partition::{KeyEncoder, subtask_of};
+use crate::partition::{KeyEncoder, direct, subtask_of};
 use crate::{codes, topology};
 
 pub(super) enum Route {
@@ -46,21 +46,30 @@ impl Route {
         Ok(Route::JoinKey(KeyEncoder::new(&Schema::new(fields), &names)?, columns))
     }
 
-    /// The rows for each channel, in order within a channel.
+    /// The rows for each channel, in order within a channel. With `is_direct`, keys get the [`direct`] hash if their types allow it.
     /// Fails if the batch has another schema.
-    pub(super) fn split(&mut self, batch: Batch, channels: usize) -> Result<Vec<(usize, Batch)>> {
-        let hashes = match self {
+    pub(super) fn split(
+        &mut self,
+        batch: Batch,
+        channels: usize,
+        is_direct: bool,
+    ) -> Result<Vec<(usize, Batch)>> {
+        let (encoder, keys) = match self {
             Route::Turn(next) => {
                 let to = *next % channels;
                 *next = to + 1;
                 return Ok(vec![(to, batch)]);
             }
-            Route::Key(encoder) => encoder.hash(batch.rows())?,
+            Route::Key(encoder) => (&*encoder, encoder.columns(batch.rows())),
             Route::JoinKey(encoder, columns) => {
                 let cast = columns.iter().map(|(at, field)| fit(batch.rows().column(*at), field.data_type()));
-                encoder.hash_columns(&cast.collect::<Result<Vec<ArrayRef>, _>>().map_err(failed)?)?
+                (&*encoder, cast.collect::<Result<Vec<ArrayRef>, _>>().map_err(failed)?)
             }
         };
+        let hashes = is_direct
+            .then(|| direct::hashes(&keys))
+            .flatten()
+            .map_or_else(|| encoder.hash_columns(&keys), Ok)?;
         let indices = rows_by_channel(&hashes, channels);
         if let Some(to) = indices.iter().position(|rows| rows.len() == batch.num_rows()) {
             return Ok(vec![(to, batch)]);

@@ -1,7 +1,5 @@
 //! Keys of any length, one after the other.
 
-use std::hash::{BuildHasher as _, Hasher as _};
-
 use conveyor_model::simd::prefetch;
 
 use super::index::Keys;
@@ -27,9 +25,7 @@ impl Strings {
 
 impl Keys<&[u8]> for Strings {
     fn hash(key: &&[u8]) -> u64 {
-        let mut hasher = const { ahash::RandomState::with_seeds(1, 2, 3, 4) }.build_hasher();
-        hasher.write(key);
-        hasher.finish()
+        crate::partition::direct::of_bytes(key)
     }
 
     fn prefetch(&self, group: usize) {

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray as _, StringViewBuilder};
+use arrow::array::{Array as _, ArrayRef, AsArray as _, StringArray, StringViewArray};
+use arrow::buffer::OffsetBuffer;
 use arrow::datatypes::{Date32Type, TimestampMicrosecondType};
 use arrow_schema::{DataType, SchemaRef, TimeUnit};
 use datafusion_common::tree_node::{Transformed, TransformedResult as _, TreeNode as _};
@@ -42,21 +43,27 @@ pub(super) fn rewrite(physical: Arc<dyn PhysicalExpr>, schema: &SchemaRef) -> Re
 }
 
 fn in_case(texts: &ArrayRef, ascii: impl Fn(&mut str), any: impl Fn(&str) -> String) -> Result<ArrayRef> {
-    let (mut all, mut one) = (StringViewBuilder::with_capacity(texts.len()), String::new());
-    for text in texts.as_string_view() {
-        match text {
-            Some(text) if text.len() > MOST_BYTES => {
-                return exec_err!("the text is too long for this kernel");
-            }
-            Some(text) if text.is_ascii() => {
-                text.clone_into(&mut one);
-                ascii(&mut one);
-                all.append_value(&one);
-            }
-            other => all.append_option(other.map(&any)),
-        }
+    let texts = texts.as_string_view();
+    if texts.lengths().any(|bytes| bytes as usize > MOST_BYTES) || texts.total_bytes_len() > 64 * MOST_BYTES {
+        return exec_err!("the text is too long for this kernel");
     }
-    Ok(Arc::new(all.finish()))
+    let mut all = String::with_capacity(texts.total_bytes_len());
+    let offsets = OffsetBuffer::from_lengths(texts.iter().map(Option::unwrap_or_default).map(|text| {
+        let start = all.len();
+        if text.is_ascii() {
+            all.push_str(text)
+        } else {
+            all.push_str(&any(text))
+        }
+        all.len() - start
+    }));
+    // One long pass is vectorized. It does not change what `any` has converted.
+    ascii(&mut all);
+    Ok(Arc::new(StringViewArray::from(&StringArray::try_new(
+        offsets,
+        all.into_bytes().into(),
+        texts.nulls().cloned(),
+    )?)))
 }
 
 fn days(times: &ArrayRef) -> Result<ArrayRef> {

@@ -4,6 +4,7 @@ mod endpoint;
 mod identity;
 mod managed;
 mod routes;
+mod savepoints;
 mod schemas;
 mod session;
 

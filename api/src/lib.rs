@@ -20,6 +20,7 @@ pub mod open;
 pub mod repair;
 pub mod row_request;
 pub mod rows;
+pub mod savepoints;
 pub mod schemas;
 pub mod session;
 pub mod status;

@@ -13,6 +13,7 @@ mod new;
 pub(crate) mod objects;
 mod plan;
 mod router;
+pub(crate) mod savepoint;
 mod schema;
 mod security;
 mod settings;

@@ -32,8 +32,6 @@ pub(crate) const MAN: &str = "man";
 pub(crate) const MANIFEST_NOT_UTF8: &str = "manifest-not-utf8";
 /// A manifest file exceeds 64 MiB. Split it. (input)
 pub(crate) const MANIFEST_TOO_LARGE: &str = "manifest-too-large";
-/// The process is short of memory. Raise its limit, or lower `--parallelism`. (exhausted)
-pub(crate) const MEMORY_SHORT: &str = "memory-short";
 /// The metrics address cannot be bound. Choose another port. (input)
 pub(crate) const METRICS_BIND: &str = "metrics-bind";
 /// Other machines could reach the unprotected `--metrics` address. Use 127.0.0.1, or pass `--insecure`. (input)

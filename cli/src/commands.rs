@@ -25,6 +25,7 @@ mod remote;
 mod replay;
 mod router;
 mod run;
+mod savepoint;
 mod schema;
 mod sidecar;
 mod sql;
@@ -67,7 +68,7 @@ pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registr
     let (telemetry, is_run) = (telemetry(&args.command), matches!(args.command, Command::Run(_)));
     let done = match args.command {
         Command::New(args) => new::run(global, &args).map_err(Failure::from),
-        Command::Run(args) => run::run(global, &args, &more.frames, registry).await,
+        Command::Run(args) => run::run(global, &args, &more, registry).await,
         Command::Validate(args) => validate::run(global, &args, registry).await,
         Command::Test(args) => test::run(global, args, registry).await,
         Command::Plan(args) => return plan::run(global, &args, registry).await,
@@ -81,9 +82,12 @@ pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registr
         Command::Dlq(command) => dlq::run(global, command, &more.correction.correct, registry).await,
         Command::Get(args) => get::run(&args).await,
         Command::Certs(args) => certs::run(global, args),
+        Command::Apply(args) if more.savepoint.from_savepoint.is_some() => {
+            savepoint::apply(global, &args, &more.savepoint, registry).await
+        }
         Command::Apply(args) => apply::run(global, &args, registry).await,
         Command::Describe(args) => describe::run(&args, more.wait).await,
-        Command::Delete(args) => remote::delete(global, &args, registry).await,
+        Command::Delete(args) => remote::delete(global, &args, more.purge, registry).await,
         Command::Pause(args) => remote::act(global, &args, Action::Pause).await,
         Command::Resume(args) => remote::act(global, &args, Action::Resume).await,
         Command::Drain(args) => remote::act(global, &args, Action::Drain).await,
@@ -118,6 +122,10 @@ pub(crate) async fn execute_added(global: Global, command: AddedCommand, registr
     let done = match command {
         AddedCommand::Sql(args) => {
             return sql::run(args, global.quiet).await.unwrap_or_else(|error| exit::report(&error));
+        }
+        AddedCommand::Savepoint(command) => savepoint::run(&global, &command).await.map_err(Failure::from),
+        AddedCommand::Rewind(args) => {
+            savepoint::rollback(&global, &args, registry).await.map_err(Failure::from)
         }
         AddedCommand::Verify(args) => verify::run(&args, registry).await,
         AddedCommand::Export(args) => dlq::export::run(&args, registry).await.map_err(Failure::from),

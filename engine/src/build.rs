@@ -15,6 +15,7 @@ use conveyor_model::plan::{
 };
 use conveyor_model::rebuild::Corrections;
 use conveyor_model::step::Step;
+use conveyor_model::transform::RemoteStep;
 use conveyor_model::{Error, Result, TaskId, level};
 
 use crate::batch_size::BatchSizer;
@@ -35,10 +36,11 @@ use crate::operator::{BuildContext, StepInfo};
 use crate::operators::time_reader::TimeReader;
 use crate::publish;
 use crate::remote::Remote;
-use crate::restore::{Run, StartState};
+use crate::restore::{Run, StartState, TaskChain};
 use crate::staging::Rows;
 use crate::task::Shared;
 use crate::task::dead_letters::DeadLetterOutput;
+use crate::task::held_rows::HeldRows;
 use crate::task::read_limit::ReadLimit;
 use crate::task::sink::{Output, SinkOutput, named};
 use crate::task::source::SourceTask;
@@ -89,10 +91,12 @@ impl Builder<'_> {
     pub(crate) async fn tasks(&self) -> Result<Vec<(TaskId, Task)>> {
         let mut channels = self.channels().await?;
         let mut tasks = Vec::new();
-        for (id, _) in conveyor_epoch::tasks(self.plan()).filter(|(id, _)| self.part.tasks.contains(id)) {
-            let node = self.plan().node(id.node);
-            let inlets = channels.inlets.remove(&id).unwrap_or_default();
-            tasks.push((id, self.task(node, id, inlets, &mut channels.outlets).await?));
+        for node in &self.plan().nodes {
+            for restored in self.chains(node).await? {
+                let id = restored.task;
+                let inlets = channels.inlets.remove(&id).unwrap_or_default();
+                tasks.push((id, self.task(node, restored, inlets, &mut channels.outlets).await?));
+            }
         }
         Ok(tasks)
     }
@@ -186,14 +190,13 @@ impl Builder<'_> {
     async fn task(
         &self,
         node: &Node,
-        id: TaskId,
+        TaskChain { task: id, chain, mut runs }: TaskChain,
         inlets: Vec<NamedInlet>,
         outlets: &mut BTreeMap<(usize, u32), Vec<OutChannel>>,
     ) -> Result<Task> {
         let output = self.output(node, id, outlets).await?;
         let meter = self.metrics.meters(id).swap_remove(0);
         let remote = self.remote(node, id, meter.clone()).await?;
-        let (chain, mut runs) = self.chain(node, &node.steps[usize::from(remote.is_some())..], id).await?;
         let opened = match &node.input {
             NodeInput::Source(source) => Some((source, self.source(node, source, id).await?)),
             NodeInput::Edges => None,
@@ -328,13 +331,29 @@ impl Builder<'_> {
         opened.await.map_err(|e| e.at(&step.name))
     }
 
-    /// Builds a task's operator chain and restores its state; also returns the stored runs it resumes from.
-    async fn chain(
-        &self,
-        node: &Node,
-        steps: &[Step],
-        id: TaskId,
-    ) -> Result<(Chain, BTreeMap<String, Vec<Run>>)> {
+    /// Builds the operator chains of a node's tasks in this member, and restores their state.
+    async fn chains(&self, node: &Node) -> Result<Vec<TaskChain>> {
+        let is_remote = node.input == NodeInput::Edges
+            && node.steps.first().is_some_and(|step| step.op.keyword() == RemoteStep::KEYWORD);
+        let (mut all, state) = (Vec::new(), self.components.state.as_ref());
+        for &task in self.part.tasks.iter().filter(|task| task.node == node.id) {
+            all.push(TaskChain {
+                task,
+                chain: self.chain(node, &node.steps[usize::from(is_remote)..], task)?,
+                runs: BTreeMap::new(),
+            });
+        }
+        self.restored.give(&mut all, node.parallelism, state).await?;
+        for one in &mut all {
+            crate::replayed::merge(&mut one.chain, state, &self.plan().pipeline, |step| {
+                !self.restored.has(step)
+            })
+            .await?;
+        }
+        Ok(all)
+    }
+
+    fn chain(&self, node: &Node, steps: &[Step], id: TaskId) -> Result<Chain> {
         let lookups = self.lookups.for_task(
             self.metrics.node(node.id).waits(),
             &self.shared.progress,
@@ -359,11 +378,7 @@ impl Builder<'_> {
             .map(|corrections| RowCorrector { corrections, plan: self.shared.plan.clone() });
         let before = usize::from(node.input != NodeInput::Edges) + node.steps.len() - steps.len();
         chain.measure(steps, &self.metrics.meters(id)[before..]);
-        let state = self.components.state.as_ref();
-        let runs = self.restored.give(&mut chain, id.subtask, node.parallelism, state).await?;
-        crate::replayed::merge(&mut chain, state, &self.plan().pipeline, |step| !self.restored.has(step))
-            .await?;
-        Ok((chain, runs))
+        Ok(chain)
     }
 
     /// The edge on which a task's dead letters go to the sink of `dlq.sink`, with its columns.
@@ -452,7 +467,9 @@ impl Builder<'_> {
         let waiting = waits.place();
         let info = StepInfo { id: node.name.as_str().into(), name: sink.name.as_str().into() };
         let (progress, retry) = (self.shared.progress.clone(), sink.retry);
-        Ok(Output::Sink(SinkOutput { sink: opened, info, progress, retry, waiting, counted: 0, meter }))
+        let mut held = Box::new(HeldRows::new(self.shared.clone(), id, waits.place()));
+        held.restore(self.restored.held_rows(id), opened.as_mut()).await.map_err(|e| e.at(&sink.name))?;
+        Ok(Output::Sink(SinkOutput { sink: opened, held, info, progress, retry, waiting, counted: 0, meter }))
     }
 }
 

@@ -21,6 +21,7 @@ mod inbox;
 mod inbox_rows;
 mod join_schedule;
 mod later_runs;
+mod lookup_load;
 mod member;
 mod metrics;
 mod publish;

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use conveyor_epoch::{Backoff, Start, step_ratio};
+use conveyor_epoch::{Backoff, Start, step_ratio, store_wait};
 use conveyor_model::life::Holder;
 use conveyor_model::log::Committed;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Delivery, FORMAT, NEWEST, NodeInput, Plan, SinkPlan};
 use conveyor_model::progress::{self, Progress, Report};
 use conveyor_model::rebuild::is_rebuild;
-use conveyor_model::{Epoch, Error, Incarnation, Life, Result, TaskId, level};
+use conveyor_model::{Epoch, Error, Incarnation, Life, NodeId, Result, TaskId, level};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -25,7 +25,7 @@ use crate::join_schedule::JoinSchedule;
 use crate::lookups::LookupTables;
 use crate::metrics::Metrics;
 use crate::publish::Publisher;
-use crate::restore::{StartState, steps_here};
+use crate::restore::StartState;
 use crate::task::Shared;
 use crate::tasks::Tasks;
 use crate::{codes, results, unpublished};
@@ -162,6 +162,17 @@ impl Member {
         let member = self.part.member;
         self.metrics.set_clock(&self.components.clock);
         let manifest = self.committed().await?;
+        if let Some((before, last)) = self.components.before.as_ref().zip(manifest.as_ref()) {
+            conveyor_epoch::open_files::check(
+                last,
+                &before.plan,
+                &self.part.plan,
+                &self.components.registry,
+            )?;
+            self.components.before = Some(
+                unpublished::follow_moves(before, &self.part, &self.components, &self.metrics, last).await?,
+            );
+        }
         let unpublished = manifest.as_ref().filter(|_| !self.part.settled);
         let recovered = self.recover(unpublished).await?;
         self.check_last_run(manifest.as_ref()).await?;
@@ -178,11 +189,7 @@ impl Member {
         }
         let (part, components) = (&self.part, &self.components);
         let restored = StartState::load(manifest.as_ref(), part, components).await?;
-        let used: BTreeSet<&str> = steps_here(part).filter_map(|s| s.op.lookup_table()).collect();
-        let mut wanted = part.plan.lookups.clone();
-        wanted.retain(|name, _| used.contains(name.as_str()));
-        let steps: Vec<_> = steps_here(part).filter_map(|step| step.op.lookup()).collect();
-        let lookups = LookupTables::open(&wanted, &steps, &components.registry).await?;
+        let lookups = crate::lookup_load::open(part, components).await?;
         let (inner, watched) = watch::channel(first);
         let shared = Arc::new(self.shared(watched));
         let builder = Builder {
@@ -292,6 +299,8 @@ impl Member {
         let manifests = self.components.manifests.clone();
         let reports = self.place.reports.clone();
         let mut progress = self.place.progress.clone();
+        let first = self.part.tasks.first().map_or(0, |task| task.node.0);
+        let waiting = self.metrics.node(NodeId(first)).waits().place();
         let mut newest = committed.map_or(Epoch(0), |c| c.epoch);
         tokio::spawn(async move {
             loop {
@@ -304,7 +313,7 @@ impl Member {
                 };
                 let mut backoff = Backoff::patient();
                 let manifest = loop {
-                    match manifests.read(&plan.pipeline, &reference).await {
+                    match store_wait::watch(&waiting, manifests.read(&plan.pipeline, &reference)).await {
                         Ok(manifest) => break manifest,
                         Err(error) => tokio::time::sleep(backoff.after(error)?).await,
                     }

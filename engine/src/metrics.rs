@@ -60,7 +60,10 @@ impl Metrics {
     /// The current values.
     pub fn snapshot(&self) -> Snapshot {
         let now_us = self.now_us.load(Relaxed);
-        let nodes: Vec<NodeSnapshot> = self.nodes.iter().map(|n| n.snapshot()).collect();
+        let mut nodes: Vec<NodeSnapshot> = self.nodes.iter().map(|n| n.snapshot()).collect();
+        if let Some(first) = nodes.first_mut().filter(|first| first.waits.is_none()) {
+            first.waits = self.epoch.wait();
+        }
         Snapshot {
             discarded_intentional: nodes.iter().map(|n| n.counters.filtered).sum(),
             discarded_unintentional: nodes.iter().map(|n| n.counters.dead_letters).sum(),

@@ -61,11 +61,20 @@ impl Target {
         let staged = manifest.staged(&self.node);
         let mut backoff = self.backoff();
         let _busy: Vec<_> = self.meters.iter().map(StageMeter::busy).collect();
-        if manifest.finished && Marker::FullResult.is_set(manifest, &self.node) {
+        let (restored, is_report) =
+            (manifest.restored_epoch(), Marker::FullResult.is_set(manifest, &self.node));
+        // The next run replaces a report.
+        while let Some(after) = restored.filter(|after| *after < manifest.epoch && !is_report)
+            && let Err(error) = self.committer.remove_between(after, manifest.epoch).await
+        {
+            tokio::time::sleep(backoff.after(error.at(&self.name))?).await;
+        }
+        let is_last = manifest.finished && restored.is_none();
+        if is_last && is_report {
             self.committer.replace_before(manifest.incarnation);
         }
         pass(failpoints::PUBLISH_SINK_BEFORE)?;
-        while let Err(error) = self.committer.commit(manifest.epoch, &staged, manifest.finished).await {
+        while let Err(error) = self.committer.commit(manifest.epoch, &staged, is_last).await {
             if planted("outage-skips-publishing") {
                 break;
             }
@@ -208,6 +217,24 @@ impl Publisher {
         Ok(())
     }
 
+    /// Whether its only target is the one that `last` was committed for.
+    pub(crate) async fn continues(
+        &mut self,
+        last: &Manifest,
+        part: &Portion,
+        components: &EngineComponents,
+    ) -> Result<bool> {
+        let target = self.sinks[0].committer.as_mut();
+        conveyor_epoch::moved::is_same(
+            target,
+            &part.life.id,
+            last,
+            part.settled,
+            components.manifests.as_ref(),
+        )
+        .await
+    }
+
     /// Fails if a target has lost this epoch. Call after [`Self::check_ledgers`].
     pub(crate) fn check_has(&self, sink: &str, epoch: Epoch) -> Result<()> {
         self.sinks
@@ -257,6 +284,9 @@ impl Publisher {
     /// `Fenced` at once, others after retries; the commit stands, and the next start publishes again.
     pub(crate) async fn publish(&mut self, manifest: &Manifest) -> Result<()> {
         let epoch = manifest.epoch;
+        if let Some((dlq, after)) = self.dlq.as_ref().zip(manifest.restored_epoch()) {
+            dlq.remove_between(&manifest.pipeline, &self.life, after, epoch).await?;
+        }
         let dead: Vec<StagedRef> =
             manifest.tasks.iter().flat_map(|t| t.ack.dead_letters.iter().cloned()).collect();
         if let Some(dlq) = self.dlq.as_ref().filter(|_| !dead.is_empty()) {

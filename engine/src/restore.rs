@@ -1,21 +1,24 @@
 //! Restores positions, watermarks and operator state from the committed epoch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use conveyor_epoch::{source_records, state_parts};
-use conveyor_model::manifest::Manifest;
-use conveyor_model::plan::{Forget, Node};
+use conveyor_model::connector::Registry;
+use conveyor_model::manifest::{HELD_ROWS, Manifest, RESTORED};
+use conveyor_model::plan::{Forget, Node, Plan};
+use conveyor_model::runs::WriteMode;
 use conveyor_model::source::SavedRecords;
 use conveyor_model::state::{StateRef, StateStore};
 use conveyor_model::step::Step;
-use conveyor_model::{Positions, Result, Watermark, planted};
+use conveyor_model::{Positions, Result, TaskId, Watermark, planted};
 
 use crate::chain::Chain;
 use crate::config::EngineComponents;
 use crate::inbox::{self, Inbox};
 use crate::later_runs::{Continuation, WRITTEN, is_marker};
 use crate::member::Portion;
+use crate::operator::Operator;
 use crate::rewind::Rewind;
 use crate::staging::is_rows;
 use crate::start_watermarks::StartWatermarks;
@@ -68,6 +71,13 @@ fn runs(states: &BTreeMap<String, StateRef>, step: &str) -> Vec<Run> {
     state_parts::runs(states, step).into_iter().map(run).collect()
 }
 
+/// The steps of a task, and the stored runs that each resumes from.
+pub(crate) struct TaskChain {
+    pub(crate) task: TaskId,
+    pub(crate) chain: Chain,
+    pub(crate) runs: BTreeMap<String, Vec<Run>>,
+}
+
 /// The state to restore.
 #[derive(Debug, Default)]
 pub(crate) struct StartState {
@@ -79,6 +89,9 @@ pub(crate) struct StartState {
     no_records: SavedRecords,
     /// See [`Rewind::steps`].
     rewound: BTreeMap<String, Watermark>,
+    held: BTreeMap<TaskId, Vec<StateRef>>,
+    /// The steps that emit all their totals again.
+    repeated: BTreeSet<String>,
     /// Watermarks, and what was idle.
     pub(crate) marks: StartWatermarks,
     pub(crate) continuation: Continuation,
@@ -112,6 +125,7 @@ impl StartState {
         let rewind = Rewind::of(manifest, plan);
         let manifest = &*rewind.apply(manifest);
         all.rewound = rewind.steps(plan);
+        all.load_sinks(manifest, plan, forget, &components.registry);
         all.marks = StartWatermarks::of(manifest, plan, &forget.sources);
         if let Some(before) = &components.before {
             all.marks.inherit(manifest, &before.plan, plan, &forget.sources, &all.rewound);
@@ -123,7 +137,9 @@ impl StartState {
                 task.ack.state.keys().filter(|key| state_parts::parse_part(key).is_none() && !is_rows(key));
             for step in heads.filter(|step| *step != source_records::STEP && !forget.steps.contains(*step)) {
                 if is_marker(step)
-                    || step.starts_with(conveyor_epoch::inbox::PREFIX)
+                    || [conveyor_epoch::inbox::PREFIX, HELD_ROWS, RESTORED]
+                        .iter()
+                        .any(|prefix| step.starts_with(prefix))
                     || all.continuation.discarded.contains(step)
                 {
                     continue;
@@ -203,46 +219,116 @@ impl StartState {
         self.positions.get(node).cloned().unwrap_or_default()
     }
 
-    /// Restores a subtask's steps. Returns, by step, the stored runs that stay in use: with unchanged
-    /// parallelism each subtask keeps its own. Otherwise the first checkpoint rewrites the state.
+    /// The objects with the rows that a sink's task has to write again.
+    pub(crate) fn held_rows(&self, task: TaskId) -> Vec<StateRef> {
+        self.held.get(&task).cloned().unwrap_or_default()
+    }
+
+    /// Restores the steps of a node's tasks. With unchanged parallelism each keeps its own stored runs. Otherwise each object is read
+    /// once for all of them, and the first checkpoint rewrites the state.
     /// Fails with `Corrupt` if an object is damaged, or the step's error.
     pub(crate) async fn give(
         &self,
-        chain: &mut Chain,
-        subtask: u32,
+        tasks: &mut [TaskChain],
         parallelism: u32,
         state: &dyn StateStore,
-    ) -> Result<BTreeMap<String, Vec<Run>>> {
-        let mut runs = BTreeMap::new();
-        for (step, operator) in chain.operators() {
-            let Some(all) = self.states.get(step.id.as_ref()) else { continue };
-            let is_own = |s: &&Saved| (s.subtask, s.of) == (subtask, parallelism) && is_part(&s.head.1);
-            let own = all.iter().find(is_own);
-            let mut saved: Vec<&Saved> = own.map_or_else(|| all.iter().collect(), |own| vec![own]);
-            if planted("edit-drops-state") {
-                saved.truncate(1);
-            }
-            let heads: Vec<Bytes> = match own.is_some_and(|own| StepState::is_head(&own.head.1)) {
-                true => all.iter().map(|s| s.head.1.clone()).collect(),
-                false => saved.iter().map(|s| s.head.1.clone()).collect(),
-            };
-            operator.restore(&heads).map_err(|e| e.at(&step.name))?;
-            for object in Vec::from_iter(saved.iter().flat_map(|s| s.parts())) {
-                let bytes = state.get(object).await.map_err(|e| e.at(&step.name))?;
-                operator.restore_part(&bytes).map_err(|e| e.at(&step.name))?;
-            }
-            if let Some(own) = own {
-                operator.mark_clean();
-                runs.insert(step.id.to_string(), own.runs.clone());
-            } else if all.iter().all(|seed| seed.of == 0) {
-                // A replay saves only what it adds, for the pipeline to merge. It reads no rows after a restart.
-                operator.mark_clean();
-            }
-            operator.on_restored().map_err(|e| e.at(&step.name))?;
-            if let Some(&limit) = self.rewound.get(step.id.as_ref()) {
-                operator.rewind(limit);
+    ) -> Result<()> {
+        let mut steps = BTreeMap::<_, Vec<_>>::new();
+        for TaskChain { task, chain, runs } in tasks {
+            for (step, operator) in chain.operators() {
+                let Some(all) = self.states.get(step.id.as_ref()) else { continue };
+                let all = if planted("edit-drops-state") && all[0].of != parallelism {
+                    &all[..1]
+                } else {
+                    &all[..]
+                };
+                let own = all
+                    .iter()
+                    .find(|s| (s.subtask, s.of) == (task.subtask, parallelism) && is_part(&s.head.1));
+                let heads = match own.filter(|own| !StepState::is_head(&own.head.1)) {
+                    Some(own) => vec![own.head.1.clone()],
+                    None => all.iter().map(|s| s.head.1.clone()).collect(),
+                };
+                operator.restore(&heads).map_err(|e| e.at(&step.name))?;
+                runs.extend(own.map(|own| (step.id.to_string(), own.runs.clone())));
+                steps
+                    .entry((step.id.clone(), step.name.clone()))
+                    .or_default()
+                    .push((own.map(|own| own.subtask), operator));
             }
         }
-        Ok(runs)
+        for ((id, name), operators) in steps {
+            self.give_parts(&id, operators, state).await.map_err(|e| e.at(&name))?;
+        }
+        Ok(())
+    }
+
+    /// Each operator comes with the former subtask whose parts it takes, or `None` for those of all.
+    async fn give_parts(
+        &self,
+        step: &str,
+        mut operators: Vec<(Option<u32>, &mut Box<dyn Operator>)>,
+        state: &dyn StateStore,
+    ) -> Result<()> {
+        let all = &self.states[step];
+        for saved in all {
+            let mut takers = Vec::from_iter(
+                operators.iter_mut().filter(|(own, _)| own.is_none_or(|own| own == saved.subtask)),
+            );
+            for object in Vec::from_iter(saved.parts().filter(|_| !takers.is_empty())) {
+                let bytes = state.get(object).await?;
+                takers.iter_mut().try_for_each(|(_, operator)| operator.restore_part(&bytes))?;
+            }
+        }
+        for (own, operator) in operators {
+            // A replay saves only what it adds, for the pipeline to merge. It reads no rows after a restart.
+            if own.is_some() || all.iter().all(|seed| seed.of == 0) {
+                operator.mark_clean();
+            }
+            operator.on_restored()?;
+            if let Some(&limit) = self.rewound.get(step) {
+                operator.rewind(limit);
+            }
+            if self.repeated.contains(step) {
+                operator.repeat_results()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds what the sinks have to get again: the rows of their open files and, after a savepoint was restored, the totals that they upsert.
+    fn load_sinks(&mut self, manifest: &Manifest, plan: &Plan, forget: &Forget, registry: &Registry) {
+        for (node, sink) in plan.sinks() {
+            for task in manifest
+                .tasks
+                .iter()
+                .filter(|task| task.node == node.name && !forget.steps.contains(&node.name))
+            {
+                let objects = task
+                    .ack
+                    .state
+                    .iter()
+                    .filter(|(key, _)| key.starts_with(HELD_ROWS))
+                    .map(|(_, object)| object.clone());
+                self.held
+                    .entry(TaskId { node: node.id, subtask: task.ack.task.subtask % node.parallelism })
+                    .or_default()
+                    .extend(objects);
+            }
+            let upserts = || {
+                registry
+                    .sinks
+                    .get(sink.connector.as_str())
+                    .is_some_and(|of| of.write_mode(&sink.config, sink.delivery) == WriteMode::Upsert)
+            };
+            if manifest.restored_epoch().is_some() && upserts() {
+                self.repeated.extend(
+                    conveyor_epoch::reset::upstream(plan, node)
+                        .iter()
+                        .flat_map(|node| &node.steps)
+                        .map(|step| step.id.clone()),
+                );
+            }
+        }
     }
 }

@@ -4,6 +4,7 @@
 //! sink. What all of them share (counters, dead letters, the barrier) is in [`worker`].
 
 pub(crate) mod dead_letters;
+pub(crate) mod held_rows;
 pub(crate) mod read_limit;
 pub(crate) mod sink;
 pub(crate) mod sink_retry;

@@ -2,17 +2,59 @@
 //! earlier plan, since the current one may have different sinks or targets.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
-use conveyor_model::Result;
+use conveyor_epoch::moved;
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{NodeOutput, Plan, SinkPlan};
+use conveyor_model::{Kind, Result};
 use serde_json::Value;
 
 use crate::config::{EngineComponents, PreviousPlan};
 use crate::member::Portion;
 use crate::metrics::Metrics;
 use crate::publish::Publisher;
+
+/// How long a removed sink may take for its last checkpoint, if the user has accepted that it is dropped.
+const ABANDON_AFTER: Duration = Duration::from_secs(15);
+
+/// The previous plan with the current address of each target of this member that has moved.
+pub(crate) async fn follow_moves(
+    before: &PreviousPlan,
+    part: &Portion,
+    components: &EngineComponents,
+    metrics: &Metrics,
+    last: &Manifest,
+) -> Result<PreviousPlan> {
+    let mut plan = Plan::clone(&before.plan);
+    for (node, now) in moved::candidates(&before.plan, &part.plan, &components.registry) {
+        if !part.publishes.contains(&node.name) {
+            continue;
+        }
+        let asked = async {
+            Publisher::open(&part.plan, &[node.name.clone()].into(), None, part, components, metrics)
+                .await?
+                .continues(last, part, components)
+                .await
+        };
+        match asked.await {
+            Ok(true) => {}
+            Err(error) if error.kind() == Kind::Unavailable => return Err(error),
+            // The start reports what else is wrong with the new target.
+            Ok(false) | Err(_) => continue,
+        }
+        for node in &mut plan.nodes {
+            if let NodeOutput::Sink(sink) = &mut node.output
+                && sink.name == now.name
+            {
+                sink.config = now.config.clone();
+            }
+        }
+    }
+    Ok(PreviousPlan { plan: Arc::new(plan), dlq: before.dlq.clone() })
+}
 
 /// Publishes this member's share of an epoch that `before` has committed. Idempotent.
 pub(crate) async fn publish(
@@ -22,24 +64,37 @@ pub(crate) async fn publish(
     metrics: &Metrics,
     manifest: &Manifest,
 ) -> Result<()> {
-    let share = share(&before.plan, part);
-    let dlq = (part.member == 0).then(|| before.dlq.clone());
-    let attempt = async |plan: &Plan| {
-        let mut publisher = Publisher::open(plan, &share, dlq.clone(), part, components, metrics).await?;
+    let mut share = share(&before.plan, part);
+    let publish_to = async |plan: &Plan, share: &BTreeSet<String>, has_letters: bool| {
+        let mut publisher =
+            Publisher::open(plan, share, has_letters.then(|| before.dlq.clone()), part, components, metrics)
+                .await?;
         publisher.claim(&part.holder()).await?;
         publisher.publish(manifest).await
     };
+    for (node, sink) in before.plan.sinks() {
+        if part.plan.forget.steps.contains(&moved::abandoned(&sink.name)) && share.remove(&node.name) {
+            let alone = [node.name.clone()].into();
+            if !matches!(
+                tokio::time::timeout(ABANDON_AFTER, publish_to(&before.plan, &alone, false)).await,
+                Ok(Ok(()))
+            ) {
+                let rows: u64 = manifest.staged(&node.name).iter().map(|object| object.rows).sum();
+                tracing::warn!(sink = %sink.name, rows, "a removed sink does not answer; the rows of its last checkpoint are dropped");
+            }
+        }
+    }
     let plans = attempts(&before.plan, &part.plan, &components.registry);
     let (last, others) = plans.split_last().expect("the earlier plan is among them");
     for plan in others {
-        match attempt(plan).await {
+        match publish_to(plan, &share, part.member == 0).await {
             Ok(()) => return Ok(()),
             Err(error) => {
                 tracing::warn!(%error, "an epoch of an earlier plan cannot be published; trying other settings")
             }
         }
     }
-    attempt(last).await.map_err(|error| {
+    publish_to(last, &share, part.member == 0).await.map_err(|error| {
         let stays = |old: &SinkPlan| part.plan.sinks().any(|(_, now)| now.name == old.name && components.registry.same_target(now, old));
         if before.plan.sinks().all(|(_, old)| stays(old)) {
             return error;

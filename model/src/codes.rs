@@ -100,6 +100,8 @@ pub const LOG_UNANSWERED: &str = "log-unanswered";
 pub const MANAGED_ELSEWHERE: &str = "managed-elsewhere";
 /// This change of the cluster's members is not possible. (input)
 pub const MEMBERSHIP_REFUSED: &str = "membership-refused";
+/// The process is short of memory. Raise its limit, or lower `--parallelism`. (exhausted)
+pub const MEMORY_SHORT: &str = "memory-short";
 /// A name is malformed or not expected here. Names have 1 to 63 lower-case letters, digits and inner hyphens. (input, request)
 pub const NAME_INVALID: &str = "name-invalid";
 /// A comparison with `NULL` is never true. Use `IS NULL` or `IS NOT NULL`. (warning)
@@ -172,6 +174,8 @@ pub const ROUTER_REMOVED: &str = "router-removed";
 pub const ROUTER_SILENT: &str = "router-silent";
 /// The API has no such route. `/docs` lists the routes. (request)
 pub const ROUTE_UNKNOWN: &str = "route-unknown";
+/// A savepoint cannot be created or restored as requested. (input)
+pub const SAVEPOINT_REFUSED: &str = "savepoint-refused";
 /// The schema is incompatible with an earlier version. Change it, or set `compatibility: none`. (input)
 pub const SCHEMA_INCOMPATIBLE: &str = "schema-incompatible";
 /// The columns cannot be inferred. Declare them under `schema`. (input)
@@ -226,6 +230,8 @@ pub const UNKNOWN_LINK: &str = "unknown-link";
 pub const UNKNOWN_MEMBER: &str = "unknown-member";
 /// The cluster, data directory or manifests have no such pipeline. (input)
 pub const UNKNOWN_PIPELINE: &str = "unknown-pipeline";
+/// There is no such savepoint. See `conveyorctl savepoint list`. (input)
+pub const UNKNOWN_SAVEPOINT: &str = "unknown-savepoint";
 /// There is no such schema or schema version. (input, request)
 pub const UNKNOWN_SCHEMA: &str = "unknown-schema";
 /// Not all processes are known to support this feature. Upgrade those that `conveyorctl cluster status` names. (unavailable)

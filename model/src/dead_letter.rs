@@ -142,6 +142,20 @@ pub trait DeadLetterQueue: Send + Sync {
         Ok(())
     }
 
+    /// Deletes this life's dead letters between two epochs, because a rollback reads their rows again.
+    ///
+    /// # Errors
+    /// If the object store is unavailable; the next call retries.
+    async fn remove_between(
+        &self,
+        _pipeline: &PipelineId,
+        _life: &Life,
+        _after: Epoch,
+        _before: Epoch,
+    ) -> Result<()> {
+        Ok(())
+    }
+
     /// The number of dead letters of the epochs after `since` that are neither replayed nor purged.
     ///
     /// # Errors

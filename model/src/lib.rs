@@ -40,6 +40,7 @@ pub mod log;
 pub mod lookup;
 pub mod manifest;
 pub mod mask;
+pub mod memory;
 pub mod nested;
 pub mod origin;
 pub mod plan;

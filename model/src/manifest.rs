@@ -17,6 +17,10 @@ pub const FORMAT: u32 = 1;
 
 /// Begins the keys of [`TaskAck::state`] whose objects hold a sink's staged rows.
 pub const STAGED_ROWS: &str = "staged-rows:";
+/// Begins the keys whose objects hold the rows of a sink's open files; see [`Sink::open_for`](crate::sink::Sink::open_for).
+pub const HELD_ROWS: &str = "#held-rows:";
+/// Begins the key that marks a checkpoint as a copy of a savepoint. The savepoint's epoch follows.
+pub const RESTORED: &str = "#restored:";
 
 /// An object that holds rows of an epoch and is not yet visible to readers of the target.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -133,6 +137,25 @@ impl Manifest {
         self.tasks.iter().filter(|task| task.node == node).flat_map(|task| task.ack.staged.clone()).collect()
     }
 
+    /// If this is a copy of a savepoint: the last epoch whose output stays.
+    pub fn restored_epoch(&self) -> Option<Epoch> {
+        self.tasks
+            .first()?
+            .ack
+            .state
+            .keys()
+            .find_map(|key| key.strip_prefix(RESTORED)?.parse().ok().map(Epoch))
+    }
+
+    /// Whether a sink's node has rows in files that are still open.
+    pub fn has_held_rows(&self, node: &str) -> bool {
+        self.tasks
+            .iter()
+            .filter(|task| task.node == node)
+            .flat_map(|task| task.ack.state.keys())
+            .any(|key| key.starts_with(HELD_ROWS))
+    }
+
     /// Where all sources resume after this epoch.
     pub fn positions(&self) -> Positions {
         self.tasks.iter().flat_map(|task| task.ack.positions.clone()).collect()
@@ -185,6 +208,19 @@ pub trait Manifests: Send + Sync {
     /// The location of the pipeline's objects, for display.
     fn place(&self, _pipeline: &PipelineId) -> Option<String> {
         None
+    }
+
+    /// Whether the objects are in a service that charges for each request.
+    fn is_remote(&self) -> bool {
+        false
+    }
+
+    /// Retains the last checkpoint of a day as a savepoint.
+    ///
+    /// # Errors
+    /// If the store is unreachable.
+    async fn retain_daily(&self, _pipeline: &PipelineId, _checkpoint: &ManifestRef) -> Result<()> {
+        Ok(())
     }
 
     /// Keeps the last `keep` manifests and everything they refer to, and deletes the rest.

@@ -57,6 +57,13 @@ pub trait Sink: Send {
         false
     }
 
+    /// How much longer its objects should stay open; `None` ends them at the next checkpoint. Polled after each write and at each
+    /// checkpoint. Until then the engine does not call [`Sink::prepare`]. It saves the rows with its checkpoints instead, and writes
+    /// them again after a restart.
+    fn open_for(&self) -> Option<std::time::Duration> {
+        None
+    }
+
     /// Like [`Source::set_waiting`](crate::source::Source::set_waiting); called before the first write.
     fn set_waiting(&mut self, _waiting: Waiting) {}
 
@@ -215,6 +222,16 @@ pub trait SinkConnector: Send + Sync {
     /// What it does with the rows of a job's earlier runs.
     fn write_mode(&self, _config: &serde_json::Value, _delivery: Delivery) -> WriteMode {
         WriteMode::Append
+    }
+
+    /// Whether it uses [`Sink::open_for`] with these settings.
+    fn keeps_objects_open(&self, _config: &serde_json::Value) -> bool {
+        false
+    }
+
+    /// Whether [`Committer::remove_between`] removes its rows.
+    fn can_roll_back(&self, _config: &serde_json::Value) -> bool {
+        false
     }
 
     /// How it takes part in a [rebuild](crate::rebuild).

@@ -55,6 +55,11 @@ pub trait StateStore: Send + Sync {
         self.put(pipeline, incarnation, task, step, rows).await
     }
 
+    /// A reference that contains a small object itself, if that saves this store requests. From [`FIFTH`](crate::level::FIFTH) on.
+    fn inline(&self, _bytes: &[u8]) -> Option<StateRef> {
+        None
+    }
+
     /// Reads a snapshot and checks its hash and length.
     ///
     /// # Errors

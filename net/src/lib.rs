@@ -40,7 +40,7 @@ pub use listener::{Callers, Listener};
 pub use material::TlsSettings;
 pub use namespaces::Namespaces;
 pub use peer::{PeerName, Role};
-pub use reload::{RELOAD_PERIOD, Reload, watch};
+pub use reload::{RELOAD_PERIOD, Reload, certificate_seconds_left, watch};
 pub use ticket::{Ticket, random_hex};
 pub use tls::Tls;
 pub use tokens::{Access, Tokens, hash_token, new_token};

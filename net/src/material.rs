@@ -49,6 +49,8 @@ pub(crate) struct Material {
     /// Whether the roots were given, and are not the system's.
     pub(crate) has_ca: bool,
     pub(crate) identity: Option<Identity>,
+    /// When this process's certificate or the newest CA expires, in seconds since 1970.
+    pub(crate) expiry: Option<i64>,
 }
 
 /// This process's identity.
@@ -101,13 +103,15 @@ impl Material {
             }
             _ => None,
         };
-        Ok(Self { roots, has_ca: paths.ca.is_some(), identity })
+        let ca = CertificateDer::pem_slice_iter(&files.ca).filter_map(|ca| expiry(&ca.ok()?)).max();
+        let own = identity.as_ref().and_then(|own| expiry(&own.key.cert[0]));
+        Ok(Self { roots, has_ca: paths.ca.is_some(), identity, expiry: own.into_iter().chain(ca).min() })
     }
 
     /// CA certificates that come from no file, and no identity.
     pub(crate) fn of_ca(pem: &str) -> Result<Self> {
         let roots = Arc::new(roots(pem.as_bytes(), Path::new("the given CA"))?);
-        Ok(Self { roots, has_ca: true, identity: None })
+        Ok(Self { roots, has_ca: true, identity: None, expiry: None })
     }
 }
 
@@ -179,6 +183,11 @@ fn certificates(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>>
             .help("it must have a PEM section `CERTIFICATE`"));
     }
     Ok(all)
+}
+
+fn expiry(certificate: &CertificateDer<'_>) -> Option<i64> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    Some(parsed.validity().not_after.timestamp())
 }
 
 fn check_dates(leaf: &CertificateDer<'_>, path: &Path, now: i64) -> Result<()> {

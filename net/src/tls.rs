@@ -40,6 +40,7 @@ fn system_time() -> Now {
 struct Configs {
     name: Option<PeerName>,
     has_ca: bool,
+    expiry: Option<i64>,
     client: Arc<ClientConfig>,
     peers: Option<Arc<ServerConfig>>,
     grpc: Option<Arc<ServerConfig>>,
@@ -148,6 +149,10 @@ impl Reload for Tls {
         if self.has_ca() { "TLS identity" } else { "certificate of the HTTP port" }
     }
 
+    fn seconds_left(&self) -> Option<i64> {
+        Some(self.current.load().expiry? - (self.now)())
+    }
+
     fn reload(&self) -> Result<bool> {
         let files = Files::read(&self.paths)?;
         let fingerprint = files.fingerprint();
@@ -174,6 +179,7 @@ impl Configs {
         Ok(Self {
             name: material.identity.as_ref().and_then(|identity| identity.name.clone()),
             has_ca: material.has_ca,
+            expiry: material.expiry,
             client: Arc::new(client(material)?),
             peers: server(material, Callers::Peers)?,
             grpc: server(material, Callers::Grpc)?,

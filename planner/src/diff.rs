@@ -1,6 +1,8 @@
 //! Compares two plans: what changes per object, and whether each piece of state survives.
 
+pub(crate) mod align;
 pub(crate) mod incremental;
+mod meaning;
 pub(crate) mod window_edits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -398,6 +400,7 @@ fn states(old: &Plan, new: &Plan, registry: &Registry) -> Vec<StateChange> {
         crate::diff::window_edits::compare_inputs(&mut state, old, new);
         all.push(state);
     }
+    meaning::judge(&mut all, old, new);
     incremental::judge(&mut all, old, new);
     let new_sinks = sinks(new);
     for (name, (_, before)) in sinks(old) {

@@ -50,6 +50,7 @@ pub use compile::services::{Answers, Question, questions};
 pub use compile::{Catalog, Compiled, Options, compile, compile_with};
 pub use conveyor_query::read_options::for_script;
 pub use diagnostic::{Diagnostic, Document, Severity, masked as mask_urls};
+pub use diff::align::align;
 pub use diff::{Action, FieldChange, ObjectChange, ObjectKind, PlanDiff, StateChange, StateVerdict, diff};
 pub use documents::ManifestText;
 pub use edits::edits;

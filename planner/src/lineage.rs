@@ -4,11 +4,13 @@ mod open_lineage;
 mod rows;
 mod steps;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use arrow_schema::SchemaRef;
 use conveyor_model::dataset::Dataset;
 use conveyor_model::plan::{Late, NodeInput, NodeOutput, Plan, Port, SourcePlan};
+use conveyor_model::step::Step;
 use conveyor_model::types::type_name;
 use conveyor_model::{PipelineId, Result};
 use serde::Serialize;
@@ -140,35 +142,85 @@ impl Lineage {
         let mut inputs: Vec<_> =
             sources(plan).map(|s| input(source_id(s), &s.connector, &s.config)).collect();
         inputs.extend(plan.lookups.iter().map(|(name, l)| input(lookup_id(name), &l.connector, &l.config)));
-        let (mut outputs, mut nodes) = (Vec::new(), Vec::<Rows>::new());
-        for node in &plan.nodes {
-            let mut rows = match &node.input {
-                NodeInput::Source(source) => read(source)?,
-                NodeInput::Edges => Rows::default(),
-            };
-            let mut right = Rows::default();
-            for edge in plan.inputs(node.id).filter(|edge| edge.port() != Port::Partial) {
-                let side = if edge.port() == Port::Right { &mut right } else { &mut rows };
-                side.union(if edge.carries_dead_letters() {
-                    dead_letters(plan, &edge.schema)?
-                } else {
-                    let sent = &nodes[edge.from.0 as usize];
-                    steps::edge(edge, &plan.node(edge.from).schema, sent).map_err(|e| e.at(&edge.name))?
-                });
-            }
-            for step in &node.steps {
-                rows = steps::step(step, plan, &rows, &right).map_err(|e| e.at(&step.name))?;
-            }
+        let mut outputs = Vec::new();
+        for (node, rows) in plan.nodes.iter().zip(trace(plan, |_, _, _| {})?) {
             if let NodeOutput::Sink(sink) = &node.output {
                 let id = format!("sink:{}", sink.name);
                 let (datasets, columns) =
                     (named(&id, &sink.connector, &sink.config), columns(&rows, &node.schema)?);
                 outputs.push(Output { id, datasets, columns, row_origins: rows.selection.list() });
             }
-            nodes.push(rows);
         }
         Ok(Self { pipeline: plan.pipeline.clone(), inputs, outputs })
     }
+}
+
+/// The rows that each node sends. `visit` gets each step with its main input and its output.
+fn trace(plan: &Plan, mut visit: impl FnMut(&Step, &Rows, &mut Rows)) -> Result<Vec<Rows>> {
+    let mut nodes = Vec::<Rows>::new();
+    for node in &plan.nodes {
+        let mut rows = match &node.input {
+            NodeInput::Source(source) => read(source)?,
+            NodeInput::Edges => Rows::default(),
+        };
+        let mut right = Rows::default();
+        for edge in plan.inputs(node.id).filter(|edge| edge.port() != Port::Partial) {
+            let side = if edge.port() == Port::Right { &mut right } else { &mut rows };
+            side.union(if edge.carries_dead_letters() {
+                dead_letters(plan, &edge.schema)?
+            } else {
+                let sent = &nodes[edge.from.0 as usize];
+                steps::edge(edge, &plan.node(edge.from).schema, sent).map_err(|e| e.at(&edge.name))?
+            });
+        }
+        for step in &node.steps {
+            let mut after = steps::step(step, plan, &rows, &right).map_err(|e| e.at(&step.name))?;
+            visit(step, &rows, &mut after);
+            rows = after;
+        }
+        nodes.push(rows);
+    }
+    Ok(nodes)
+}
+
+/// By the id of a stateful step and a column of its input: the columns of sources and lookups that its values come from.
+pub(crate) fn state_origins(plan: &Plan) -> Result<BTreeMap<(String, String), BTreeSet<String>>> {
+    let mut all = BTreeMap::new();
+    trace(plan, |step, input, _| {
+        for name in rows::names(&step.input).filter(|_| step.folds_rows()) {
+            let origins = input
+                .of([name])
+                .unwrap_or_default()
+                .list()
+                .into_iter()
+                .filter(|origin| origin.relation.is_direct());
+            all.insert(
+                (step.id.clone(), name.to_owned()),
+                origins.map(|origin| format!("{}.{}", origin.input, origin.column)).collect(),
+            );
+        }
+    })?;
+    Ok(all)
+}
+
+/// One of these output columns of a step that later steps filter, join, order or aggregate by.
+pub(crate) fn deciding_column(plan: &Plan, step: &str, columns: &[&String]) -> Result<Option<String>> {
+    let nodes = trace(plan, |visited, _, output| {
+        for column in columns.iter().filter(|_| visited.id == step) {
+            output.set(column, Rows::of_input(step, &visited.output).of([column]).unwrap_or_default());
+        }
+    })?;
+    let mut uses = Vec::new();
+    for (node, rows) in plan.nodes.iter().zip(nodes).filter(|(node, _)| node.sink().is_some()) {
+        uses.extend(rows.selection.list());
+        uses.extend(
+            rows.of(rows::names(&node.schema))?
+                .list()
+                .into_iter()
+                .filter(|origin| origin.relation == Relation::Aggregation),
+        );
+    }
+    Ok(uses.into_iter().find(|origin| origin.input == step && !origin.opaque).map(|origin| origin.column))
 }
 
 fn own_namespace(pipeline: &PipelineId) -> String {

@@ -10,7 +10,7 @@ use crate::codes;
 use crate::diagnostic::{At, Diagnostics};
 use crate::graph::Graph;
 use crate::manifest::defs::{ConnectorDef, SinkDef};
-use crate::manifest::edition::{NEWEST, REQUIRE_COLUMNS, Settings};
+use crate::manifest::edition::{NEWEST, REQUIRE_COLUMNS, Settings, may_roll};
 use crate::manifest::tables::GIVEN_CONNECTOR;
 
 /// The value of `laterRuns`.
@@ -217,6 +217,10 @@ pub(crate) fn newest_edition(plan: &Plan, graph: &Graph, registry: &Registry) ->
     });
     let all = [
         (would_rebuild && !is_rebuild(plan), "each run would read all input and replace the output"),
+        (
+            plan.sinks().any(|(_, sink)| may_roll(plan.mode, &sink.connector, &sink.config)),
+            "files would stay open across checkpoints until `rollTime`",
+        ),
         (gains(PlanOption::ResetReplaces), "`--reset` would replace the earlier output"),
         (
             gains(PlanOption::RefusesRedelivery),

@@ -48,7 +48,8 @@ pub struct Config {
 pub struct Options {
     /// Settings of the HTTP port.
     pub http: HttpSettings,
-    /// Moves running pipelines to even out the load once the set of sidecars has been unchanged for this long.
+    /// Moves running pipelines to even out the load once the set of sidecars has been unchanged for this long. With `None`,
+    /// that is 30 seconds, and a pipeline stays if clients connect to it or if it shares no sidecar.
     pub rebalance_after: Option<Duration>,
     /// Confines manifests to their namespace's secrets and to allowed folders.
     pub isolation: Option<crate::Isolation>,

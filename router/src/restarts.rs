@@ -11,6 +11,22 @@ pub(crate) const DEGRADED_AFTER: u32 = 5;
 /// Error codes for a lost race, which need no backoff.
 const OVERTAKEN: [&str; 3] = [codes::FENCED, codes::START_REFUSED, codes::STALE_PLAN];
 
+/// Error codes of external systems that also occur while credentials are renewed or a server is replaced.
+const REFUSED_ACCESS: [&str; 10] = [
+    "store-denied",
+    "store-refused",
+    "store-credentials",
+    "store-untrusted",
+    codes::BUCKET_NOT_FOUND,
+    "kafka-login",
+    "kafka-denied",
+    "postgres-login",
+    "http-unauthorized",
+    "registry-denied",
+];
+/// Error codes for a missing object. A store may answer with them for a short time.
+const MISSING: [&str; 3] = [codes::OBJECT_MISSING, codes::FILE_NOT_FOUND, "staged-object-lost"];
+
 /// Failures of one pipeline since it last committed an epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Restarts {
@@ -20,6 +36,10 @@ pub(crate) struct Restarts {
     pub(crate) not_before_us: u64,
     /// The last failure.
     pub(crate) last: Option<String>,
+    /// The current plan has committed, so its settings are right.
+    pub(crate) has_worked: bool,
+    /// The failures began in an incarnation that had committed.
+    was_interrupted: bool,
 }
 
 /// What follows from the end of an incarnation.
@@ -48,12 +68,22 @@ impl Restarts {
             return Verdict::Look;
         }
         self.count(now_us, progressed, error.to_string(), policy);
-        if matches!(error.kind(), Kind::BadInput | Kind::Corrupt) || error.code() == codes::LEDGER_AHEAD {
+        if self.is_permanent(error) {
             Verdict::Failed
         } else if self.failures >= DEGRADED_AFTER {
             Verdict::Degraded
         } else {
             Verdict::Again
+        }
+    }
+
+    fn is_permanent(&self, error: &Error) -> bool {
+        match error.code() {
+            code if REFUSED_ACCESS.contains(&code) && self.has_worked => false,
+            code if MISSING.contains(&code) && self.was_interrupted => self.failures > DEGRADED_AFTER,
+            // The second attempt was on another sidecar, if there is one.
+            codes::MEMORY_SHORT => self.failures > 1,
+            code => code == codes::LEDGER_AHEAD || matches!(error.kind(), Kind::BadInput | Kind::Corrupt),
         }
     }
 
@@ -74,7 +104,7 @@ impl Restarts {
 
     fn count(&mut self, now_us: u64, progressed: bool, why: String, policy: RetryPolicy) {
         if progressed {
-            self.failures = 0;
+            (self.failures, self.was_interrupted) = (0, true);
         }
         let pause = policy.delay(self.failures);
         self.failures += 1;

@@ -33,6 +33,8 @@ pub(crate) enum Event {
     Loaded { pipeline: PipelineId, reference: ManifestRef, plan: Result<Arc<Plan>> },
     /// The log has responded to a phase change.
     Noted { pipeline: PipelineId },
+    /// This router reaches the store, for which a member on this sidecar waits.
+    StoreAnswers { pipeline: PipelineId, run: RunId, sidecar: String },
     /// It is over.
     Ended { pipeline: PipelineId, run: RunId, end: Ended },
 }
@@ -132,6 +134,9 @@ impl Job {
             self.settings.clone(),
             self.metrics.clone(),
         );
+        if matches!(self.how, StartMode::Adopt { .. }) {
+            driver.set_adopted();
+        }
         let (mut progress, last, mut starts) =
             (handle.progress.clone(), handle.progress.clone(), handle.progress.clone());
         let deployment = Arc::new(Deployment::new(

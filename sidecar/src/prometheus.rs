@@ -63,6 +63,14 @@ fn text(
         let version = ("version", env!("CARGO_PKG_VERSION").to_owned());
         let build = pipelines.iter().map(|p| (vec![("pipeline", p.id.clone()), version.clone()], 1.0));
         out.gauge("build_info", "Version of this process", None, build.collect())?;
+        if let Some(left) = conveyor_net::certificate_seconds_left() {
+            out.gauge(
+                "certificate_expiry",
+                "Time until a certificate of this process expires",
+                SECONDS,
+                vec![(vec![], left as f64)],
+            )?;
+        }
         gauges
             .iter()
             .try_for_each(|g| out.gauge(g.name, g.help, BYTES.filter(|_| g.bytes), vec![(vec![], g.value)]))

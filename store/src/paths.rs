@@ -8,6 +8,8 @@
 //! pipelines/<namespace>/<name>/replayed/<number>.json
 //! pipelines/<namespace>/<name>/replayed/<random>.arrow
 //! pipelines/<namespace>/<name>/failures/<epoch>-<sha256>-<writer>
+//! pipelines/<namespace>/<name>/replay-times/<time>
+//! pipelines/<namespace>/<name>/savepoints/<savepoint>.json
 //! pipelines/<namespace>/<name>/plans/<sha256>.json
 //! pipelines/<namespace>/<name>/versions/<version>-<time>.json
 //! pipelines/<namespace>/<name>/manifests/<epoch>-<incarnation>.json
@@ -32,9 +34,15 @@
 //! Numbers have 20 digits, so that names sort as numbers do. Names made by people are percent-encoded. Where a pipeline has no life
 //! that part is left out, as it was in the first release.
 
+mod maintenance;
+
 use conveyor_model::text::hex;
 use conveyor_model::{Epoch, Incarnation, PipelineId, TaskId};
 use sha2::{Digest, Sha256};
+
+pub(crate) use self::maintenance::{
+    compacting, compaction_intent, purge_intent, purged, purged_files, purging,
+};
 
 /// Folder for internal dead-letter files, hidden from readers of the Parquet files.
 pub(crate) const DLQ_HIDDEN: &str = "_conveyor";
@@ -238,6 +246,19 @@ pub(crate) fn manifest_epoch(key: &str) -> Option<Epoch> {
     name.split_once('-')?.0.parse().ok().map(Epoch)
 }
 
+pub(crate) fn savepoints(id: &PipelineId) -> String {
+    format!("{}/savepoints/", pipeline(id))
+}
+
+pub(crate) fn savepoint(id: &PipelineId, name: &str) -> String {
+    format!("{}{}.json", savepoints(id), part(name))
+}
+
+/// Folder of an empty object for each replay, which is named by its time.
+pub(crate) fn replay_times(id: &PipelineId) -> String {
+    format!("{}/replay-times/", pipeline(id))
+}
+
 /// Folder of a pipeline's state.
 pub(crate) fn states(id: &PipelineId) -> String {
     format!("{}/state/", pipeline(id))
@@ -409,35 +430,6 @@ pub(crate) fn replay_record(folder: &str, replay: &str, since: Epoch) -> String 
 pub(crate) fn parse_replay_record(key: &str) -> Option<(String, Epoch)> {
     let (replay, since) = key.rsplit('/').next()?.strip_suffix(".parquet")?.rsplit_once('-')?;
     Some((decode(replay), Epoch(since.parse().ok()?)))
-}
-
-/// Purges under way.
-pub(crate) fn purging() -> String {
-    format!("{DLQ_HIDDEN}/purging/")
-}
-
-pub(crate) fn purge_intent(random: &str) -> String {
-    format!("{}{random}.json", purging())
-}
-
-/// The marker of a purged file, so that a repeated publish does not report it missing.
-pub(crate) fn purged(key: &str) -> String {
-    format!("{}{}", purged_files(), part(key))
-}
-
-/// Folder of those markers.
-pub(crate) fn purged_files() -> String {
-    format!("{DLQ_HIDDEN}/purged/")
-}
-
-/// Folder of pending compactions.
-pub(crate) fn compacting() -> String {
-    format!("{DLQ_HIDDEN}/joining/")
-}
-
-/// The intent of the pending compaction in a folder of published files.
-pub(crate) fn compaction_intent(folder: &str) -> String {
-    format!("{}{}.json", compacting(), part(folder))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
+use base64::prelude::{BASE64_URL_SAFE, Engine as _};
 use bytes::Bytes;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::{Manifest, ManifestRef, Manifests};
@@ -19,6 +20,8 @@ use crate::{clean, codes, holder, paths};
 
 /// Prefix of a checksum that is a CRC-32 rather than SHA-256.
 const CRC32: &str = "crc32:";
+/// Prefix of a key that contains its object in Base64.
+const INLINE: &str = "inline:";
 
 /// Orders the uploads of this process; a task of one incarnation lives in one process.
 static UPLOADS: AtomicU64 = AtomicU64::new(1);
@@ -135,6 +138,15 @@ impl Store {
         }
     }
 
+    /// A reference that contains its object.
+    pub fn inline_object(bytes: &[u8]) -> StateRef {
+        StateRef {
+            key: format!("{INLINE}{}", BASE64_URL_SAFE.encode(bytes)),
+            sha256: crc32(bytes),
+            bytes: bytes.len() as u64,
+        }
+    }
+
     /// Writes an object of a task under a new name.
     async fn upload(
         &self,
@@ -157,7 +169,11 @@ impl Store {
 
     /// Reads an object and checks it against what its reference says.
     async fn verified(&self, what: &str, key: &str, hash: &str, length: Option<u64>) -> Result<Bytes> {
-        let Some(bytes) = self.objects.get(key).await? else {
+        let found = match key.strip_prefix(INLINE) {
+            Some(text) => BASE64_URL_SAFE.decode(text).ok().map(Bytes::from),
+            None => self.objects.get(key).await?,
+        };
+        let Some(bytes) = found else {
             return Err(self.corrupt(
                 codes::OBJECT_MISSING,
                 key,
@@ -209,6 +225,7 @@ impl Store {
 impl Manifests for Store {
     async fn write(&self, manifest: &Manifest) -> Result<ManifestRef> {
         self.mark_failures(manifest).await.map_err(|e| e.in_pipeline(&manifest.pipeline))?;
+        self.mark_replay(manifest).await?;
         let bytes = to_json("manifest", manifest)?;
         let sha256 = sha256(&bytes);
         let key = paths::manifest(&manifest.pipeline, manifest.epoch, manifest.incarnation);
@@ -244,6 +261,14 @@ impl Manifests for Store {
         Some(format!("{}/{}", self.objects.location().trim_end_matches('/'), paths::home(pipeline)))
     }
 
+    fn is_remote(&self) -> bool {
+        self.objects.is_remote()
+    }
+
+    async fn retain_daily(&self, pipeline: &PipelineId, checkpoint: &ManifestRef) -> Result<()> {
+        self.save_daily(pipeline, checkpoint).await
+    }
+
     async fn clean_up(&self, pipeline: &PipelineId, committed: &ManifestRef, keep: usize) -> Result<()> {
         clean::clean_up(self, self.objects.as_ref(), pipeline, committed, keep).await
     }
@@ -271,6 +296,10 @@ impl StateStore for Store {
         rows: Bytes,
     ) -> Result<StateRef> {
         self.upload(pipeline, incarnation, task, step, crc32(&rows), rows).await
+    }
+
+    fn inline(&self, bytes: &[u8]) -> Option<StateRef> {
+        self.objects.is_remote().then(|| Self::inline_object(bytes))
     }
 
     async fn run_start(&self, pipeline: &PipelineId) -> Result<Option<i64>> {

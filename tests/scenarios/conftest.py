@@ -10,6 +10,7 @@ import uuid
 
 import duckdb
 import pytest
+from clusters import Cluster
 from rigs import PASSWORD, PROGRAM, Pipeline, Server
 
 
@@ -32,6 +33,12 @@ def server(certs):
 def job(tmp_path):
     yield (pipeline := Pipeline(tmp_path / "job"))
     pipeline.kill()
+
+
+@pytest.fixture
+def start_cluster(job):
+    with contextlib.ExitStack() as stack:
+        yield lambda **settings: stack.enter_context(contextlib.closing(Cluster(job.folder, **settings)))
 
 
 @pytest.fixture

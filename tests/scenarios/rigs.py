@@ -118,7 +118,7 @@ def serve(answer: Callable[[BaseHTTPRequestHandler, bytes], Answer], certs: Path
                     self.end_headers()
                     self.wfile.write(found[2])
 
-        do_GET = do_HEAD = do_PUT = do_POST
+        do_DELETE = do_GET = do_HEAD = do_PUT = do_POST
 
     ThreadingHTTPServer.request_queue_size = 256
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)

@@ -1,18 +1,22 @@
-//! `sql`, `verify`, `dlq export`, and the options of `cutover`. They are parsed apart, so that [`Command`](super::Command) stays as released.
+//! `sql`, `verify`, `savepoint`, `dlq export`, and options of `cutover` and `rollback`.
+//! They are parsed apart, so that [`Command`](super::Command) stays as released.
 
 use std::ffi::OsString;
 
-use clap::{Args as ClapArgs, Command, FromArgMatches as _};
+use clap::{Args as ClapArgs, Command, FromArgMatches as _, Subcommand as _};
 
 use super::dlq::ExportArgs;
 use super::embedding::ProcessArgs;
-use super::{Files, Format, Global, help};
+use super::savepoint::{RewindArgs, SavepointCommand, ToSavepoint};
+use super::{ActArgs, Files, Format, Global, help};
 
 pub(crate) enum AddedCommand {
     Sql(SqlArgs),
     Verify(VerifyArgs),
     Export(Box<ExportArgs>),
     Cutover(Files, CutoverArgs),
+    Savepoint(Box<SavepointCommand>),
+    Rewind(Box<RewindArgs>),
 }
 
 #[derive(ClapArgs)]
@@ -69,18 +73,39 @@ impl AddedCommand {
                     .about("Runs SQL over files, and prints a table on a terminal or CSV in a pipe"),
             )
             .subcommand(verify)
+            .subcommand(
+                SavepointCommand::augment_subcommands(Command::new("savepoint"))
+                    .subcommand_required(true)
+                    .about("Creates, lists and deletes checkpoints to which a pipeline can return"),
+            )
+            .mut_subcommand("rollback", |verb| {
+                let about = verb.get_about().cloned().unwrap_or_default();
+                ToSavepoint::augment_args(verb).about(about)
+            })
             .mut_subcommand("cutover", CutoverArgs::augment_args)
     }
 
     /// `None` for any other command, and for a line with a mistake.
     pub(crate) fn parse(line: &[OsString]) -> Option<(Global, ProcessArgs, Self)> {
-        line.iter().find(|word| ["sql", "verify", "cutover", "export"].iter().any(|added| word == added))?;
+        line.iter().find(|word| {
+            ["sql", "verify", "cutover", "export", "savepoint", "rollback"].iter().any(|added| word == added)
+        })?;
         let matches = help::command().try_get_matches_from(line).ok()?;
         let command = match matches.subcommand()? {
             ("sql", of) => Self::Sql(SqlArgs::from_arg_matches(of).ok()?),
             ("verify", of) => Self::Verify(VerifyArgs::from_arg_matches(of).ok()?),
             ("cutover", of) => {
                 Self::Cutover(Files::from_arg_matches(of).ok()?, CutoverArgs::from_arg_matches(of).ok()?)
+            }
+            ("savepoint", of) => Self::Savepoint(SavepointCommand::from_arg_matches(of).ok()?.into()),
+            ("rollback", of) if of.contains_id("savepoint") => {
+                let (act, to) =
+                    (ActArgs::from_arg_matches(of).ok()?, ToSavepoint::from_arg_matches(of).ok()?);
+                Self::Rewind(Box::new(RewindArgs {
+                    act,
+                    to,
+                    accept_state_loss: of.get_flag("accept_state_loss"),
+                }))
             }
             ("dlq", of) => {
                 Self::Export(ExportArgs::from_arg_matches(of.subcommand_matches("export")?).ok()?.into())

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::{ArgMatches, Args as ClapArgs, Command, FromArgMatches as _};
 
 use super::dlq::CorrectArgs;
+use super::savepoint::FromSavepoint;
 
 /// They are apart from [`Args`](super::Args), since a new field there would break programs that build it.
 #[derive(Default)]
@@ -13,6 +14,8 @@ pub(crate) struct Embedding {
     pub(crate) frames: FrameArgs,
     pub(crate) wait: Option<Duration>,
     pub(crate) correction: CorrectArgs,
+    pub(crate) savepoint: FromSavepoint,
+    pub(crate) purge: bool,
 }
 
 #[derive(Default, ClapArgs)]
@@ -45,6 +48,13 @@ struct WaitArgs {
     wait: Option<Duration>,
 }
 
+#[derive(ClapArgs)]
+struct PurgeArgs {
+    /// Also removes its checkpoints, savepoints and state from the store, even if it was deleted earlier.
+    #[arg(long)]
+    purge: bool,
+}
+
 fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=').map(|(name, path)| (name.to_owned(), path.to_owned())).ok_or("write NAME=PATH")
 }
@@ -53,6 +63,12 @@ impl Embedding {
     pub(super) fn add_to(command: Command) -> Command {
         ProcessArgs::augment_args(command)
             .mut_subcommand("run", FrameArgs::augment_args)
+            .mut_subcommand("run", |run| {
+                FromSavepoint::augment_args(run)
+                    .mut_arg("from_savepoint", |flag| flag.conflicts_with_all(["dry_run", "restored"]))
+            })
+            .mut_subcommand("apply", FromSavepoint::augment_args)
+            .mut_subcommand("delete", PurgeArgs::augment_args)
             .mut_subcommand("describe", WaitArgs::augment_args)
             .mut_subcommand("dlq", |dlq| dlq.mut_subcommand("replay", CorrectArgs::augment_args))
     }
@@ -60,7 +76,12 @@ impl Embedding {
     pub(crate) fn of(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut all = Self { process: ProcessArgs::from_arg_matches(matches)?, ..Self::default() };
         match matches.subcommand() {
-            Some(("run", of)) => all.frames = FrameArgs::from_arg_matches(of)?,
+            Some(("run", of)) => {
+                (all.frames, all.savepoint) =
+                    (FrameArgs::from_arg_matches(of)?, FromSavepoint::from_arg_matches(of)?)
+            }
+            Some(("apply", of)) => all.savepoint = FromSavepoint::from_arg_matches(of)?,
+            Some(("delete", of)) => all.purge = PurgeArgs::from_arg_matches(of)?.purge,
             Some(("describe", of)) => all.wait = WaitArgs::from_arg_matches(of)?.wait,
             Some(("dlq", of)) if let Some(("replay", of)) = of.subcommand() => {
                 all.correction = CorrectArgs::from_arg_matches(of)?

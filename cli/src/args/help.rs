@@ -41,6 +41,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "resume",
             "drain",
             "rollback",
+            "savepoint",
             "delete",
             "top",
             "tap",

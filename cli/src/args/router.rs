@@ -79,8 +79,8 @@ pub struct RouterArgs {
     /// intervals of the pipeline, and at least a minute; up to four times that after slow checkpoints.
     #[arg(long, env = "EPOCH_TIMEOUT", value_name = "DURATION", value_parser = parse_duration)]
     pub epoch_timeout: Option<Duration>,
-    /// Moves running pipelines to even out the load once the set of sidecars has been unchanged for this long. Off by
-    /// default.
+    /// Moves running pipelines to even out the load once the set of sidecars has been unchanged for this long. Without
+    /// it, that is 30s, and a pipeline stays if clients connect to it or if it shares no sidecar.
     #[arg(long, env = "REBALANCE_AFTER", value_name = "DURATION", value_parser = parse_duration)]
     pub rebalance_after: Option<Duration>,
     /// Lets a manifest use only its namespace's secrets in CONVEYOR_SECRETS_DIR, and local paths only in allowed folders.

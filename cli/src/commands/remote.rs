@@ -45,7 +45,12 @@ pub(super) async fn act(global: &Global, args: &PhaseArgs, action: Action) -> Re
 }
 
 /// `delete`. Continues after a failure, and returns the first error.
-pub(super) async fn delete(global: &Global, args: &DeleteArgs, registry: &Registry) -> Result<(), Failure> {
+pub(super) async fn delete(
+    global: &Global,
+    args: &DeleteArgs,
+    purge: bool,
+    registry: &Registry,
+) -> Result<(), Failure> {
     let namespace = args.namespace.as_deref().unwrap_or(NAMESPACE);
     let object = args.name.as_deref().and_then(|name| super::objects::key(name, namespace));
     let (meant, objects) = match (&args.name, object) {
@@ -79,7 +84,14 @@ pub(super) async fn delete(global: &Global, args: &DeleteArgs, registry: &Regist
         }
     }
     for id in meant {
-        match client.delete(&id, args.force, options).await.map_err(Failure::from) {
+        let mut done = client.delete(&id, args.force, options).await;
+        if purge
+            && !args.validate_only
+            && done.as_ref().err().is_none_or(|error| error.code() == codes::UNKNOWN_PIPELINE)
+        {
+            done = client.purge_state(&id).await;
+        }
+        match done.map_err(Failure::from) {
             Ok(()) if global.quiet => {}
             Ok(()) if args.validate_only => {
                 talk(format_args!("{id}: delete is possible, and nothing was changed"));

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use conveyor_api::repair::Preview;
 use conveyor_compile::folders::relative_outputs;
+use conveyor_compile::migration::aligned;
 use conveyor_compile::targets::Targets;
 use conveyor_control::replay::Repair;
 use conveyor_engine::{Metrics, Summary, SystemClock};
@@ -64,8 +65,8 @@ pub(super) async fn run(
         false => Node::open(data).await.map_err(explain_lock)?,
     };
     for compiled in &loaded.compiled {
-        let plan = &compiled.plan;
-        let (state, _) = node.current(&plan.pipeline).await?;
+        let (state, stored) = node.current(&compiled.plan.pipeline).await?;
+        let plan = &aligned(stored.as_ref(), compiled.plan.clone());
         if state.committed.is_some() && !wanted.dry_run {
             let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
             let targets = Targets { registry, clock: &clock };
@@ -97,6 +98,8 @@ async fn in_cluster(
     let storage = ClusterStorage::of(client, &plan.pipeline).await?;
     storage.check_store()?;
     check_folder(&storage, plan, registry)?;
+    let stored = serde_json::from_value(client.plan(&plan.pipeline).await?.value.plan).ok();
+    let plan = &aligned(stored.as_ref(), plan.clone());
     let name = client.cluster().await?.value.cluster;
     let folder: String = name.chars().map(|c| if c.is_alphanumeric() { c } else { '_' }).collect();
     let own = storage.own();

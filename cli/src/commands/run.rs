@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::accept::{Accepted, check_outputs};
 use self::pipeline::{PipelineRun, Resources, Start};
-use crate::args::embedding::FrameArgs;
+use crate::args::embedding::{Embedding, FrameArgs};
 use crate::args::{Format, Global, RunArgs};
 use crate::machine::{self, Machine};
 use crate::manifests::{self, Failure, Known, Loaded};
@@ -45,13 +45,14 @@ const FLIGHT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOS
 pub(super) async fn run(
     global: &Global,
     args: &RunArgs,
-    given: &FrameArgs,
+    more: &Embedding,
     registry: &Registry,
 ) -> Result<(), Failure> {
     if args.dry_run {
         return dry::run(global, args, registry).await;
     }
-    let given = Some(given).filter(|given| !given.frame_in.is_empty() || !given.frame_out.is_empty());
+    super::savepoint::before_run(global, args, &more.savepoint, registry).await?;
+    let given = Some(&more.frames).filter(|given| !given.frame_in.is_empty() || !given.frame_out.is_empty());
     let loaded = load(global, args, given, registry).await?;
     let read_only = given.map(|given| frames::connectors(given, &loaded, registry)).transpose()?;
     let clients = serve_clients(args, &loaded.compiled).await?;

@@ -77,6 +77,7 @@ pub fn watch(machine: &Machine) {
     drop(std::thread::Builder::new().name("memory".to_owned()).stack_size(256 << 10).spawn(move || {
         loop {
             let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+            let mut available = u64::MAX;
             for WatchedLimit { counts, bound, left } in &watched {
                 let line = status.lines().find_map(|l| l.strip_prefix(counts));
                 let used =
@@ -85,7 +86,9 @@ pub fn watch(machine: &Machine) {
                     let error = out_of_memory(used, bound);
                     std::process::exit(i32::from(exit::report(&error)));
                 }
+                available = available.min(bound.bytes - used - left);
             }
+            conveyor_model::memory::set_available(available);
             std::thread::sleep(EVERY);
         }
     }));

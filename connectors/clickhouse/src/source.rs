@@ -10,7 +10,7 @@ use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
 use conveyor_formats::TextFormat;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{
-    DiscoverRequest, EarlierInput, Examined, Rereader, Source, SourceContext, Survival,
+    DiscoverRequest, EarlierInput, Examined, Rereader, Source, SourceCheckpoint, SourceContext, Survival,
 };
 use conveyor_model::{Positions, Result};
 use serde_json::{Value, json};
@@ -60,6 +60,16 @@ return Err(invalid(format!("`{name}` is a float, and NaN has no place in an orde
         let Some(name) = &config.incremental else { return Ok(None) };
         let rows = poll::rows_up_to(&config.selected.open().await?, name, context).await?;
         Ok(earlier.missing_rows(rows, name))
+    }
+
+    /// A query reads the current rows from the saved value on.
+    async fn find_missing_since(
+        &self,
+        _: Config,
+        _: &SourceCheckpoint,
+        _: &SourceCheckpoint,
+    ) -> Result<Option<String>> {
+        Ok(None)
     }
 
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {

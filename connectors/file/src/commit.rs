@@ -447,6 +447,10 @@ impl Committer for FileCommitter {
         self.delete_output().await
     }
 
+    async fn remove_between(&mut self, after: Epoch, before: Epoch) -> Result<()> {
+        self.roll_back(after, before).await
+    }
+
     fn replace_before(&mut self, incarnation: Incarnation) {
         self.replace_before = Some(incarnation);
     }

@@ -82,6 +82,8 @@ impl FileLookup {
                 if piece.rows.num_rows() > 0 {
                     table.push(piece.rows);
                 }
+                // A local file never makes it wait, and the caller watches the memory.
+                tokio::task::yield_now().await;
             }
         }
         Ok(table)

@@ -24,7 +24,7 @@ use crate::commit::FileCommitter;
 use crate::commit::ledger::Whole;
 use crate::commit::rebuild::Replacer;
 use crate::write::FileSink;
-use crate::write::config::{Encoding, Existing, SinkConfig, SinkPlan, split_file, split_tables};
+use crate::write::config::{Encoding, Existing, Publish, SinkConfig, SinkPlan, split_file, split_tables};
 use crate::write::target::is_one_file;
 
 /// Points at which a test can stop the process (cargo feature `failpoints`): before and after every durable
@@ -131,6 +131,14 @@ impl TypedSink for FileSinkConnector {
         } else {
             WriteMode::Append
         }
+    }
+
+    fn spans_checkpoints(&self, config: SinkConfig) -> bool {
+        config.publish == Publish::Roll
+    }
+
+    fn removes_epochs(&self, config: SinkConfig) -> bool {
+        !is_one_file(&config.path)
     }
 
     fn rebuilds(&self, config: SinkConfig) -> Support {

@@ -13,7 +13,7 @@ use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::source::{
     DiscoverRequest, Discovered, EarlierInput, Examined, Pushdown, Rereader, SavedRecords, Source,
-    SourceContext, Survival,
+    SourceCheckpoint, SourceContext, Survival,
 };
 use conveyor_model::{Error, Positions, Result};
 use conveyor_objects::EnvSecrets;
@@ -203,7 +203,16 @@ impl TypedSource for FileSourceConnector {
         context: &SourceContext,
         earlier: &EarlierInput,
     ) -> Result<Option<String>> {
-        missing::find(config, context, &earlier.records, &*self.secrets).await
+        missing::find(config, context, &earlier.records, None, &*self.secrets).await
+    }
+
+    async fn find_missing_since(
+        &self,
+        config: SourceConfig,
+        savepoint: &SourceCheckpoint,
+        now: &SourceCheckpoint,
+    ) -> Result<Option<String>> {
+        missing::find(config, &now.0, &now.1.records, Some(savepoint), &*self.secrets).await
     }
 
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {

@@ -11,6 +11,7 @@ mod tables;
 pub(crate) mod target;
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use arrow::compute::take_record_batch;
@@ -20,7 +21,7 @@ use conveyor_data_files::encode::FLUSH;
 use conveyor_data_files::partition;
 use conveyor_formats::Encoder;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::plan::Delivery;
+use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::secret::Secrets;
 use conveyor_model::sink::{Refused, Sink, SinkContext};
 use conveyor_model::{Batch, Epoch, Error, Kind, Result};
@@ -32,6 +33,7 @@ use self::tables::Tables;
 use self::target::Target;
 use crate::base::store::locate;
 use crate::codes;
+use crate::write::config::Publish;
 use conveyor_data_files::spill::SpillBuffer;
 
 /// Maximum partitions with an open file; rows of the others wait for the end of the epoch.
@@ -42,6 +44,8 @@ const OPEN_BYTES: usize = 128 << 20;
 const UPLOAD_BYTES: usize = 8 << 20;
 /// Limit on the buffered row groups of all open files, as a multiple of the row group size.
 const ROW_GROUPS: u64 = 8;
+/// The default of `rollTime` with `publish: roll`, in milliseconds.
+const ROLL_TIME_MS: u64 = 15 * 60 * 1000;
 
 /// An object being written.
 struct Open {
@@ -202,11 +206,18 @@ impl FileSink {
         open.note(held as f64 * self.packed, &mut self.pace);
         let size = open.bytes + (open.buffer.len() + held) as u64;
         let age_ms = (self.context.clock.monotonic_us() - open.opened_us) / 1000;
-        if size >= self.plan.config.roll_size || self.plan.config.roll_time.is_some_and(|t| age_ms >= t) {
+        if size >= self.plan.config.roll_size
+            || !self.rolls() && self.plan.config.roll_time.is_some_and(|t| age_ms >= t)
+        {
             self.close(folder).await?;
         }
         self.ease().await?;
         Ok(refused)
+    }
+
+    /// Whether files stay open across checkpoints.
+    fn rolls(&self) -> bool {
+        self.plan.config.publish == Publish::Roll && self.context.mode == Mode::Streaming
     }
 
     /// Flushes the fullest files while the total buffered exceeds the limit.
@@ -272,6 +283,25 @@ impl Sink for FileSink {
         let staged = self.stage(epoch).await;
         self.broken = staged.as_ref().err().map(|e| (e.kind(), e.to_string()));
         staged.map_err(|e| e.at(&self.context.name))
+    }
+
+    fn open_for(&self) -> Option<Duration> {
+        // A file that is nearly full ends at a checkpoint, so that no tiny one follows it.
+        let is_full = |open: &Open| {
+            open.bytes + (open.buffer.len() + open.encoder.buffered()) as u64
+                >= self.plan.config.roll_size / 10 * 9
+        };
+        if !self.rolls()
+            || self.broken.is_some()
+            || !self.closed.is_empty()
+            || self.open.values().any(is_full)
+        {
+            return None;
+        }
+        let age_us =
+            self.context.clock.monotonic_us() - self.open.values().map(|open| open.opened_us).min()?;
+        Duration::from_millis(self.plan.config.roll_time.unwrap_or(ROLL_TIME_MS))
+            .checked_sub(Duration::from_micros(age_us))
     }
 
     fn bytes(&self) -> u64 {

@@ -25,7 +25,8 @@ use conveyor_model::credit::cost;
 use conveyor_model::origin::RowIds;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{
-    Backlog, BacklogGauge, DiscoverRequest, Examined, Read, Source, SourceContext, SourceRows, Survival,
+    Backlog, BacklogGauge, DiscoverRequest, Examined, Read, Source, SourceCheckpoint, SourceContext,
+    SourceRows, Survival,
 };
 use conveyor_model::{Batch, Error, Origin, Position, Positions, Result, SplitState};
 
@@ -107,6 +108,15 @@ impl TypedSource for Generator {
 
     fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
         newer("source generator", config)
+    }
+
+    async fn find_missing_since(
+        &self,
+        _: Config,
+        _: &SourceCheckpoint,
+        _: &SourceCheckpoint,
+    ) -> Result<Option<String>> {
+        Ok(None)
     }
 
     fn positions_after_edit(&self, before: &serde_json::Value, after: &serde_json::Value) -> Survival {

@@ -24,7 +24,7 @@ use conveyor_connector_sdk::typed::{InputInfo, TypedSource};
 use conveyor_model::connector::Probe;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{
-    DiscoverRequest, EarlierInput, Examined, Rereader, Source, SourceContext, Survival,
+    DiscoverRequest, EarlierInput, Examined, Rereader, Source, SourceCheckpoint, SourceContext, Survival,
 };
 use conveyor_model::{Positions, Result};
 use parking_lot::Mutex;
@@ -97,6 +97,20 @@ impl TypedSource for KafkaSource {
     ) -> Result<Option<String>> {
         let client = Client::new(&config.connection);
         retry_until_ready(|| missing::find(&client, &config, &context.restore, earlier.rows)).await
+    }
+
+    async fn find_missing_since(
+        &self,
+        config: SourceConfig,
+        savepoint: &SourceCheckpoint,
+        now: &SourceCheckpoint,
+    ) -> Result<Option<String>> {
+        let client = Client::new(&config.connection);
+        retry_until_ready(|| missing::since(&client, &savepoint.0.restore, &now.0.restore)).await
+    }
+
+    fn settings_of_first_start(&self) -> &'static [&'static str] {
+        &["start"]
     }
 
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {

@@ -14,7 +14,7 @@ use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
 use conveyor_model::connector::Probe;
 use conveyor_model::relational::{KEYS, TIME_ZONE};
 use conveyor_model::source::{
-    DiscoverRequest, EarlierInput, Examined, Rereader, Source, SourceContext, Survival,
+    DiscoverRequest, EarlierInput, Examined, Rereader, Source, SourceCheckpoint, SourceContext, Survival,
 };
 use conveyor_model::{Error, Positions, Result};
 use serde_json::{Value, json};
@@ -184,6 +184,19 @@ impl TypedSource for PostgresSource {
         earlier: &EarlierInput,
     ) -> Result<Option<String>> {
         missing::find(&config, context, earlier).await
+    }
+
+    /// A query reads the current rows from the saved value on.
+    async fn find_missing_since(
+        &self,
+        config: Config,
+        _: &SourceCheckpoint,
+        _: &SourceCheckpoint,
+    ) -> Result<Option<String>> {
+        if config.query.is_none() {
+            return Ok(Some("a replication slot does not keep the changes that were read".to_owned()));
+        }
+        Ok(None)
     }
 
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {

@@ -6,6 +6,7 @@ use conveyor_engine::carries_dead_letters;
 use conveyor_model::Error;
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{NodeOutput, Plan};
+use conveyor_model::relational::OVER;
 use conveyor_model::runs::{Output, Roles};
 use conveyor_model::step::{Op, Step};
 use conveyor_model::windows::{Aggregate, Emit, Top};
@@ -28,6 +29,9 @@ pub(super) fn refusal(pipeline: &Plan, replay: &Plan, operator: &str, registry: 
     let (step, help) = match (keyed_sink(replay, registry), steps().find(|step| emits_updates(step))) {
         _ if step.is_join() => {
             (step, format!("`--apart` cannot pass a join, which needs its other input: {otherwise}"))
+        }
+        _ if let Some(step) = steps().find(|step| step.op.keyword() == OVER) => {
+            (step, format!("with `--apart` window functions would start again from no rows: {otherwise}"))
         }
         (Some((step, sink)), _) => (
             step,

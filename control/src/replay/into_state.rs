@@ -29,7 +29,7 @@ pub(super) fn is_inbox(node: &Node) -> bool {
 /// The error for rows whose results are final.
 pub(super) fn closed(why: String) -> Error {
     Error::bad_input(codes::REPLAY_INTO_STATE, why).help(format!(
-        "without a join, `--apart` groups them among themselves, and writes further rows for the same keys and windows; or {READ_AGAIN}"
+        "without a join or `over`, `--apart` groups them among themselves, and writes further rows for the same keys and windows; or {READ_AGAIN}"
     ))
 }
 

@@ -85,6 +85,17 @@ test("a pipeline is created, edited, rolled back, paused, resumed and drained", 
     await expect(page.getByRole("dialog")).toBeHidden();
     await expect(phase).toHaveText(after);
   }
+
+  await openTab(page, "Versions");
+  await button(page, "Create savepoint").click();
+  await page.getByRole("button", { name: /^Delete epoch-/ }).click();
+  await confirm(page, "Delete");
+  await expect(card(page, "Savepoints")).not.toContainText("epoch-");
+  await button(page, "Restore before-v2").click();
+  await expect(page.getByRole("dialog")).toContainText("sink ");
+  await audit(page, "savepoint");
+  await confirm(page, "Restore");
+  await expect(card(page, "History")).toContainText("restored the savepoint");
 });
 
 test("any of 200 stages can be reached, and only those in view are rendered", async ({ page, open }) => {

@@ -655,6 +655,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/pipelines/{namespace}/{name}/rewind": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Restores the plan, state and positions of a savepoint, or starts a new pipeline from them. */
+        post: operations["rewindPipeline"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/pipelines/{namespace}/{name}/rollback": {
         parameters: {
             query?: never;
@@ -667,6 +684,58 @@ export interface paths {
         /** Makes an older plan of a pipeline the newest one. */
         post: operations["rollbackPipeline"];
         delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/pipelines/{namespace}/{name}/savepoints": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Lists the savepoints of a pipeline. */
+        get: operations["listSavepoints"];
+        put?: never;
+        /** Retains the newest checkpoint of a pipeline as a savepoint. */
+        post: operations["createSavepoint"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/pipelines/{namespace}/{name}/savepoints/{savepoint}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        post?: never;
+        /** Deletes a savepoint. */
+        delete: operations["deleteSavepoint"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/pipelines/{namespace}/{name}/state": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        post?: never;
+        /** Removes the checkpoints, savepoints and state of a deleted pipeline. Its output and dead letters stay. */
+        delete: operations["purgePipelineState"];
         options?: never;
         head?: never;
         patch?: never;
@@ -1799,6 +1868,36 @@ export interface components {
             nextPageToken?: string | null;
         };
         /** @description One page of a list. */
+        Page_SavepointInfo: {
+            /** @description The items. */
+            items: {
+                /**
+                 * Format: int64
+                 * @description The time of the checkpoint, in microseconds since 1970.
+                 */
+                atUs: number;
+                /**
+                 * Format: int64
+                 * @description The number of the checkpoint.
+                 */
+                epoch: number;
+                /** @description Its name. `before-vN` and `daily-DATE` are automatic. */
+                name: string;
+                /**
+                 * Format: int64
+                 * @description The size of its state, which it may share with other checkpoints.
+                 */
+                stateBytes: number;
+                /**
+                 * Format: int64
+                 * @description The version of the plan that has made it.
+                 */
+                version: number;
+            }[];
+            /** @description For the next page; absent on the last one. */
+            nextPageToken?: string | null;
+        };
+        /** @description One page of a list. */
         Page_SchemaVersion: {
             /** @description The items. */
             items: {
@@ -2264,6 +2363,33 @@ export interface components {
             /** @description Pipelines with a plan, as `namespace/name`. */
             pipelines: string[];
         };
+        /** @description A savepoint to continue from. */
+        RewindBody: {
+            /** @description Proceed even if a target gets rows a second time. */
+            acceptDuplicates?: boolean;
+            /** @description Proceed even if a source lacks input, or the manifest cannot use all state. */
+            acceptStateLoss?: boolean;
+            /** @description The manifest to continue with. By default it is the savepoint's plan; a new pipeline requires one. */
+            manifest?: string | null;
+            /** @description Its name, or `PIPELINE/NAME` for that of another pipeline of the namespace. */
+            savepoint: string;
+        };
+        /** @description What continuing from a savepoint does. */
+        Rewound: {
+            /** @description The rows that are written a second time. They require `acceptDuplicates`. */
+            duplicates: string[];
+            /** @description For each sink and for the dead letters, what happens to the rows that were written since, unless they are duplicated. */
+            effects: string[];
+            /** @description The input that the sources no longer have. It requires `acceptStateLoss`. */
+            missingInput: string[];
+            /** @description The savepoint. */
+            savepoint: components["schemas"]["SavepointInfo"];
+            /**
+             * Format: int64
+             * @description The version of the pipeline's plan afterwards.
+             */
+            version: number;
+        };
         /** @description A rollback request. */
         RollbackBody: {
             /** @description Proceed even if state would be lost. */
@@ -2448,6 +2574,36 @@ export interface components {
             namespace: string;
             /** @description Its state in the log. */
             state: Record<string, never>;
+        };
+        /** @description A savepoint to create. */
+        SavepointBody: {
+            /** @description Its name; by default `epoch-N`. */
+            name?: string | null;
+        };
+        /** @description A retained checkpoint. */
+        SavepointInfo: {
+            /**
+             * Format: int64
+             * @description The time of the checkpoint, in microseconds since 1970.
+             */
+            atUs: number;
+            /**
+             * Format: int64
+             * @description The number of the checkpoint.
+             */
+            epoch: number;
+            /** @description Its name. `before-vN` and `daily-DATE` are automatic. */
+            name: string;
+            /**
+             * Format: int64
+             * @description The size of its state, which it may share with other checkpoints.
+             */
+            stateBytes: number;
+            /**
+             * Format: int64
+             * @description The version of the plan that has made it.
+             */
+            version: number;
         };
         /** @description A schema to register. */
         SchemaBody: {
@@ -7022,6 +7178,146 @@ export interface operations {
             };
         };
     };
+    rewindPipeline: {
+        parameters: {
+            query?: {
+                /** @description Checks everything and changes nothing. */
+                validate_only?: boolean;
+            };
+            header?: {
+                /** @description The ETag that the caller saw; 412 if the plan version has changed. `*` matches any existing version. */
+                "if-match"?: string;
+            };
+            path: {
+                /**
+                 * @description Namespace of the pipeline.
+                 * @example default
+                 */
+                namespace: string;
+                /**
+                 * @description Name of the pipeline.
+                 * @example orders
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RewindBody"];
+            };
+        };
+        responses: {
+            /** @description The effect on each sink */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Rewound"];
+                };
+            };
+            /** @description A parameter, a header or the body is malformed */
+            400: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description No bearer token or session, or one that is not valid */
+            401: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The token lacks the role or permission, or a session's request lacks `X-CSRF-Token` */
+            403: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description There is no such pipeline, version or node of its plan, object or process */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description It conflicts with the current state */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description Its version does not match `If-Match` */
+            412: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The body is too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The body is not JSON */
+            415: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The manifest or the SQL, or something that it names, has errors */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router failed */
+            500: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router, or a system that it needs, is not available now */
+            503: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     rollbackPipeline: {
         parameters: {
             query?: {
@@ -7128,6 +7424,482 @@ export interface operations {
             };
             /** @description The body is not JSON */
             415: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The manifest or the SQL, or something that it names, has errors */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router failed */
+            500: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router, or a system that it needs, is not available now */
+            503: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    listSavepoints: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items; 100 by default. */
+                page_size?: number;
+                /** @description The opaque `nextPageToken` of the previous page. */
+                page_token?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description Namespace of the pipeline.
+                 * @example default
+                 */
+                namespace: string;
+                /**
+                 * @description Name of the pipeline.
+                 * @example orders
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Its savepoints, oldest first */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Page_SavepointInfo"];
+                };
+            };
+            /** @description A parameter, a header or the body is malformed */
+            400: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description No bearer token or session, or one that is not valid */
+            401: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The token lacks the role or permission, or a session's request lacks `X-CSRF-Token` */
+            403: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description There is no such pipeline, version or node of its plan, object or process */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description It conflicts with the current state */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router failed */
+            500: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router, or a system that it needs, is not available now */
+            503: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    createSavepoint: {
+        parameters: {
+            query?: {
+                /** @description Checks everything and changes nothing. */
+                validate_only?: boolean;
+            };
+            header?: {
+                /** @description The ETag that the caller saw; 412 if the plan version has changed. `*` matches any existing version. */
+                "if-match"?: string;
+            };
+            path: {
+                /**
+                 * @description Namespace of the pipeline.
+                 * @example default
+                 */
+                namespace: string;
+                /**
+                 * @description Name of the pipeline.
+                 * @example orders
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SavepointBody"];
+            };
+        };
+        responses: {
+            /** @description The savepoint */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SavepointInfo"];
+                };
+            };
+            /** @description A parameter, a header or the body is malformed */
+            400: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description No bearer token or session, or one that is not valid */
+            401: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The token lacks the role or permission, or a session's request lacks `X-CSRF-Token` */
+            403: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description There is no such pipeline, version or node of its plan, object or process */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description It conflicts with the current state */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description Its version does not match `If-Match` */
+            412: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The body is too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The body is not JSON */
+            415: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The manifest or the SQL, or something that it names, has errors */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router failed */
+            500: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router, or a system that it needs, is not available now */
+            503: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    deleteSavepoint: {
+        parameters: {
+            query?: {
+                /** @description Checks everything and changes nothing. */
+                validate_only?: boolean;
+            };
+            header?: {
+                /** @description The ETag that the caller saw; 412 if the plan version has changed. `*` matches any existing version. */
+                "if-match"?: string;
+            };
+            path: {
+                /**
+                 * @description Namespace of the pipeline.
+                 * @example default
+                 */
+                namespace: string;
+                /**
+                 * @description Name of the pipeline.
+                 * @example orders
+                 */
+                name: string;
+                /**
+                 * @description Name of the savepoint.
+                 * @example before-v2
+                 */
+                savepoint: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description It is deleted */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description A parameter, a header or the body is malformed */
+            400: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description No bearer token or session, or one that is not valid */
+            401: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The token lacks the role or permission, or a session's request lacks `X-CSRF-Token` */
+            403: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description There is no such pipeline, version or node of its plan, object or process */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description It conflicts with the current state */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description Its version does not match `If-Match` */
+            412: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The manifest or the SQL, or something that it names, has errors */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router failed */
+            500: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router, or a system that it needs, is not available now */
+            503: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    purgePipelineState: {
+        parameters: {
+            query?: {
+                /** @description Checks everything and changes nothing. */
+                validate_only?: boolean;
+            };
+            header?: {
+                /** @description The ETag that the caller saw; 412 if the plan version has changed. `*` matches any existing version. */
+                "if-match"?: string;
+            };
+            path: {
+                /**
+                 * @description Namespace of the pipeline.
+                 * @example default
+                 */
+                namespace: string;
+                /**
+                 * @description Name of the pipeline.
+                 * @example orders
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description They are removed */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description A parameter, a header or the body is malformed */
+            400: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description No bearer token or session, or one that is not valid */
+            401: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The token lacks the role or permission, or a session's request lacks `X-CSRF-Token` */
+            403: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description There is no such pipeline, version or node of its plan, object or process */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description It conflicts with the current state */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description Its version does not match `If-Match` */
+            412: {
                 headers: {
                     [name: string]: unknown;
                 };

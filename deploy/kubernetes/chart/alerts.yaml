@@ -39,6 +39,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.pipeline }} has waited for an external system for five minutes. See conveyorctl describe."
+      - alert: ConveyorCertificateExpires
+        expr: min by (namespace, conveyor_cluster) (conveyor_certificate_expiry_seconds) < 14 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate expires within 14 days. Renew it."
       - alert: ConveyorDeadLetters
         expr: sum by (namespace, conveyor_cluster, pipeline) (rate(conveyor_dead_letters_total{sidecar=""}[5m])) > 0
         for: 15m

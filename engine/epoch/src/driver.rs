@@ -2,6 +2,7 @@
 
 mod commit;
 mod phases;
+mod retention;
 mod timing;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,7 +16,7 @@ use conveyor_model::plan::Plan;
 use conveyor_model::progress::{Progress, Report};
 use conveyor_model::{Epoch, Error, Incarnation, Result, RowCounters, TaskId, Watermark};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::backoff::Backoff;
@@ -63,6 +64,8 @@ pub struct Driver {
     totals: BTreeMap<String, RowCounters>,
     /// `totals` are still those of the previous run of a job.
     follows_a_run: bool,
+    /// An earlier control loop has started the tasks.
+    is_adopted: bool,
     /// Dead letters since the first epoch, by node and code.
     rejected: BTreeMap<String, BTreeMap<String, u64>>,
     /// Rows committed by this control loop, by node.
@@ -104,8 +107,7 @@ struct State {
     /// The last epoch is committed.
     done: bool,
     epochs: u64,
-    /// Epochs published since old manifests were cleaned up.
-    unclean: usize,
+    garbage: retention::Garbage,
     dead_letters: BTreeMap<String, u64>,
 }
 
@@ -132,6 +134,7 @@ impl Driver {
             manifest: start.committed.as_ref().map(|c| Arc::new(c.manifest.clone())),
             ..Progress::default()
         });
+        metrics.waits.set_clock(&components.clock);
         metrics.set_last_commit(start.manifest.as_ref());
         metrics.started(committed.0, components.clock.monotonic_us());
         let sources: BTreeSet<TaskId> = tasks(&plan).filter(|(_, reads)| *reads).map(|(id, _)| id).collect();
@@ -139,6 +142,7 @@ impl Driver {
         let driver = Self {
             coordinator: Coordinator::new(tasks(&plan).map(|(id, _)| id)),
             roll: Roll::new(crew),
+            is_adopted: crew.running,
             carried: Carried::new(&start, &plan, plan_version),
             unpublished: crate::rebuild::unpublished(&plan, start.manifest.as_ref()),
             epoch_size: EpochSize::new(Duration::from_millis(plan.checkpoint_interval_ms)),
@@ -172,6 +176,11 @@ impl Driver {
         self.close = close;
     }
 
+    /// Says that an earlier control loop has started the tasks, even if not all have reported that yet.
+    pub fn set_adopted(&mut self) {
+        self.is_adopted = true;
+    }
+
     /// Rows committed by this control loop, by node.
     pub fn counters(&self) -> &BTreeMap<String, RowCounters> {
         &self.counters
@@ -202,9 +211,9 @@ impl Driver {
         if let Some(pending) = self.pending.take() {
             self.abort(pending, "its control loop is gone").await?;
         }
-        let mut ticks = interval(self.interval());
+        let mut ticks = interval_at(Instant::now() + self.first_interval(), self.interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        ticks.tick().await;
+
         while !self.state.done {
             if let Some(report) = self.backlog.pop_front() {
                 self.on_report(report).await?;
@@ -453,15 +462,6 @@ impl Driver {
 
     fn newest(&self) -> Epoch {
         self.committed.as_ref().map_or(Epoch(0), |c| c.epoch)
-    }
-
-    async fn clean_up(&self) {
-        let Some(committed) = &self.committed else { return };
-        let keep = self.settings.keep_manifests.max(1);
-        let done = self.components.manifests.clean_up(&self.plan.pipeline, &committed.manifest, keep).await;
-        if let Err(error) = done.and_then(|()| pass(failpoints::CLEANED_UP)) {
-            tracing::warn!(%error, "old manifests could not be cleaned up; will retry later");
-        }
     }
 }
 

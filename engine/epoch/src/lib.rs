@@ -15,6 +15,10 @@ mod failpoints;
 mod hold;
 pub mod inbox;
 mod metrics;
+#[doc(hidden)]
+pub mod moved;
+#[doc(hidden)]
+pub mod open_files;
 pub mod rebuild;
 #[doc(hidden)]
 pub mod reset;
@@ -24,6 +28,8 @@ mod start;
 #[doc(hidden)]
 pub mod state_parts;
 pub mod step_ratio;
+#[doc(hidden)]
+pub mod store_wait;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use conveyor_model::manifest::Manifest;
+use conveyor_model::waits::{Wait, Waits};
 use parking_lot::Mutex;
 
 /// Upper bounds of the duration histogram's buckets, in seconds. One more bucket holds the overflow.
@@ -21,6 +22,7 @@ pub struct EpochMetrics {
     failures: AtomicU64,
     last_commit: Mutex<Option<LastCommit>>,
     recent: Mutex<VecDeque<CommittedEpoch>>,
+    pub(crate) waits: Waits,
 }
 
 /// Epochs that [`EpochMetrics::recent`] lists.
@@ -117,6 +119,11 @@ impl EpochMetrics {
             state_bytes: acks.clone().flat_map(|ack| ack.state.values()).map(|object| object.bytes).sum(),
             output_bytes: acks.flat_map(|ack| &ack.staged).map(|object| object.bytes).sum(),
         });
+    }
+
+    /// The longest current problem of the control loop with its store.
+    pub fn wait(&self) -> Option<Wait> {
+        self.waits.longest()
     }
 
     /// The last epochs, oldest first.

@@ -161,6 +161,11 @@ pub trait Operator: Send {
         Ok(())
     }
 
+    /// After a savepoint was restored: emits all totals again at the next barrier, because the target may have later ones.
+    fn repeat_results(&mut self) -> Result<()> {
+        Ok(())
+    }
+
     /// Restores a further part of incremental state. Parts arrive newest first.
     fn restore_part(&mut self, _part: &[u8]) -> Result<()> {
         Ok(())

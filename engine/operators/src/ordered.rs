@@ -1,6 +1,7 @@
 //! `sort` and `over`: both hold their rows, and pass through them in order at the end of the input. In a stream, `over` does so at each
 //! barrier, for the rows that the watermark has passed.
 
+mod expiry;
 mod frames;
 mod keys;
 mod partitions;
@@ -219,7 +220,7 @@ impl Operator for InOrder {
             (&self.state, |time: i64| self.times.as_ref().map(|_| Watermark(time.saturating_add(1))));
         Some(StepStatus {
             bytes: state.bytes(),
-            rows_held: state.rows(WAITING) + state.values() / 2,
+            rows_held: state.rows(WAITING) + state.values().div_ceil(2),
             open_windows: u64::from(state.rows(WAITING) > 0),
             oldest_end: state.first_slot(WAITING, i64::MIN).and_then(end),
             newest_end: state.slots(WAITING).next_back().and_then(end),

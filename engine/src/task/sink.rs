@@ -1,5 +1,6 @@
 //! Where a task's rows go: its edges, or a sink with retries.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::array::UInt32Array;
@@ -7,10 +8,12 @@ use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Retry;
 use conveyor_model::progress::Progress;
 use conveyor_model::sink::Sink;
+use conveyor_model::state::StateRef;
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Batch, Epoch, Error, Frame, Result};
 use tokio::sync::watch;
 
+use super::held_rows::HeldRows;
 use super::sink_retry::{Attempts, Failure, with_deadline};
 use crate::codes;
 use crate::edge::fan_out::{FanOut, Sent};
@@ -38,6 +41,7 @@ pub(crate) struct SinkOutput {
     pub(crate) waiting: Waiting,
     /// Bytes that were counted already.
     pub(crate) counted: u64,
+    pub(crate) held: Box<HeldRows>,
     pub(crate) meter: StageMeter,
 }
 
@@ -77,20 +81,29 @@ impl Output {
     ///
     /// # Errors
     /// As for `Sink::prepare`, after retries.
-    pub(crate) async fn prepare(&mut self, epoch: Epoch) -> Result<Vec<StagedRef>, Failure> {
+    pub(crate) async fn prepare(&mut self, epoch: Epoch, is_last: bool) -> Result<Vec<StagedRef>, Failure> {
         let Output::Sink(sink) = self else { return Ok(Vec::new()) };
         let meter = sink.meter.clone();
         let _busy = meter.busy();
+        if sink.held.save(sink.sink.open_for().filter(|_| !is_last)).await? {
+            return Ok(Vec::new());
+        }
         let mut attempts = Attempts::new(sink.retry);
         loop {
             match with_deadline(&sink.progress, &sink.waiting, sink.sink.prepare(epoch)).await? {
                 Ok(staged) => {
                     sink.waiting.end();
+                    sink.held.clear();
                     return Ok(staged);
                 }
                 Err(error) => sink.pause(&mut attempts, error).await?,
             }
         }
+    }
+
+    /// The objects with the rows that [`Self::prepare`] has saved instead of staging them.
+    pub(crate) fn held_rows(&self) -> BTreeMap<String, StateRef> {
+        if let Output::Sink(sink) = self { sink.held.objects() } else { BTreeMap::new() }
     }
 
     /// As [`Sink::wants_epoch`].
@@ -132,6 +145,7 @@ impl SinkOutput {
             }
         };
         self.waiting.end();
+        self.held.add(batch.rows(), &refused, self.sink.open_for().is_some()).await?;
         let mut sent = Sent { rows, ..Sent::default() };
         if !refused.is_empty() {
             let (rows, errors): (Vec<u32>, Vec<_>) = refused.into_iter().map(|(r, e)| (r as u32, e)).unzip();

@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use conveyor_epoch::Backoff;
 use conveyor_epoch::state_parts::part_key;
+use conveyor_epoch::{Backoff, store_wait};
 use conveyor_model::manifest::TaskAck;
 use conveyor_model::plan::Retry;
 use conveyor_model::progress::Report;
 use conveyor_model::state::{StateRef, StateStore};
+use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Kind, Result, TaskId, level};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::mpsc;
@@ -29,6 +30,8 @@ use crate::state::{Changes, Compaction, Compactor, Next, oldest_to_compact};
 const RUNS: usize = 8;
 /// All runs are compacted once they are this many times the size of the state, plus this many bytes.
 const GARBAGE: (u64, u64) = (4, 64 << 10);
+/// An object may be stored in the manifest up to this size, which the subtasks of a node share.
+const INLINE_BYTES: usize = 8 << 10;
 
 /// A step's state at a barrier.
 pub(crate) enum State {
@@ -115,10 +118,17 @@ impl StateUploader {
         shared: &Arc<Shared>,
         task: TaskId,
         name: Arc<str>,
+        waiting: Waiting,
         runs: BTreeMap<String, Vec<Run>>,
     ) -> UploadQueue {
         let (sender, queue) = mpsc::unbounded_channel();
-        let store = Store { shared: shared.clone(), task, name, compute: Handle::current() };
+        let store = Store {
+            shared: shared.clone(),
+            task,
+            name,
+            waiting: Arc::new(waiting),
+            compute: Handle::current(),
+        };
         let steps = runs.into_iter().map(|(step, runs)| (step, StepRuns::of(runs))).collect();
         let uploader = Self { store, steps, compactions: JoinSet::new() };
         shared.control.spawn(uploader.run(queue));
@@ -321,6 +331,7 @@ struct Store {
     shared: Arc<Shared>,
     task: TaskId,
     name: Arc<str>,
+    waiting: Arc<Waiting>,
     compute: Handle,
 }
 
@@ -341,9 +352,19 @@ impl Store {
     async fn put(&self, series: &str, bytes: Bytes) -> Result<StateRef> {
         let mut backoff = Backoff::new(Retry::default());
         let Shared { plan, incarnation, state, level, .. } = self.shared.as_ref();
+        let is_small = bytes.len() * plan.node(self.task.node).parallelism as usize <= INLINE_BYTES;
+        if is_small
+            && *level >= level::FIFTH
+            && !plan.pipeline.is_replay()
+            && let Some(object) = state.inline(&bytes)
+        {
+            self.waiting.end();
+            return Ok(object);
+        }
         loop {
             let put = if *level >= level::FOURTH { StateStore::put_rows } else { StateStore::put };
-            match put(state.as_ref(), &plan.pipeline, *incarnation, self.task, series, bytes.clone()).await {
+            let put = put(state.as_ref(), &plan.pipeline, *incarnation, self.task, series, bytes.clone());
+            match store_wait::watch(&self.waiting, put).await {
                 Ok(reference) => return Ok(reference),
                 Err(error) => tokio::time::sleep(backoff.after(error.at(&self.name))?).await,
             }

@@ -134,6 +134,15 @@ pub trait Committer: Send {
         Ok(())
     }
 
+    /// For a rollback to a savepoint: deletes the rows of the epochs between these two, if it can. A commit of `before` without
+    /// objects follows. Idempotent.
+    ///
+    /// # Errors
+    /// If the target cannot be written.
+    async fn remove_between(&mut self, _after: Epoch, _before: Epoch) -> Result<()> {
+        Ok(())
+    }
+
     /// Publishes the staged objects of a committed epoch and records the epoch in the target's ledger,
     /// atomically for the target's readers. Idempotent: an epoch at or below the ledger's is a no-op. `last`
     /// marks the pipeline's final epoch.

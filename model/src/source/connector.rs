@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 
+use super::{CANNOT_REWIND, SourceCheckpoint};
 use super::{
     DiscoverRequest, Discovered, EarlierInput, Examined, Rereader, SavedRecords, Source, SourceContext,
     Survival, no_dry_run, no_rereader,
@@ -157,6 +158,24 @@ pub trait SourceConnector: Send + Sync {
         _earlier: &EarlierInput,
     ) -> Result<Option<String>> {
         Ok(None)
+    }
+
+    /// Names input that was read between a savepoint and `now`, and that a start from the savepoint would not deliver. `None` if
+    /// nothing is missing. It must change nothing.
+    ///
+    /// # Errors
+    /// If the system cannot be asked.
+    async fn missing_since(
+        &self,
+        _savepoint: &SourceCheckpoint,
+        _now: &SourceCheckpoint,
+    ) -> Result<Option<String>> {
+        Ok(Some(CANNOT_REWIND.to_owned()))
+    }
+
+    /// The settings that only say where a source without saved positions begins.
+    fn start_settings(&self) -> &'static [&'static str] {
+        &[]
     }
 
     /// Whether changing this setting changes the rows produced from the same data. False for settings that

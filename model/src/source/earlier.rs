@@ -12,6 +12,8 @@ pub struct EarlierInput {
     pub rows: u64,
     /// One start of a job has read them all.
     pub is_single_run: bool,
+    /// The time of the checkpoint, in microseconds since 1970.
+    pub at_us: i64,
 }
 
 impl EarlierInput {
@@ -21,3 +23,9 @@ impl EarlierInput {
             .then(|| format!("{} rows were read, and {rows} are left up to the last `{column}`", self.rows))
     }
 }
+
+/// The positions and records of a source at one checkpoint.
+pub type SourceCheckpoint = (super::SourceContext, EarlierInput);
+
+/// The finding of a source that has no way to read from a savepoint.
+pub const CANNOT_REWIND: &str = "its connector cannot return to an earlier position";

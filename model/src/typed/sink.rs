@@ -148,6 +148,16 @@ pub trait TypedSink: Send + Sync {
         Support::Never
     }
 
+    /// See [`SinkConnector::keeps_objects_open`].
+    fn spans_checkpoints(&self, _settings: Self::Settings) -> bool {
+        false
+    }
+
+    /// See [`SinkConnector::can_roll_back`].
+    fn removes_epochs(&self, _settings: Self::Settings) -> bool {
+        false
+    }
+
     /// See [`SinkConnector::target_columns`].
     ///
     /// # Errors
@@ -262,6 +272,14 @@ impl<T: TypedSink> SinkConnector for T {
         T::Settings::from_config(config)
             .map(|settings| self.output_mode(settings, delivery))
             .unwrap_or_default()
+    }
+
+    fn keeps_objects_open(&self, config: &Value) -> bool {
+        T::Settings::from_config(config).is_ok_and(|settings| self.spans_checkpoints(settings))
+    }
+
+    fn can_roll_back(&self, config: &Value) -> bool {
+        T::Settings::from_config(config).is_ok_and(|settings| self.removes_epochs(settings))
     }
 
     fn rebuild_support(&self, config: &Value) -> Support {

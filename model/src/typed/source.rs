@@ -7,8 +7,8 @@ use crate::connector::{ConnectorSpec, Probe, released};
 use crate::plan::Mode;
 use crate::settings::{ConnectorSettings, Role};
 use crate::source::{
-    DiscoverRequest, Discovered, EarlierInput, Examined, Rereader, SavedRecords, Source, SourceConnector,
-    SourceContext, Survival, no_dry_run, no_rereader,
+    CANNOT_REWIND, DiscoverRequest, Discovered, EarlierInput, Examined, Rereader, SavedRecords, Source,
+    SourceCheckpoint, SourceConnector, SourceContext, Survival, no_dry_run, no_rereader,
 };
 use crate::{Positions, Result};
 
@@ -161,6 +161,24 @@ pub trait TypedSource: Send + Sync {
         Ok(None)
     }
 
+    /// See [`SourceConnector::missing_since`].
+    ///
+    /// # Errors
+    /// If the system cannot be asked.
+    async fn find_missing_since(
+        &self,
+        _settings: Self::Settings,
+        _savepoint: &SourceCheckpoint,
+        _now: &SourceCheckpoint,
+    ) -> Result<Option<String>> {
+        Ok(Some(CANNOT_REWIND.to_owned()))
+    }
+
+    /// See [`SourceConnector::start_settings`].
+    fn settings_of_first_start(&self) -> &'static [&'static str] {
+        &[]
+    }
+
     /// Tests the connection for `doctor` and `plan --check`, without side effects. By default it calls `discover`.
     ///
     /// # Errors
@@ -276,6 +294,18 @@ impl<T: TypedSource> SourceConnector for T {
 
     async fn missing_input(&self, context: &SourceContext, earlier: &EarlierInput) -> Result<Option<String>> {
         self.find_missing_input(T::Settings::from_config(&context.config)?, context, earlier).await
+    }
+
+    async fn missing_since(
+        &self,
+        savepoint: &SourceCheckpoint,
+        now: &SourceCheckpoint,
+    ) -> Result<Option<String>> {
+        self.find_missing_since(T::Settings::from_config(&savepoint.0.config)?, savepoint, now).await
+    }
+
+    fn start_settings(&self) -> &'static [&'static str] {
+        self.settings_of_first_start()
     }
 
     fn alters_rows(&self, setting: &str) -> bool {

@@ -14,9 +14,13 @@ pub const PIPELINE_DISABLED: &str = "pipeline-disabled";
 pub(crate) const RELATIVE_PATH: &str = "relative-path";
 /// An edit would leave a result that follows changes wrong. Undo it, or reset the pipeline. (input)
 pub(crate) const RESET_REQUIRED: &str = "reset-required";
+/// The restore of a savepoint was interrupted. Repeat it. (input)
+pub(crate) const RESTORE_UNFINISHED: &str = "restore-unfinished";
 /// The pipeline would repeat rows that the target has. Use the earlier state, remove them, or change the target. (input)
 pub(crate) const ROWS_AGAIN: &str = "rows-again";
 /// Earlier rows stay in the target after a reset, so they would be duplicated. (warning)
 pub(crate) const ROWS_STAY: &str = "rows-stay";
+/// A removed sink does not answer, so the rows of its last checkpoint may be dropped. (warning)
+pub(crate) const SINK_ABANDONED: &str = "sink-abandoned";
 /// A target that a rebuild would replace does not answer. Apply the pipeline again. (unavailable)
 pub(crate) const TARGET_UNCHECKED: &str = "target-unchecked";

@@ -60,6 +60,7 @@ pub async fn diff(
     old: Option<&Plan>,
     new: &Plan,
 ) -> Result<PlanDiff> {
+    let new = &aligned(old, new.clone());
     if Accept::default().for_plan(store, state, old, new).await?.reset {
         let mut diff = conveyor_planner::diff(old, new, registry);
         diff.states.clear();
@@ -92,6 +93,14 @@ async fn from_checkpoint(
     Ok(diff.loses_state().is_empty().then_some(diff))
 }
 
+/// The plan as it would be stored after `old`; see [`conveyor_planner::align`].
+pub fn aligned(old: Option<&Plan>, new: Plan) -> Plan {
+    match old {
+        Some(old) => conveyor_planner::align(old, new),
+        None => new,
+    }
+}
+
 pub(crate) fn can_commit(state: &PipelineState) -> bool {
     matches!(state.phase, Phase::Running | Phase::Draining | Phase::Degraded)
 }
@@ -121,7 +130,10 @@ pub async fn check_reset(
             && conveyor_epoch::inbox::has_rows(&manifest, &node.name, store).await?
         {
             ("replayed rows that wait for", "start it without a reset first")
-        } else if !task.ack.staged.is_empty() && !state.is_settled() && !can_commit(state) {
+        } else if (!task.ack.staged.is_empty() || manifest.has_held_rows(&node.name))
+            && !state.is_settled()
+            && !can_commit(state)
+        {
             ("rows that may not have reached", "start it without a reset first, so that they are published")
         } else {
             continue;
@@ -190,6 +202,7 @@ pub async fn migrate(
     accept: Accept,
 ) -> Result<Plan> {
     let Some(old) = old else { return Ok(plan) };
+    plan = conveyor_planner::align(old, plan);
     if accept.reset && !accept.state_loss {
         check_reset(store, registry, state, old).await?;
     }

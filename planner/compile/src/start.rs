@@ -4,18 +4,20 @@ mod clearing;
 mod into_rebuild;
 mod only_copy;
 mod redelivery;
+pub mod savepoint;
+mod sink_edits;
 mod stale_targets;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use conveyor_model::log::PipelineState;
+use conveyor_model::log::{Log, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{Mode, NodeOutput, Plan};
 use conveyor_model::plan_options::PlanOption;
 use conveyor_model::rebuild::{depends_on_reset_setting, is_rebuild};
 use conveyor_model::runs::{Output, Roles, WriteMode};
-use conveyor_model::{NodeId, Result};
+use conveyor_model::{Epoch, NodeId, PipelineId, Result};
 use conveyor_store::Store;
 
 use crate::codes;
@@ -89,7 +91,10 @@ impl<'a> Checks<'a> {
         let id = &plan.pipeline.clone();
         conveyor_epoch::check_holder(self.store, id, state).await?;
         let accept = accept.for_plan(self.store, state, old, &plan).await?;
-        let plan = migration::migrate(self.store, self.targets.registry, state, old, plan, accept).await?;
+        if !accept.reset {
+            savepoint::check_complete(id, state)?;
+        }
+        let plan = sink_edits::migrate(self, state, old, plan, accept).await?;
         let mut admitted =
             Admitted { plan, accept, stale_targets: Vec::new(), missing_input: None, cleared: Vec::new() };
         self.check_outputs(state, old, &mut admitted).await.map_err(|e| e.in_pipeline(id))?;
@@ -136,11 +141,51 @@ impl<'a> Checks<'a> {
         self.store.put_missing_input(&plan.pipeline, missing).await
     }
 
+    /// Retains the last checkpoint as a savepoint, if a plan is about to replace the current one.
+    ///
+    /// # Errors
+    /// Those of the log and the store.
+    pub async fn save_before_edit(&self, log: &dyn Log, Admitted { plan, .. }: &Admitted) -> Result<()> {
+        let (id, mut tried) = (&plan.pipeline, None);
+        while !is_rebuild(plan)
+            && let Some(state) = log.read(id).await?
+            && state.plan != Some(Store::reference_of(plan)?)
+            && let Some(last) = state.committed.filter(|last| tried.replace(last.epoch) != Some(last.epoch))
+        {
+            match self.store.save_before_edit(id, state.version + 1, &last.manifest).await {
+                Ok(false) => {}
+                // A reset is the way out of a damaged checkpoint.
+                Err(error) if error.kind() != conveyor_model::Kind::Corrupt => return Err(error),
+                _ => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the checkpoints, savepoints and state of a deleted pipeline.
+    ///
+    /// # Errors
+    /// The store's errors.
+    pub async fn purge(&self, id: &PipelineId, state: &PipelineState) -> Result<()> {
+        // Without its positions, nothing else would show that its output may be the only copy.
+        if let Ok(Some((_, plan))) = only_copy::stored_checkpoint(self, id).await
+            && !is_rebuild(&plan)
+        {
+            let mut missing = self.store.missing_input(id).await?;
+            missing.extend(plan.sinks().map(|(node, _)| {
+                (node.name.clone(), "the record of what was read has been purged".to_owned())
+            }));
+            self.store.put_missing_input(id, missing).await?;
+        }
+        self.store.purge(id, Epoch(state.next_epoch.saturating_sub(1)), state.incarnation).await
+    }
+
     /// The part of [`Checks::admit`] that can fail for an unchanged plan without a reset.
     ///
     /// # Errors
     /// `output-gone`, or the store's errors.
     pub async fn resume(&self, state: &PipelineState, plan: &Plan) -> Result<()> {
+        savepoint::check_complete(&plan.pipeline, state)?;
         if is_rebuild(plan) {
             return into_rebuild::check(self, state, Some(plan), plan, Accept::default()).await.map(drop);
         }
@@ -168,6 +213,38 @@ impl<'a> Checks<'a> {
                 .map(|(message, help)| Warning { code: codes::ROWS_STAY, message, help })
                 .collect());
         }
+        let plan = &migration::aligned(old, plan.clone());
+        let mut all = self.earlier_rows(state, old, plan).await?;
+        if let Some(old) = old.filter(|_| state.committed.is_some()) {
+            all.extend(self.ignored_settings(old, plan));
+            all.extend(sink_edits::warnings(self, state, old, plan).await);
+        }
+        Ok(all)
+    }
+
+    /// Warns of edited settings that saved positions overrule.
+    fn ignored_settings(&self, old: &Plan, plan: &Plan) -> Vec<Warning> {
+        let pairs = plan.sources().filter_map(|(_, now)| {
+            let (_, was) =
+                old.sources().find(|(_, was)| (&was.name, &was.connector) == (&now.name, &now.connector))?;
+            let mut settings =
+                self.targets.registry.sources.get(now.connector.as_str())?.start_settings().iter();
+            Some((&now.name, settings.find(|setting| was.config[setting] != now.config[setting])?))
+        });
+        Vec::from_iter(pairs.map(|(source, setting)| Warning {
+  code: codes::EDITED,
+  message: format!("the source {source} continues from its saved positions; the new `{setting}` applies only where it has none"),
+  help: format!("`rollback --savepoint` returns to earlier positions, and `--reset` begins at `{setting}`"),
+ }))
+    }
+
+    /// Warns of an edit that does not reach the rows that were read.
+    async fn earlier_rows(
+        &self,
+        state: &PipelineState,
+        old: Option<&Plan>,
+        plan: &Plan,
+    ) -> Result<Vec<Warning>> {
         let roles = Roles::of(plan, self.targets.registry);
         let mut sinks = plan.sinks().map(|(node, _)| roles.get(node.id));
         let replaces_all =

@@ -22,6 +22,7 @@ use super::typing::Known;
 use super::{Catalog, Options};
 use crate::compile::services::Answers;
 use crate::graph::Graph;
+use crate::manifest::edition::may_roll;
 use crate::plan_format;
 use crate::steps::context::output::{TypeError, output};
 use crate::steps::windowed::Windowed;
@@ -360,7 +361,10 @@ impl Emitter<'_> {
         let (connector, config) =
             sink.def.connector.as_ref().map(|c| (c.name.clone(), c.config.clone())).unwrap_or_default();
         let described = self.answers.sinks.get(&sink.def.name.value).and_then(|answer| answer.as_ref().ok());
-        let config = described.cloned().unwrap_or(config);
+        let mut config = described.cloned().unwrap_or(config);
+        if self.graph.settings.rolls_files && may_roll(self.graph.mode, &connector, &config) {
+            config["publish"] = "roll".into();
+        }
         let best = self.catalog.registry.sinks.get(connector.as_str()).map(|c| c.delivery_with(&config));
         SinkPlan {
             name: sink.def.name.value.clone(),

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Edge, Mode, Node, NodeInput, Plan, Port};
-use conveyor_model::step::{Op, Step};
+use conveyor_model::step::Step;
 use conveyor_model::windows::Emit;
 
 use crate::compile::changes::GUARD;
+use crate::diff::meaning::input;
 use crate::diff::{ObjectKind, PlanDiff, StateChange, StateVerdict};
 use crate::steps::operation;
 use crate::steps::windowed::Windowed;
@@ -72,9 +73,7 @@ pub(crate) fn compare_inputs(state: &mut StateChange, old: &Plan, new: &Plan) {
             "it reads another source, so what it holds would be lost; if windows are open, write them \
                         first with `drain --final` (or `run --final`) under the previous manifest"
                 .to_owned();
-    } else if inputs.iter().any(|(a, b)| {
-        a.sources != b.sources || a.conditions != b.conditions || a.step_ids(new) != b.step_ids(old)
-    }) {
+    } else if PORTS.iter().any(|&port| input(old, before, port) != input(new, after, port)) {
         add_note(
             state,
             "its input changes, so results can combine rows of the previous input and the new one",
@@ -147,13 +146,5 @@ impl<'p> Upstream<'p> {
             }
         }
         all
-    }
-
-    /// Leaves out projections that `other` lacks: the planner adds and removes them as columns are needed.
-    fn step_ids(&self, other: &Plan) -> BTreeSet<&'p str> {
-        let is_shared = |id: &str| other.nodes.iter().flat_map(|node| &node.steps).any(|step| step.id == id);
-        let steps =
-            self.steps.iter().filter(|step| !matches!(step.op, Op::Project { .. }) || is_shared(&step.id));
-        steps.map(|step| step.id.as_str()).collect()
     }
 }

@@ -1,6 +1,7 @@
 //! `spec.edition`: the table of the defaults that differ between editions. Nothing else knows the edition.
 
 use crate::yaml::Node;
+use conveyor_model::plan::Mode;
 
 /// The newest edition.
 pub(crate) const NEWEST: i64 = 2;
@@ -26,6 +27,8 @@ pub(crate) struct Settings {
     pub(crate) warns_of_dialect: bool,
     /// `timeZone: source`.
     pub(crate) zone_follows_source: bool,
+    /// The file sink of a stream has `publish: roll` if it has `rollTime`.
+    pub(crate) rolls_files: bool,
 }
 
 /// A setting of the file source.
@@ -46,10 +49,19 @@ impl Settings {
             refuses_redelivery: is("onRedelivery", "error", 2),
             types_follow_target: is("inferTypes", "target", 2),
             requires_columns: edition >= 2,
+            rolls_files: edition >= 2,
             ratio_of_step: is("dlq.ratioOf", "step", 2),
             is_duckdb: is("dialect", "duckdb", 2),
             warns_of_dialect: edition < 2 && spec.get("dialect").is_none(),
             zone_follows_source: is("timeZone", "source", 2),
         }
     }
+}
+
+/// Whether [`Settings::rolls_files`] applies to a sink.
+pub(crate) fn may_roll(mode: Mode, connector: &str, config: &serde_json::Value) -> bool {
+    mode == Mode::Streaming
+        && connector == super::tables::GIVEN_CONNECTOR
+        && config["publish"].is_null()
+        && !config["rollTime"].is_null()
 }

@@ -11,9 +11,10 @@ use conveyor_model::step::Op;
 
 use super::Newer;
 use super::settings::{FOURTH, added};
+use crate::manifest::tables::GIVEN_CONNECTOR;
 use crate::steps::windowed::Windowed;
 
-/// Adds the settings that require version 5. The new settings of sinks work only in a rebuild, so its option covers them.
+/// Adds the settings that require version 5. Most new settings of sinks work only in a rebuild, so its option covers them.
 pub(super) fn add_unsupported(plan: &Plan, registry: &Registry, found: &mut Vec<Newer>) {
     let options = plan.schemas.keys().filter_map(|key| PlanOption::setting(key));
     let mut new = Vec::from_iter(options.map(|setting| Newer {
@@ -27,6 +28,14 @@ pub(super) fn add_unsupported(plan: &Plan, registry: &Registry, found: &mut Vec<
             connector.into_iter().flat_map(|of| added(FOURTH, "source", of.spec(), &source.config));
         new.extend(settings.map(|setting| Newer { role: "source", name: source.name.clone(), setting }));
     }
+    let rolling = plan
+        .sinks()
+        .filter(|(_, sink)| sink.connector == GIVEN_CONNECTOR && !sink.config["publish"].is_null());
+    new.extend(rolling.map(|(_, sink)| Newer {
+        role: "sink",
+        name: sink.name.clone(),
+        setting: "publish".to_owned(),
+    }));
     let steps =
         plan.nodes.iter().flat_map(|node| &node.steps).filter(|step| is_new(&step.op)).map(|step| &step.name);
     let edges = plan

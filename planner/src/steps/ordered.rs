@@ -196,7 +196,8 @@ impl Operation for Ordered {
                     self.compute.iter().map(|of| &of.expr).ne(new.compute.iter().map(|of| &of.expr)),
                     "`compute` changes",
                 );
-                edit.drops_if(before.input != after.input, "its columns change");
+                edit.drops_if(!is_stream && before.input != after.input, "its columns change");
+                edit.columns(&before.input, &after.input, |_| true);
             },
         )
     }

@@ -19,6 +19,7 @@ mod queries;
 mod reapply;
 pub mod restore;
 mod rows;
+mod savepoints;
 pub(crate) mod schemas;
 mod stored;
 mod tenants;

@@ -13,7 +13,7 @@ use conveyor_model::log::{Command, Outcome, PLANS, Phase, Refusal};
 use conveyor_model::stored::{ObjectKey, ObjectWrite, StoredObjects};
 use conveyor_model::{Error, Kind, PipelineId, Result};
 use conveyor_planner::{Diagnostic, Objects};
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use self::record::Record;
 pub(super) use self::waiting::{DISABLED, show as show_waiting};
@@ -282,12 +282,17 @@ impl Control {
             // Preparing a reset may drain a pipeline, so all are checked first.
             self.check_plans(work, planned, apply).await?;
         }
-        let (mut commands, mut prepared) = (Vec::new(), Vec::new());
-        for (target, planned) in work.targets.iter().zip(planned.iter_mut()) {
-            let one = self.prepare_target(target, planned, apply).await?;
-            commands.extend(one.iter().flat_map(|one| one.reset.iter().chain([&one.put])).cloned());
+        let each = work
+            .targets
+            .iter()
+            .zip(planned.iter_mut())
+            .map(|(target, planned)| self.prepare_target(target, planned, apply));
+        let prepared: Vec<_> = stream::iter(Vec::from_iter(each)).buffered(AT_ONCE).try_collect().await?;
+        let commands = Vec::from_iter(
+            prepared.iter().flatten().flat_map(|one| one.reset.iter().chain([&one.put])).cloned(),
+        );
+        for (target, planned) in work.targets.iter().zip(&*planned) {
             writes.extend(target.record(planned).write(stored, &target.id, at_us));
-            prepared.push(one);
         }
         if apply.validate_only {
             return self.check_objects_supported().await.map(|()| Some(Vec::new()));

@@ -10,6 +10,7 @@ use conveyor_model::{Error, PipelineId, Result};
 use super::objects::record;
 use super::{Control, refused, stale};
 use crate::codes;
+use crate::control::Accept;
 
 /// Attempts when a pipeline changes concurrently.
 pub(super) const TRIES: usize = 8;
@@ -20,6 +21,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The reason of a pipeline that starts again after its reset.
 pub(super) const RESETTING: &str = "drained to be reset";
+/// The same for an edit of a sink.
+pub(super) const CLOSING_FILES: &str = "drained to publish its open files before an edit";
 
 impl Control {
     /// Pauses a pipeline: its sources stop, what they have read is committed and published, then nothing runs.
@@ -140,6 +143,29 @@ impl Control {
         let drained = self.state(id).await?;
         crate::migration::check_reset(&self.0.store, registry, &drained, plan).await?;
         Ok(drained)
+    }
+
+    /// Drains a running pipeline if `plan` could not continue the open files of its sinks, and returns its state afterwards.
+    pub(super) async fn close_files(
+        &self,
+        old: &Plan,
+        plan: &Plan,
+        state: PipelineState,
+        accept: Accept,
+    ) -> Result<PipelineState> {
+        let runs = matches!(state.phase, Phase::Running | Phase::Draining | Phase::Degraded);
+        if self.is_standalone()
+            || !runs
+            || conveyor_epoch::open_files::affected(old, plan, &self.0.registry).is_empty()
+        {
+            return Ok(state);
+        }
+        if let Err(error) = self.publish_all(&old.pipeline, CLOSING_FILES, Some(state.version)).await
+            && !accept.state_loss
+        {
+            return Err(error.help("the edit was not applied: fix the cause and repeat it; --accept-state-loss discards the rows of the open files"));
+        }
+        self.state(&old.pipeline).await
     }
 
     /// Drains a pipeline until all that it has committed is published.

@@ -1,23 +1,25 @@
 //! Plan, apply and rollback: turns manifests into running plans, and reports the effect on state beforehand.
 
+mod warnings;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Outcome, Phase, PipelineState, Refusal};
 use conveyor_model::manifest::Manifests as _;
-use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
+use conveyor_model::plan::Plan;
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::{Epoch, Error, Kind, PipelineId, Positions, Result};
 use conveyor_planner::schemas::Version;
-use conveyor_planner::{Compiled, Diagnostic, Document, Objects, PlanDiff};
+use conveyor_planner::{Compiled, Diagnostic, Document, PlanDiff};
 use conveyor_store::Store;
 use tokio::time::timeout;
 
-use super::ledgers::Ahead;
+use self::warnings::{foreign_ledger_warning, reused_name_warning, stdio_warnings};
+
 use super::objects::DISABLED;
 use super::owners::RELEASED;
-use super::phases::{RESETTING, TRIES};
+use super::phases::{CLOSING_FILES, RESETTING, TRIES};
 use super::schemas::Known;
 use super::{Backend, Control, refused, stale, unknown};
 use crate::manifests::{self, Failure, Selection};
@@ -330,6 +332,11 @@ impl Control {
             return Ok(None);
         }
         self.checks().prepare(&state, &admitted).await?;
+        let state = match old.as_ref().filter(|_| !accept.reset) {
+            Some(old) => self.close_files(old, plan, state, accept).await?,
+            None => state,
+        };
+        self.checks().save_before_edit(self.log(), &admitted).await?;
         let state = match old.filter(|_| accept.reset && !accept.state_loss) {
             Some(old) => self.drain_for_reset(&old, state).await?,
             None => state,
@@ -371,7 +378,9 @@ impl Control {
                 || applied == Applied::SamePlan
                     && s.version == version
                     && (s.phase == Phase::Failed || s.paused_itself())
-                || s.phase == Phase::Paused && [DISABLED, RELEASED, RESETTING].contains(&s.reason.as_str())
+                || s.phase == Phase::Draining && s.reason == CLOSING_FILES
+                || s.phase == Phase::Paused
+                    && [DISABLED, RELEASED, RESETTING, CLOSING_FILES].contains(&s.reason.as_str())
         };
         let why = format!("version {version} was applied");
         self.change_phase(id, None, |s| Ok(again(s).then(|| (Phase::Pending, why.clone())))).await
@@ -437,59 +446,4 @@ pub(super) fn plan_mismatch(id: &PipelineId) -> Error {
     let why = "the plan no longer matches the saved one: a source or lookup has different columns, or the routers have \
      different settings";
     Error::fenced(codes::PLAN_DIFFERS, why).in_pipeline(id).help("plan again, and review the differences")
-}
-
-/// The warning for reusing the name of a deleted or unrestored pipeline, whose targets may or may not be
-/// empty.
-fn reused_name_warning(objects: &Objects, id: &PipelineId, epoch: Epoch) -> Option<Diagnostic> {
-    let message = format!(
-        "there was a pipeline {id} before, until epoch {epoch}: this one reads its sources from the start, and writes all rows again \
-         next to what that one has published"
-    );
-    let help = "move the existing output away or give the sinks new targets: otherwise rows are duplicated, and rows since \
-     deleted from a source remain";
-    objects.warning(id, codes::DELETED_BEFORE, message, help.to_owned())
-}
-
-/// The warning for a target that another pipeline of this name has written to, and that this one will refuse.
-fn foreign_ledger_warning(objects: &Objects, id: &PipelineId, ahead: &Ahead) -> Option<Diagnostic> {
-    let place = ahead.place.as_ref().map_or(String::new(), |place| format!(" ({place})"));
-    let message = format!(
-        "the target of the sink {} already has rows of another {id}, from a `run` or another cluster, up to epoch \
-         {}{place}: this one will stop instead of writing there",
-        ahead.sink, ahead.epoch
-    );
-    objects.warning(
-        id,
-        codes::LEDGER_AHEAD,
-        message,
-        format!("to write all rows again, {}", ahead.start_over),
-    )
-}
-
-/// Warnings about standard input and output, which belong to whichever sidecar runs the task.
-fn stdio_warnings(objects: &Objects, plan: &Plan, registry: &Registry) -> Vec<Diagnostic> {
-    let mut found = Vec::new();
-    for node in &plan.nodes {
-        if let NodeInput::Source(source) = &node.input
-            && registry.sources.get(source.connector.as_str()).is_some_and(|c| c.takes_stdin())
-        {
-            found.push(format!(
-                "the source {} reads the standard input of a sidecar, which has none",
-                source.name
-            ));
-        }
-        if let NodeOutput::Sink(sink) = &node.output
-            && registry.sinks.get(sink.connector.as_str()).is_some_and(|c| c.takes_stdout())
-        {
-            found.push(format!(
-                "the sink {} writes to the standard output of a sidecar: look for its rows in that sidecar's log",
-                sink.name
-            ));
-        }
-    }
-    let help =
-        "`conveyorctl run` has a terminal; in a cluster use files, or `conveyorctl tap` to look at rows";
-    let warning = |message| objects.warning(&plan.pipeline, codes::NO_TERMINAL, message, help.to_owned());
-    found.into_iter().filter_map(warning).collect()
 }

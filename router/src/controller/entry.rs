@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use conveyor_epoch::EpochMetrics;
-use conveyor_model::log::{Phase, PipelineState};
+use conveyor_model::log::{Phase, PipelineState, What};
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::{Delivery, Node, NodeOutput, Plan};
 use conveyor_model::progress::Report;
@@ -51,6 +51,8 @@ pub(crate) struct Entry {
     pub(crate) target: Option<Placement>,
     /// The ports of its sources. It keeps them between two incarnations.
     pub(crate) ports: Vec<Port>,
+    /// The boot ids of the sidecars on which it could not run. They are used only if no other can take it.
+    pub(crate) avoided: BTreeSet<String>,
 }
 
 impl Entry {
@@ -73,6 +75,7 @@ impl Entry {
             wake_us: None,
             target: None,
             ports: Vec::new(),
+            avoided: BTreeSet::new(),
         }
     }
 
@@ -124,6 +127,15 @@ impl Entry {
             }
             _ => None,
         }
+    }
+
+    /// Whether its current plan has committed an epoch.
+    pub(crate) fn has_worked(&self) -> bool {
+        let edit = self.state.history.iter().rfind(|change| change.what == What::Plan);
+        self.state
+            .committed
+            .as_ref()
+            .is_some_and(|last| edit.is_none_or(|edit| edit.incarnation < last.incarnation))
     }
 
     /// Whether one of its tasks waits for an external system.
@@ -190,6 +202,8 @@ pub(crate) struct Run {
     pub(crate) stop: CancellationToken,
     /// The lost process, if that is why it was stopped.
     pub(crate) lost: Option<String>,
+    /// The boot id of the sidecar that has reported the first failure.
+    pub(crate) failed_on: Option<String>,
     /// Sidecars that have reported as members.
     pub(crate) heard: BTreeSet<String>,
     /// Its load on each sidecar.

@@ -120,7 +120,13 @@ impl Controller {
         }
         let entry = &self.entries[id];
         let preferred = entry.target.clone().or_else(|| entry.assignment.as_ref().map(Assignment::placement));
-        let placement = match self.place(&plan, &self.sites(id), preferred.as_ref()) {
+        let mut placed = self.place(&plan, &self.sites(id), preferred.as_ref());
+        if placed.is_err()
+            && self.entries.get_mut(id).is_some_and(|entry| !std::mem::take(&mut entry.avoided).is_empty())
+        {
+            placed = self.place(&plan, &self.sites(id), preferred.as_ref());
+        }
+        let placement = match placed {
             Ok(placement) => placement,
             Err(why) => return self.wait_for_sidecars(id, why.to_string()),
         };
@@ -218,6 +224,7 @@ impl Controller {
             drain: drain.clone(),
             stop: stop.clone(),
             lost: None,
+            failed_on: None,
             heard: Default::default(),
             load,
             service_moved_us: None,

@@ -10,6 +10,7 @@ mod placement;
 mod rebalance;
 mod restores;
 mod services;
+mod store_access;
 mod streams;
 pub(crate) mod view;
 
@@ -162,6 +163,7 @@ impl Controller {
             let at_us = self.world.clock.wall_us();
             self.entries.values_mut().for_each(|entry| entry.sample(at_us));
             self.rebalance();
+            self.check_store_access();
             self.evaluate_dirty();
         }
     }

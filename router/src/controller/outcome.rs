@@ -5,12 +5,12 @@ use std::sync::Arc;
 use conveyor_model::log::Phase;
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::Plan;
-use conveyor_model::{Error, PipelineId, Result};
+use conveyor_model::{Error, Kind, PipelineId, Result};
 
 use super::Controller;
 use crate::codes;
 use crate::deployment::SharedDeployment;
-use crate::restarts::Verdict;
+use crate::restarts::{DEGRADED_AFTER, Verdict};
 use crate::runner::{Ended, Event, RunId};
 
 impl Controller {
@@ -19,6 +19,7 @@ impl Controller {
             Event::Loaded { pipeline, reference, plan } => self.on_loaded(&pipeline, reference, plan),
             Event::Began { pipeline, run, deployment } => self.on_began(&pipeline, run, deployment),
             Event::Ended { pipeline, run, end } => self.on_ended(&pipeline, run, end),
+            Event::StoreAnswers { pipeline, run, sidecar } => self.leave_sidecar(&pipeline, run, &sidecar),
             Event::Noted { pipeline } => {
                 if let Some(entry) = self.entries.get_mut(&pipeline) {
                     entry.noting = false;
@@ -87,7 +88,13 @@ impl Controller {
                 tracing::info!(pipeline = %id, ?end, "an outdated incarnation has ended")
             }
             Some(Ok(())) => self.succeeded(id),
-            Some(Err(error)) => self.failed(id, end.progressed, &with_cluster_help(error)),
+            Some(Err(error)) => {
+                let is_repeated = entry.restarts.failures > 0 && !end.progressed;
+                if is_repeated || error.kind() == Kind::Exhausted {
+                    entry.avoided.extend(over.failed_on);
+                }
+                self.failed(id, end.progressed, &with_cluster_help(error));
+            }
             None => self.interrupted(id, end.progressed, over.lost),
         }
     }
@@ -105,7 +112,10 @@ impl Controller {
         let (now_us, pauses) = (self.now_us(), self.pauses());
         let wanted = self.wanted(id);
         if let Some(entry) = self.entries.get_mut(id).filter(|_| wanted) {
-            entry.restarts.lost(now_us, progressed, why, pauses);
+            entry.restarts.lost(now_us, progressed, why.clone(), pauses);
+            if entry.restarts.failures >= DEGRADED_AFTER && entry.state.phase == Phase::Running {
+                self.note(id, Phase::Degraded, &format!("{why}, and earlier starts have not reached a checkpoint either; see whether the sidecars run out of memory"));
+            }
         }
     }
 
@@ -114,6 +124,7 @@ impl Controller {
         let Some(entry) = self.entries.get_mut(id) else { return };
         tracing::error!(pipeline = %id, %error, "the pipeline's incarnation has failed");
         entry.ended = Some(error.to_string());
+        entry.restarts.has_worked = entry.has_worked();
         match entry.restarts.failed(now_us, progressed, error, pauses) {
             Verdict::Failed => self.note(id, Phase::Failed, &error.to_string()),
             Verdict::Degraded if entry.state.phase == Phase::Running => {

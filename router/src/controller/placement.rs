@@ -23,7 +23,10 @@ impl Controller {
             let own = run.and_then(|run| run.load.get(name)).copied().unwrap_or_default();
             sidecar.site(all.tasks.saturating_sub(own.tasks), all.bytes.saturating_sub(own.bytes))
         };
-        self.fleet.available().map(site).collect()
+        let is_avoided = |sidecar: &Sidecar| {
+            self.entries.get(id).is_some_and(|entry| entry.avoided.contains(&sidecar.hello.boot))
+        };
+        self.fleet.available().filter(|sidecar| !is_avoided(sidecar)).map(site).collect()
     }
 
     /// Places a plan; `preferred` breaks ties.

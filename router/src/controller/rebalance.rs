@@ -14,6 +14,8 @@ use super::Controller;
 
 /// Pipelines examined in one step, so that the control loop stays responsive.
 const AT_ONCE: usize = 32;
+/// The default of [`crate::Options::rebalance_after`].
+const AFTER: Duration = Duration::from_secs(30);
 /// The longest wait for a moved pipeline to run again before the next one moves.
 const RESUME_WITHIN: Duration = Duration::from_secs(60);
 
@@ -44,7 +46,7 @@ impl Round {
 impl Controller {
     /// Moves at most one pipeline.
     pub(super) fn rebalance(&mut self) {
-        let Some(after) = self.world.rebalance_after else { return };
+        let after = self.world.rebalance_after.unwrap_or(AFTER);
         let (now_us, after_us) = (self.now_us(), self.us(after));
         let sidecars = self.fleet.available().map(|s| (s.hello.sidecar.clone(), s.hello.boot.clone()));
         if self.round.begins(now_us, after_us, sidecars.collect()) {
@@ -86,6 +88,13 @@ impl Controller {
             return None;
         }
         let (sites, current) = (self.sites(id), run.deployment.as_ref()?.assignment.placement());
+        // By default, a pipeline stays where its clients expect it, and where it has its sidecars to itself.
+        let is_alone = sites.iter().all(|site| site.tasks == 0 || !run.load.contains_key(&site.id));
+        let has_clients = !self.entries[id].ports.is_empty()
+            || run.plan.sources().any(|(_, source)| source.connector == "flight");
+        if self.world.rebalance_after.is_none() && (is_alone || has_clients) {
+            return None;
+        }
         let fresh = self.place(&run.plan, &sites, None).ok()?;
         (imbalance(&fresh, &sites) < imbalance(&current, &sites)).then_some(fresh)
     }

@@ -157,11 +157,16 @@ impl Controller {
         if let Some(outbox) = self.boxes.get(sidecar) {
             outbox.pong(beat.sequence);
         }
-        for metrics in beat.metrics {
+        for mut metrics in beat.metrics {
             let Some(of) = &metrics.pipeline else { continue };
             let what = (PipelineId::new(&of.namespace, &of.name), Incarnation(metrics.incarnation));
             match self.entries.get_mut(&what.0) {
                 Some(entry) if entry.state.incarnation == what.1 => {
+                    // Waits are shown by node, so that of the control loop goes with the first.
+                    if let Some(node) = metrics.nodes.first_mut().filter(|node| node.waits.is_none()) {
+                        node.waits =
+                            entry.epochs.wait().map(|wait| v1::Wait { why: wait.why, seconds: wait.seconds });
+                    }
                     entry.metrics.insert(sidecar.to_owned(), metrics);
                 }
                 _ => self.check_member(sidecar, &what),
@@ -206,6 +211,11 @@ impl Controller {
             Some(deployment) if deployment.incarnation == incarnation => {
                 if deployment.assignment.member_of(sidecar).is_some() {
                     run.heard.insert(sidecar.to_owned());
+                    if run.failed_on.is_none()
+                        && matches!(&report, Report::Failed(error) if error.code() != conveyor_epoch::GONE)
+                    {
+                        run.failed_on = self.fleet.get(sidecar).map(|known| known.hello.boot.clone());
+                    }
                     // Without a receiver the run is ending, and its event is on the way.
                     deployment.handle.reports.send(report).ok();
                 }

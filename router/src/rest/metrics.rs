@@ -29,6 +29,14 @@ fn raft(all: &MetricsSnapshot, out: &mut Encoder<'_>) -> fmt::Result {
     let (last, applied) = (router.last_entry.unwrap_or(0), router.applied_entry.unwrap_or(0));
     let build = vec![(vec![("version", env!("CARGO_PKG_VERSION").to_owned())], 1.0)];
     out.gauge("build_info", "Version of this process", None, build)?;
+    if let Some(left) = conveyor_net::certificate_seconds_left() {
+        out.gauge(
+            "certificate_expiry",
+            "Time until a certificate of this process expires",
+            SECONDS,
+            one(left as f64),
+        )?;
+    }
     out.gauge("raft_leader", "Whether this router leads", None, one(u8::from(leads)))?;
     out.gauge("raft_term", "Term of the log", None, one(router.term as f64))?;
     out.gauge("raft_last_entry", "Last entry of this router's log", None, one(last as f64))?;

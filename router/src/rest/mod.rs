@@ -26,6 +26,7 @@ mod problem;
 mod proxy;
 mod routers;
 mod rows;
+mod savepoints;
 mod schemas;
 mod session;
 mod stored;
@@ -113,6 +114,7 @@ fn routes_and_document() -> (axum::Router<Control>, utoipa::openapi::OpenApi) {
         .merge(activity::routes())
         .merge(events::routes())
         .merge(versions::routes())
+        .merge(savepoints::routes())
         .merge(actions::routes())
         .merge(rows::routes())
         .merge(export::routes())
@@ -178,7 +180,7 @@ async fn timeout_and_headers(request: Request, next: Next) -> Response {
             StatusCode::SERVICE_UNAVAILABLE,
             codes::TOO_SLOW,
             format!("the request was not answered within {} seconds", REST_TIMEOUT.as_secs()),
-        )
+        ).help("a change may have been made all the same: check the store, the sources and the targets, and repeat the request, with fewer pipelines if it had many")
         .into_response(),
     };
     let headers = response.headers_mut();

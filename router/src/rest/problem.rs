@@ -95,6 +95,7 @@ const BY_CODE: &[(&str, StatusCode)] = &[
     (codes::PERMISSION_DENIED, StatusCode::FORBIDDEN),
     (codes::UNKNOWN_PIPELINE, StatusCode::NOT_FOUND),
     (codes::UNKNOWN_VERSION, StatusCode::NOT_FOUND),
+    (codes::UNKNOWN_SAVEPOINT, StatusCode::NOT_FOUND),
     (codes::STALE_PLAN, StatusCode::CONFLICT),
     (codes::NOT_RUNNING, StatusCode::CONFLICT),
     (codes::NOT_PUBLISHED, StatusCode::CONFLICT),

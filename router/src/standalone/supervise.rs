@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use conveyor_compile::start::savepoint;
 use conveyor_model::log::{Phase, PipelineState};
 use conveyor_model::plan::{NodeInput, Plan};
 use conveyor_model::{Error, PipelineId, Result};
@@ -128,14 +129,23 @@ impl Control {
 
     async fn edit(&self, plan: Plan, expect: u64, accept: Accept) -> Result<u64> {
         let id = &plan.pipeline.clone();
-        let slot = self.slot(id)?;
-        let _editing = slot.editing.lock().await;
+        let _editing = self.slot(id)?.editing.lock().await;
         self.put_plan(plan.clone(), expect, accept, true).await?;
         if !accept.reset
             && migration::fingerprint(&plan)? == migration::fingerprint(&self.plan_of(id, None).await?)?
         {
             return self.put_plan(plan, expect, accept, false).await;
         }
+        self.while_stopped(id, self.put_plan(plan, expect, accept, false)).await
+    }
+
+    /// Drains a pipeline, makes a change, and starts it again if it was running.
+    pub(crate) async fn while_stopped<T>(
+        &self,
+        id: &PipelineId,
+        change: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let slot = self.slot(id)?;
         let runs =
             |state: &PipelineState| matches!(state.phase, Phase::Pending | Phase::Running | Phase::Degraded);
         let ran = runs(&self.known_of(id).await?);
@@ -149,14 +159,16 @@ impl Control {
                 Err(_) => slot.attempt().iter().for_each(|attempt| attempt.stop.cancel()),
             }
         };
-        let put = self.put_plan(plan, expect, accept, false).await;
+        let changed = change.await;
         self.restart_if(id, |state| ran && matches!(state.phase, Phase::Draining | Phase::Paused)).await?;
-        put
+        changed
     }
 
     async fn restart_if(&self, id: &PipelineId, due: impl Fn(&PipelineState) -> bool + Sync) -> Result<()> {
         // A final drain is completed instead.
-        let due = |state: &PipelineState| state.closing.is_none() && due(state);
+        let due = |state: &PipelineState| {
+            state.closing.is_none() && savepoint::check_complete(id, state).is_ok() && due(state)
+        };
         self.change_phase(id, None, |state| Ok(due(state).then(|| (Phase::Pending, "restarting".to_owned()))))
             .await
     }

@@ -529,6 +529,7 @@ class SinkFile(TypedDict, total=False):
     compression: Literal["none", "gzip", "zstd", "snappy", "lz4"]
     rollSize: int | str
     rollTime: str
+    publish: Literal["checkpoint", "roll"]
     partitionBy: Sequence[str]
     maxRowGroupRows: int
     maxRowGroupBytes: int | str

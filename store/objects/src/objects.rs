@@ -141,6 +141,19 @@ impl Store {
         }
     }
 
+    /// Deletes objects with as few requests as the store allows.
+    pub async fn remove_all(&self, paths: Vec<Path>) -> Result<()> {
+        let Some(first) = paths.first().map(|path| self.url(path)) else { return Ok(()) };
+        let mut deleted = self.objects.delete_stream(stream::iter(paths).map(Ok).boxed());
+        while let Some(result) = deleted.next().await {
+            match result {
+                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(e) => return Err(store_error(e, &first)),
+            }
+        }
+        Ok(())
+    }
+
     /// Lists objects under a prefix recursively, sorted by their relative keys.
     pub async fn below(&self, prefix: &Path) -> Result<Vec<(String, ObjectMeta)>> {
         let listed: Vec<ObjectMeta> = self

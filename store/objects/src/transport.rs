@@ -34,6 +34,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Headers that mark a server-side copy.
 const COPIES: [&str; 3] = ["x-amz-copy-source", "x-ms-copy-source", "x-goog-copy-source"];
 
+/// Codes with which S3 answers 400 or 409 to a request that may succeed when it is repeated.
+const TRANSIENT: [&str; 2] = ["<Code>RequestTimeout<", "<Code>OperationAborted<"];
+
 /// A request extension that captures Azure's copy status: `pending`, `success`, `aborted` or `failed`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CopyStatus(Arc<Mutex<Option<String>>>);
@@ -111,8 +114,13 @@ impl HttpService for TimeoutService {
         }
         // Responses to writes are short, so buffer them: a truncated one is then retried like a lost
         // response.
-        let (head, body) = answer.into_parts();
+        let (mut head, body) = answer.into_parts();
         let body = body.bytes().await.map_err(|e| HttpError::new(HttpErrorKind::Request, e))?;
+        if head.status.is_client_error()
+            && TRANSIENT.iter().any(|code| String::from_utf8_lossy(&body).contains(code))
+        {
+            head.status = StatusCode::SERVICE_UNAVAILABLE;
+        }
         Ok(HttpResponse::from_parts(head, body.into()))
     }
 }

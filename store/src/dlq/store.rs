@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use arrow::array::{AsArray as _, BooleanArray, RecordBatch};
+use arrow::compute::filter_record_batch;
+use arrow::datatypes::Int64Type;
 use async_trait::async_trait;
 use conveyor_model::dead_letter::{DeadLetterContext, DeadLetterQueue, DeadLetters};
 use conveyor_model::manifest::StagedRef;
@@ -146,6 +149,31 @@ impl DeadLetterQueue for DeadLetterStore {
             if is_earlier && file.pipeline.original() == *pipeline && file.life == life.id {
                 reader.purge(&file).await?;
             }
+        }
+        Ok(())
+    }
+
+    async fn remove_between(
+        &self,
+        pipeline: &PipelineId,
+        life: &Life,
+        after: Epoch,
+        before: Epoch,
+    ) -> Result<()> {
+        let reader = self.reader();
+        let earlier = |letters: &RecordBatch| {
+            let epochs = letters[super::schema::EPOCH].as_primitive::<Int64Type>();
+            filter_record_batch(letters, &BooleanArray::from_unary(epochs, |epoch| epoch as u64 <= after.0))
+                .expect("there is a flag for each row")
+        };
+        for file in reader.files(Some(pipeline)).await? {
+            if file.life != life.id || file.epoch <= after || file.epoch >= before {
+                continue;
+            }
+            // A compacted file is named after its newest epoch.
+            let letters =
+                if paths::parts_of(&file.key).is_some() { reader.read(&file).await? } else { Vec::new() };
+            reader.purge_except(&file, &Vec::from_iter(letters.iter().map(earlier))).await?;
         }
         Ok(())
     }

@@ -30,6 +30,19 @@ pub(crate) trait Objects: Send + Sync {
     async fn rename(&self, from: &str, to: &str) -> Result<Created>;
     /// Deletes an object; one that is not there is fine.
     async fn delete(&self, key: &str) -> Result<()>;
+    /// Like [`Self::delete`], for many objects.
+    async fn delete_all(&self, keys: Vec<String>) -> Result<()> {
+        for key in keys {
+            self.delete(&key).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether each call is a request to a service.
+    fn is_remote(&self) -> bool {
+        false
+    }
+
     /// Keys under `prefix` (which ends with `/`), at all depths, in order, and their sizes.
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>>;
     /// The location, for display.

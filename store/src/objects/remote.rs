@@ -75,6 +75,15 @@ impl Objects for Remote {
         self.store.remove(&self.path(key)).await
     }
 
+    async fn delete_all(&self, keys: Vec<String>) -> Result<()> {
+        fail::fail_point!("store-before-delete");
+        self.store.remove_all(keys.iter().map(|key| self.path(key)).collect()).await
+    }
+
+    fn is_remote(&self) -> bool {
+        true
+    }
+
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>> {
         let found = self.store.below(&self.path(prefix)).await?;
         let prefix = prefix.trim_end_matches('/');

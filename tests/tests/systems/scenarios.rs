@@ -55,6 +55,26 @@ fn joins_of_large_tables() {
 }
 
 #[test]
+fn edits_of_streaming_queries() {
+    pytest(&["test_sql_edits.py"]);
+}
+
+#[test]
+fn savepoints() {
+    pytest(&["test_savepoints.py"]);
+}
+
+#[test]
+fn rolling_files() {
+    pytest(&["test_rolling.py"]);
+}
+
+#[test]
+fn supervision() {
+    pytest(&["test_supervision.py"]);
+}
+
+#[test]
 fn rebuilds() {
     pytest(&[
         "test_rebuild_inputs.py",

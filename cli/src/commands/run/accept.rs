@@ -128,9 +128,9 @@ impl Accepted {
             self.warnings.iter().for_each(talk);
         }
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-        Checks::new(&node.store, Targets { registry, clock: &clock }, Caller::Run)
-            .prepare(&self.state, &self.admitted)
-            .await?;
+        let checks = Checks::new(&node.store, Targets { registry, clock: &clock }, Caller::Run);
+        checks.prepare(&self.state, &self.admitted).await?;
+        checks.save_before_edit(node.log.as_ref(), &self.admitted).await?;
         if self.reset {
             reset(node, &self.admitted.plan.pipeline).await?;
         }

@@ -45,6 +45,9 @@ pub(crate) struct Entry {
     /// The output of incarnations before this one was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) replaced_before: Option<Incarnation>,
+    /// A rollback has removed the output between this epoch and that of the entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) removed_after: Option<Epoch>,
 }
 
 /// A file that an epoch has added.
@@ -333,23 +336,7 @@ impl Ledger {
         joined: Option<String>,
         replaced_before: Option<Incarnation>,
     ) -> Result<Incarnation> {
-        let files =
-            staged.iter().map(|s| Published { path: s.publish.clone(), rows: s.rows, bytes: s.bytes });
-        let entry = Entry {
-            format: FORMAT,
-            pipeline: self.context.pipeline.to_string(),
-            life: self.life.clone(),
-            sink: self.context.name.to_string(),
-            epoch,
-            incarnation: self.context.incarnation,
-            last,
-            rows: staged.iter().map(|s| s.rows).sum(),
-            bytes: staged.iter().map(|s| s.bytes).sum(),
-            files: files.collect(),
-            makes: self.makes.clone().filter(|_| !staged.is_empty()),
-            joined,
-            replaced_before,
-        };
+        let entry = Entry { last, joined, replaced_before, ..self.entry_of(epoch, staged) };
         fail::fail_point!("file-ledger-before-write");
         let created = self.target.put_new(&self.layout.manifest(epoch), pretty(&entry)?).await?;
         fail::fail_point!("file-ledger-after-write");
@@ -358,6 +345,33 @@ impl Ledger {
         }
         // Already written, by a newer incarnation or by this one before a timeout.
         self.check_same(epoch, staged).await
+    }
+
+    /// Records that the files between two epochs were removed.
+    pub(crate) async fn write_rollback(&self, after: Epoch, epoch: Epoch) -> Result<()> {
+        let entry = Entry { removed_after: Some(after), ..self.entry_of(epoch, &[]) };
+        self.target.put_new(&self.layout.manifest(epoch), pretty(&entry)?).await.map(drop)
+    }
+
+    fn entry_of(&self, epoch: Epoch, staged: &[StagedRef]) -> Entry {
+        let files =
+            staged.iter().map(|s| Published { path: s.publish.clone(), rows: s.rows, bytes: s.bytes });
+        Entry {
+            format: FORMAT,
+            pipeline: self.context.pipeline.to_string(),
+            life: self.life.clone(),
+            sink: self.context.name.to_string(),
+            epoch,
+            incarnation: self.context.incarnation,
+            last: false,
+            rows: staged.iter().map(|s| s.rows).sum(),
+            bytes: staged.iter().map(|s| s.bytes).sum(),
+            files: files.collect(),
+            makes: self.makes.clone().filter(|_| !staged.is_empty()),
+            joined: None,
+            replaced_before: None,
+            removed_after: None,
+        }
     }
 
     /// Checks that this epoch's entry is ours (copies of a data directory reuse numbers). Returns its writer.

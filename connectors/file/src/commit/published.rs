@@ -59,7 +59,11 @@ pub(super) async fn ledgers(target: &Target) -> Result<Vec<String>> {
 impl FileCommitter {
     /// Files listed in ledger entries, optionally only up to an epoch, without those of replaced reports.
     pub(super) async fn named(&self, until: Option<Epoch>) -> Result<Vec<(Epoch, Published)>> {
-        let entries = self.ledger.entries(until).await?;
+        let mut entries = self.ledger.entries(until).await?;
+        let removed = Vec::from_iter(
+            entries.iter().filter_map(|entry| Some(entry.removed_after?.0 + 1..entry.epoch.0)),
+        );
+        entries.retain(|entry| !removed.iter().any(|epochs| epochs.contains(&entry.epoch.0)));
         let first = entries.iter().filter_map(|entry| entry.replaced_before).max();
         let files = entries
             .into_iter()

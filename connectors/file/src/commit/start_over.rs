@@ -1,6 +1,8 @@
 //! What an incremental job does with its earlier output when it starts over: after a reset, without its data directory, or after it
 //! was a rebuild.
 
+use std::collections::BTreeSet;
+
 use conveyor_model::rebuild::reset_replaces;
 use conveyor_model::{Epoch, Error, Result};
 
@@ -110,6 +112,32 @@ impl FileCommitter {
             }
             _ => Some(Vec::new()),
         })
+    }
+
+    /// Deletes the files between two epochs. Their names identify them, since the ledger lacks an epoch that was only partly published.
+    pub(super) async fn roll_back(&mut self, after: Epoch, before: Epoch) -> Result<()> {
+        if self.plan.single.is_some() || self.newest().await?.is_some_and(|(newest, _)| newest >= before) {
+            return Ok(());
+        }
+        // An earlier incarnation that is still publishing then has nothing left to rename.
+        for name in self.target.names(STAGING).await? {
+            if self.layout.incarnation_of(&name).is_some_and(|of| of < self.context.incarnation) {
+                self.target.delete(&within(STAGING, &name)).await?;
+            }
+        }
+        let (tag, mut folders) = (Layout::tag(&self.context.pipeline, &self.context.name), BTreeSet::new());
+        for path in visible_files(&self.target).await? {
+            let (folder, name) = split_file(&path);
+            if Layout::origin(name).is_some_and(|(of, epoch)| of == tag && after < epoch && epoch < before) {
+                self.target.delete(&path).await?;
+                folders.insert(folder.to_owned());
+            }
+        }
+        for folder in folders {
+            self.target.sync(&folder).await?;
+        }
+        self.newest = None;
+        self.ledger.write_rollback(after, before).await
     }
 
     /// See [`Committer::clear`](conveyor_model::sink::Committer::clear).

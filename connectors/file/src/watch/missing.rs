@@ -6,7 +6,7 @@ use std::sync::Arc;
 use conveyor_model::Result;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
-use conveyor_model::source::{SavedRecords, SourceContext};
+use conveyor_model::source::{SavedRecords, SourceCheckpoint, SourceContext};
 
 use super::record::{Presence, Record};
 use super::records::Records;
@@ -16,10 +16,12 @@ use crate::base::config::{OnReplace, SourceConfig};
 use crate::read::split::url_of;
 
 /// Describes them. Files are recognized as at any start, so one that was renamed or compressed is not missing.
+/// With `since`, only files that were read after that savepoint count.
 pub(crate) async fn find(
     mut config: SourceConfig,
     context: &SourceContext,
     saved: &SavedRecords,
+    since: Option<&SourceCheckpoint>,
     secrets: &dyn Secrets,
 ) -> Result<Option<String>> {
     // Receiving notifications would take them from the running pipeline.
@@ -29,7 +31,13 @@ pub(crate) async fn find(
     let (listed, error) = scanner.look(true).await;
     error.map_or(Ok(()), Err)?;
     let mut restored = scanner.restore(once.restore, Some(saved), &listed.come, secrets).await?;
-    if restored.has_expired {
+    let (mut done, mut may_have_expired) = (BTreeMap::new(), true);
+    if let Some((then, saved)) = since {
+        done =
+            scanner.restore(then.restore.clone(), Some(&saved.records), &listed.come, secrets).await?.files;
+        may_have_expired = context.clock.wall_us().abs_diff(saved.at_us) / 1000 >= config.forget_after;
+    }
+    if restored.has_expired && may_have_expired {
         return Ok(Some("files that were read have been gone for longer than `forgetAfter`".to_owned()));
     }
     let unchanged = restored.locate(&listed.come, &Scope::new(&config, secrets)?, context.clock.wall_us());
@@ -51,10 +59,15 @@ pub(crate) async fn find(
         Presence::Excluded => !is_stream,
         Presence::Gone(_) => false,
     };
-    Ok(describe(&scanner.shared.records.lock(), is_readable))
+    Ok(describe(&scanner.shared.records.lock(), &done, is_readable))
 }
 
-fn describe(records: &Records, is_readable: impl Fn(&Record) -> bool) -> Option<String> {
+/// `done` has the records of what need not be read again.
+fn describe(
+    records: &Records,
+    done: &BTreeMap<Arc<str>, Record>,
+    is_readable: impl Fn(&Record) -> bool,
+) -> Option<String> {
     let read = records.all().filter(|(_, record)| record.parts.iter().any(|part| part.next > 0));
     let (readable, mut missing): (Vec<_>, Vec<_>) = read.partition(|(_, record)| is_readable(record));
     // The id of a copy, such as a compressed one, begins with that of its original.
@@ -62,6 +75,11 @@ fn describe(records: &Records, is_readable: impl Fn(&Record) -> bool) -> Option<
     let copies = readable.iter().filter(|(id, record)| *record.url != *url_of(id));
     let copies: BTreeMap<_, _> = copies.map(|(id, record)| (url_of(id), content(record))).collect();
     missing.retain(|(id, record)| copies.get(url_of(id)) != Some(&content(record)));
+    let progress = |record: &Record| match record.whole() {
+        Some(whole) => vec![(whole.next, whole.content)],
+        None => record.parts.iter().map(|part| (part.next, part.content)).collect(),
+    };
+    missing.retain(|(id, record)| done.get(&***id).map(progress) != Some(progress(record)));
     let first = &missing.first()?.1.url;
     Some(match missing.len() {
         1 => format!("{first} was read, and is gone, overwritten or outside `path`"),

@@ -27,6 +27,8 @@ const REST_TOLD: u64 = 1_000;
 const REST_UNTOLD: u64 = 100;
 /// Minimum time between full scans when notifications are active.
 const TOLD_US: u64 = 60_000_000;
+/// A quiet object store is listed after this fraction of the time since its last change, and at least this often.
+const QUIET: (u64, u64) = (20, 30_000_000);
 
 /// The scanned locations, and the files that are not decided yet.
 pub(super) struct Scanner {
@@ -44,6 +46,8 @@ pub(super) struct Scanner {
     /// Durations of the last incremental scans. The minimum is used, since others were interrupted.
     took_us: [u64; 4],
     looks: usize,
+    /// When a scan last found a change.
+    changed_us: u64,
     /// Scans that are left for [`Scanner::expect_first_files`].
     first_rounds: u64,
 }
@@ -76,6 +80,7 @@ impl Scanner {
             next_all_us: 0,
             took_us: [0; 4],
             looks: 0,
+            changed_us: context.clock.monotonic_us(),
             first_rounds: OPEN_END + 2,
         })
     }
@@ -84,7 +89,7 @@ impl Scanner {
     pub(super) async fn run(mut self) {
         loop {
             let took_us = self.took_us.iter().min().copied().unwrap_or(0);
-            let pause_us = (self.config.poll_interval * 1000).max(took_us * REST);
+            let pause_us = (self.config.poll_interval * 1000).max(took_us * REST).max(self.quiet_pause_us());
             tokio::time::sleep(Duration::from_micros(pause_us)).await;
             match self.round().await {
                 // A transient error that has cleared need not be reported.
@@ -95,6 +100,19 @@ impl Scanner {
                     self.shared.scanned.notify_waiters();
                 }
             }
+        }
+    }
+
+    /// With an event time, a later listing could make rows late.
+    fn quiet_pause_us(&self) -> u64 {
+        let may_slow_down = self.locals.is_empty()
+            && self.config.notifications.is_none()
+            && !self.context.ordered
+            && self.context.config["pollInterval"].is_null();
+        if may_slow_down {
+            (self.context.clock.monotonic_us().saturating_sub(self.changed_us) / QUIET.0).min(QUIET.1)
+        } else {
+            0
         }
     }
 
@@ -111,6 +129,7 @@ impl Scanner {
         let decided = self.decide(come, false).await;
         self.expect_first_files();
         if found_any {
+            self.changed_us = self.context.clock.monotonic_us();
             self.shared.scanned.notify_waiters();
         }
         // An incomplete scan does not show that a name is free.

@@ -42,6 +42,15 @@ impl Existing {
     }
 }
 
+/// When the files of a stream become visible.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
+pub(crate) enum Publish {
+    /// At each checkpoint.
+    Checkpoint,
+    /// At the first checkpoint after `rollSize` or `rollTime`.
+    Roll,
+}
+
 /// Writes CSV, NDJSON, Parquet, Arrow IPC, Avro or plain text files exactly once, locally or to an object store.
 #[derive(Debug, Clone, Settings)]
 #[setting(connector = "file")]
@@ -57,12 +66,16 @@ pub struct SinkConfig {
     /// Closes a file when it reaches this size.
     #[setting(kind = Size, default = "128MiB", operational)]
     pub(crate) roll_size: u64,
-    /// Closes a file when it has been open this long. Every checkpoint also closes all files.
+    /// Closes a file when it has been open this long. With `publish: roll`, the default is 15m.
     ///
     /// In milliseconds.
     #[setting(kind = Duration, operational)]
     pub(crate) roll_time: Option<u64>,
-    /// Columns that become Hive partitions: folders named `column=value`. Each subtask writes one file for each value and checkpoint.
+    /// `checkpoint` closes and publishes all files at each checkpoint. With `roll`, a stream keeps them open until one has `rollSize` or
+    /// `rollTime`. That is the default in edition 2 if `rollTime` is set.
+    #[setting(default = "checkpoint", operational)]
+    pub(crate) publish: Publish,
+    /// Columns that become Hive partitions: folders named `column=value`. Each subtask writes one file for each value whenever it publishes.
     #[setting(default)]
     pub(crate) partition_by: Vec<String>,
     /// Maximum number of rows in a Parquet row group.

@@ -6,7 +6,7 @@ use conveyor_model::{Positions, Result};
 
 use super::config::SourceConfig;
 use super::position::{self, PartitionOffset};
-use crate::wire::Client;
+use crate::wire::{Client, OffsetSpec};
 
 /// Describes the first partition with such records. `rows` is the number of records that were read.
 pub(super) async fn find(
@@ -54,4 +54,40 @@ pub(super) async fn find(
     }
     // The first run may have begun at these offsets too. It has then read one record for each offset after them.
     Ok(shortened.filter(|_| readable != rows))
+}
+
+/// Describes the first partition that no longer has the records between the offsets of a savepoint and those of `now`.
+pub(super) async fn since(client: &Client, savepoint: &Positions, now: &Positions) -> Result<Option<String>> {
+    for (split, state) in now {
+        let ((name, partition), end) = (position::parts(split), PartitionOffset::of(split, state)?);
+        let from = savepoint
+            .get(split)
+            .map(|state| PartitionOffset::of(split, state))
+            .transpose()?
+            .unwrap_or_default();
+        if (from.offset, from.generation) == (end.offset, end.generation) {
+            continue;
+        }
+        let topic = client.topic(name).await?.filter(|topic| {
+            from.generation == end.generation
+                && (end.topic_id.is_empty() || end.topic_id == topic.id_text())
+                && (partition as usize) < topic.leaders.len()
+        });
+        let Some(topic) = topic else {
+            return Ok(Some(format!("the topic `{name}` was deleted, replaced or truncated")));
+        };
+        if client.topic_config(name).await?.compacts {
+            return Ok(Some(format!(
+                "the topic `{name}` is compacted, so it may have only the last record of each key"
+            )));
+        }
+        let first = client.offsets(&topic, &[partition], OffsetSpec::Earliest).await?[0];
+        if first > from.offset {
+            return Ok(Some(format!(
+                "`{split}` begins at offset {first}, and the savepoint is at {}",
+                from.offset
+            )));
+        }
+    }
+    Ok(None)
 }

@@ -31,7 +31,10 @@ export function RollbackDialog({ id, from, to, onClose }: VersionPair & { onClos
         </button>
       }
     >
-      <p>Its plan becomes a new version. Rows that were already written stay.</p>
+      <p>
+        Its plan becomes a new version. Rows that were already written stay. To undo those too, restore a
+        savepoint.
+      </p>
       {!standalone && (
         <p>
           If the pipeline uses stored objects, such as a Source, it no longer follows their edits until its

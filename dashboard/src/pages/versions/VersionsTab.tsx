@@ -9,6 +9,7 @@ import type { TabProps } from "../pipeline/tab";
 import { Comparison } from "./Comparison";
 import { History } from "./History";
 import { RollbackDialog } from "./RollbackDialog";
+import { Savepoints } from "./Savepoints";
 import { useVersions } from "./useVersions";
 
 export default function VersionsTab({ id, activity }: TabProps) {
@@ -46,6 +47,7 @@ export default function VersionsTab({ id, activity }: TabProps) {
             <Card title="Versions">
               <Table label="Versions" columns={columns} rows={items} />
             </Card>
+            <Savepoints id={id} activity={activity} />
             <History id={id} activity={activity} />
           </div>
           <Comparison key={items[0]?.version} id={id} versions={items.map((item) => item.version)} />

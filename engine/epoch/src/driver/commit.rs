@@ -30,6 +30,7 @@ impl Driver {
         // At most one epoch is committed and not published, so a restart has to finish one at most.
         self.await_published().await?;
         let reference = self.write(&manifest).await?;
+        self.retain_daily(&manifest).await;
         if planted("publish-before-commit") {
             let early = Arc::new(reference.clone());
             self.progress.send_modify(|p| (p.committed, p.manifest) = (epoch, Some(early)));
@@ -144,9 +145,9 @@ impl Driver {
     /// Writes a manifest, retrying forever: while the store is down nothing commits and nothing is lost.
     async fn write(&mut self, manifest: &Manifest) -> Result<ManifestRef> {
         pass(failpoints::MANIFEST_BEFORE)?;
-        let mut backoff = Backoff::patient();
+        let (mut backoff, waiting) = (Backoff::patient(), self.metrics.waits.place());
         loop {
-            match self.components.manifests.write(manifest).await {
+            match crate::store_wait::watch(&waiting, self.components.manifests.write(manifest)).await {
                 Ok(reference) => {
                     pass(failpoints::MANIFEST_AFTER)?;
                     return Ok(reference);
@@ -204,11 +205,7 @@ impl Driver {
         });
         self.progress
             .send_modify(|p| (p.published, p.epoch_rows) = (published, epoch_rows.unwrap_or(p.epoch_rows)));
-        self.state.unclean += 1;
-        if self.state.unclean >= self.settings.keep_manifests.max(1) {
-            self.state.unclean = 0;
-            self.clean_up().await;
-        }
+        self.clean_up_if_due().await;
     }
 }
 

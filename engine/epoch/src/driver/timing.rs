@@ -13,6 +13,14 @@ impl Driver {
         Duration::from_millis(self.plan.checkpoint_interval_ms.max(1))
     }
 
+    /// Time until the first epoch. A new leader that adopts running tasks continues their schedule.
+    pub(super) fn first_interval(&self) -> Duration {
+        let last_us = self.metrics.last_commit().map_or(0, |last| last.at_us);
+        let elapsed_us =
+            if self.is_adopted { self.components.clock.wall_us().saturating_sub(last_us) } else { 0 };
+        self.interval().saturating_sub(Duration::from_micros(elapsed_us.max(0) as u64))
+    }
+
     /// The timeout of the next epoch. A barrier waits for a few writes however small the windows are, so a
     /// fixed default would abort every epoch of a sink whose writes take half a minute.
     pub(super) fn timeout(&self) -> Duration {

@@ -18,6 +18,7 @@ use super::results::Part;
 use super::{Compiled, EncodedKeys, Table, arguments};
 use crate::layout::{conform, kernel};
 use crate::operator::Emitter;
+use crate::row_codec::RowCodec;
 use crate::state::{HashRange, StateKind, StepState, ValueKey};
 use crate::window::assign::Bounds;
 use crate::window::panes::Fold;
@@ -244,6 +245,16 @@ impl Fold for Folding {
         let part = self.next_part(pane, state, None)?;
         self.emit(&pane.table, &part, window, out)?;
         Ok(pane.emitted < pane.table.len())
+    }
+
+    fn empty_groups(&mut self, values: &[ValueKey<'_>]) -> Result<Vec<(usize, RecordBatch)>> {
+        let (totals, mut pane) = (
+            Vec::from_iter(values.iter().filter(|value| value.kind == TOTALS).map(|value| value.key)),
+            self.table()?,
+        );
+        let codec = RowCodec::of_types(self.compiled.key_fields.iter().map(|field| field.data_type()))?;
+        pane.table.assign(&codec.decode(totals.iter().copied())?, totals.len())?;
+        self.drain(pane)
     }
 
     fn set_upserts(&mut self, upserts: Upserts) {

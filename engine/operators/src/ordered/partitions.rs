@@ -12,6 +12,7 @@ use conveyor_model::relational::Ordered;
 use conveyor_model::step::Step;
 use conveyor_model::{Batch, Result, credit};
 
+use super::expiry::Expiry;
 use super::frames::{Carry, Partition, Sorted, equal_ranges};
 use super::{CARRIED, RECENT};
 use crate::failed::Failed;
@@ -27,6 +28,7 @@ pub(super) struct Partitions {
     layout: Layout,
     /// Partitions continue in the next pass.
     is_stream: bool,
+    expiry: Option<Expiry>,
     /// The kept rows of the last partition, if there is an `open` one, then the new rows.
     rows: Vec<RecordBatch>,
     /// How many of the kept rows are emitted, and what is known of those before them.
@@ -47,14 +49,18 @@ impl Partitions {
             RowCodec::of_key(&step.input, &settings.grouping.key)?,
         );
         let (rows, open, results) = Default::default();
-        Ok(Self { typed, key, layout, is_stream: settings.grouping.window.is_some(), rows, open, results })
+        let is_stream = settings.grouping.window.is_some();
+        let expiry = Expiry::of(&typed).filter(|_| is_stream);
+        Ok(Self { typed, key, layout, is_stream, expiry, rows, open, results })
     }
 
     /// Takes the next rows, or `None` after the last. Returns whether there may be more results.
     pub(super) fn add(&mut self, rows: Option<RecordBatch>, state: &mut StepState) -> Result<bool> {
         let is_last = rows.is_none();
         self.rows.extend(rows);
-        let Some(first) = self.rows.first() else { return Ok(false) };
+        let Some(first) = self.rows.first() else {
+            return self.expiry.as_mut().map_or(Ok(()), |expiry| expiry.expire(state)).map(|()| false);
+        };
         // Kept rows are evaluated again, so wait for as many new ones.
         if !is_last
             && self.open.is_some()
@@ -87,7 +93,12 @@ impl Partitions {
                 &rows,
                 partitions.iter().map(|of| (keys.get(of.kept), of.kept..of.rows.end)),
             )?;
-            partitions.iter().try_for_each(|of| state.put(carried(keys.get(of.kept)), &of.carry.write()))?;
+            match &mut self.expiry {
+                Some(expiry) => expiry.observe(&rows)?,
+                None => partitions
+                    .iter()
+                    .try_for_each(|of| state.put(carried(keys.get(of.kept)), &of.carry.write()))?,
+            }
         }
         Ok(true)
     }

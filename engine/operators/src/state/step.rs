@@ -4,6 +4,7 @@
 //! Chunks are split by the hash of their key only when a slot is too large to be read at once.
 
 mod checkpoint;
+mod scan;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

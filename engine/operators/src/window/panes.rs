@@ -26,7 +26,7 @@ use super::upserts::Upserts;
 use crate::codes;
 use crate::layout::kernel;
 use crate::operator::{BuildContext, Emitter, Operator};
-use crate::state::{Changes, ChunkId, HashRange, StateKind, StepState};
+use crate::state::{Changes, ChunkId, HashRange, StateKind, StepState, ValueKey};
 use results::Pass;
 
 /// Stands for the pane of a time that has none.
@@ -81,6 +81,11 @@ pub(crate) trait Fold: Send {
         state: &mut StepState,
         out: &mut Emitter,
     ) -> Result<bool>;
+
+    /// Rows like those of [`Fold::drain`], with a group without input for each total among these values.
+    fn empty_groups(&mut self, _values: &[ValueKey<'_>]) -> Result<Vec<(usize, RecordBatch)>> {
+        Ok(Vec::new())
+    }
 
     /// Sets what [`Fold::update`] checks its rows with.
     fn set_upserts(&mut self, upserts: Upserts);
@@ -407,6 +412,24 @@ impl<F: Fold> Operator for Panes<F> {
 
     fn restore_part(&mut self, part: &[u8]) -> Result<()> {
         self.state.restore_part(part)
+    }
+
+    fn repeat_results(&mut self) -> Result<()> {
+        // A pane of overlapping windows would also add the groups to windows that lack them.
+        if self.grouping.emit != Emit::Updates || self.windows.overlap() {
+            return Ok(());
+        }
+        self.open.take();
+        self.state.retain_values(|state, values| {
+            let mut keys = Vec::from_iter(values.iter().map(|(key, _)| *key));
+            keys.sort_by_key(|key| key.slot);
+            for of_window in keys.chunk_by(|a, b| a.slot == b.slot) {
+                for (kind, rows) in self.fold.empty_groups(of_window)? {
+                    state.extend(kind, of_window[0].slot, HashRange::ALL, &rows)?;
+                }
+            }
+            Ok(vec![true; values.len()])
+        })
     }
 
     fn rewind(&mut self, limit: Watermark) {

@@ -63,7 +63,10 @@ impl Worker {
             task: self.id,
             positions: read.positions,
             whole: read.whole,
-            state: crate::staging::objects(&share.staged),
+            state: crate::staging::objects(&share.staged)
+                .into_iter()
+                .chain(self.output.held_rows())
+                .collect(),
             staged: share.staged,
             dead_letters: if planted("dead-letters-unacked") { Vec::new() } else { share.dead_letters },
             counters: share.counters,
@@ -78,7 +81,13 @@ impl Worker {
         }
         // Processing continues while the state is serialized and uploaded; the ack follows the upload.
         let uploader = self.uploader.get_or_insert_with(|| {
-            StateUploader::start(&self.shared, self.id, self.name.clone(), std::mem::take(&mut self.runs))
+            StateUploader::start(
+                &self.shared,
+                self.id,
+                self.name.clone(),
+                self.metrics.waits().place(),
+                std::mem::take(&mut self.runs),
+            )
         });
         if uploader.send((share, states)).is_err() {
             tracing::debug!("the control work has ended before a task");
@@ -88,7 +97,7 @@ impl Worker {
 
     async fn stage(&mut self, epoch: Epoch) -> Result<(), Failure> {
         pass(failpoints::PREPARE_BEFORE)?;
-        let staged = self.output.prepare(epoch).await?;
+        let staged = self.output.prepare(epoch, self.ended).await?;
         self.shares.open.staged.extend(staged);
         let bytes = self.output.take_bytes();
         self.count(RowCounters { bytes, ..RowCounters::default() });

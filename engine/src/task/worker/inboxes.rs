@@ -20,7 +20,8 @@ use crate::task::Shared;
 use crate::task::sink::Output;
 use crate::task::uploader::State;
 
-const POLL_EVERY: Duration = Duration::from_secs(2);
+/// The pause between polls is a hundredth of the time since the last replay or start, within these bounds.
+const PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(15));
 
 /// The inboxes that one task reads.
 #[derive(Default)]
@@ -50,8 +51,9 @@ impl Inboxes {
 
 /// Requests an epoch when the record with this number appears, since a quiet pipeline has no barriers.
 async fn poll(shared: Arc<Shared>, record: u64, found: Arc<AtomicBool>) {
+    let began = tokio::time::Instant::now();
     loop {
-        tokio::time::sleep(POLL_EVERY).await;
+        tokio::time::sleep((began.elapsed() / 100).clamp(PAUSE.0, PAUSE.1)).await;
         match shared.state.replay_state(&shared.plan.pipeline, record).await {
             Ok(None) => {}
             Err(error) if error.kind() == conveyor_model::Kind::Unavailable => {}

@@ -143,7 +143,7 @@ pub(super) async fn missing_input(
 }
 
 /// What a checkpoint has of a source's node.
-async fn saved(
+pub(super) async fn saved(
     checks: &Checks<'_>,
     manifest: &Manifest,
     mode: Mode,
@@ -158,6 +158,7 @@ async fn saved(
     let mut earlier = EarlierInput::default();
     earlier.records = SavedRecords::new(records, false);
     earlier.rows = manifest.totals.get(&node.name).map_or(0, |totals| totals.rows_in);
+    earlier.at_us = manifest.written_us;
     let context = SourceContext {
         pipeline: manifest.pipeline.clone(),
         name: source.name.as_str().into(),

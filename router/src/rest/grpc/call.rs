@@ -7,6 +7,7 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, Method, Request};
+
 use conveyor_model::text::truncated;
 use conveyor_proto::api::{ListRequest, WatchRequest};
 use futures::{Stream, stream};
@@ -106,6 +107,16 @@ impl Caller {
         }
     }
 
+    /// A list only leaves out a namespace that the token lacks, but the route of any pipeline in it is refused.
+    async fn check_namespace(&self, namespace: &str) -> Result<(), Status> {
+        if namespace.is_empty() {
+            return Ok(());
+        }
+        let answer =
+            self.open(Method::GET, &format!("/v1/pipelines/{}/any", encoded(namespace)), None, None).await;
+        answer.err().filter(|refusal| refusal.code() == Code::PermissionDenied).map_or(Ok(()), Err)
+    }
+
     /// The items of a list, and then those that have changed and those that are gone.
     pub(super) fn watch<T>(
         self,
@@ -116,6 +127,9 @@ impl Caller {
         T: DeserializeOwned + Clone + PartialEq,
     {
         stream::try_unfold((self, only, None), move |(caller, only, sent)| async move {
+            if sent.is_none() {
+                caller.check_namespace(&only.namespace).await?;
+            }
             let now = loop {
                 if sent.is_some() {
                     tokio::time::sleep(WATCH_INTERVAL).await;

@@ -9,7 +9,7 @@ pub(super) fn operations() -> Vec<(String, String, Value)> {
     let mut all = Vec::new();
     for (path, methods) in paths {
         let filled = path.replace("{namespace}", "a").replace("{name}", "one").replace("{id}", "1");
-        let filled = filled.replace("{kind}", "Sink").replace("{version}", "1");
+        let filled = filled.replace("{kind}", "Sink").replace("{version}", "1").replace("{savepoint}", "1");
         for (method, operation) in methods.as_object().expect("methods") {
             all.push((method.to_uppercase(), filled.clone(), operation.clone()));
         }
@@ -55,6 +55,16 @@ fn everything_promised_is_described() {
         .extend(["groups", "rows", "replay", "export"].map(|part| format!("GET {one}/dead-letters/{part}")));
     promised.extend(["query", "replay", "purge"].map(|part| format!("POST {one}/dead-letters/{part}")));
     promised.extend(["GET /v1/cluster/self", "POST /v1/cluster/bootstrap"].map(str::to_owned));
+    promised.extend(
+        [
+            ("GET", "savepoints"),
+            ("POST", "savepoints"),
+            ("DELETE", "savepoints/1"),
+            ("POST", "rewind"),
+            ("DELETE", "state"),
+        ]
+        .map(|(m, part)| format!("{m} {one}/{part}")),
+    );
     promised.sort();
     let mut found = described.clone();
     found.sort();

@@ -1,0 +1,64 @@
+//! `savepoint`, and the options of other commands that name a savepoint.
+
+use clap::{Args as ClapArgs, Subcommand};
+
+use super::{ActArgs, DataDir, OnePipelineArgs};
+
+#[derive(Subcommand)]
+pub(crate) enum SavepointCommand {
+    /// Retains the newest checkpoint of a pipeline.
+    Create {
+        #[command(flatten)]
+        of: SavepointsOf,
+        /// Its name; by default `epoch-N`.
+        #[arg(value_name = "NAME")]
+        savepoint: Option<String>,
+    },
+    /// Lists the savepoints of a pipeline.
+    List(SavepointsOf),
+    /// Deletes a savepoint.
+    Delete {
+        #[command(flatten)]
+        of: SavepointsOf,
+        /// Its name.
+        #[arg(value_name = "NAME")]
+        savepoint: String,
+    },
+}
+
+#[derive(ClapArgs)]
+pub(crate) struct SavepointsOf {
+    #[command(flatten)]
+    pub(crate) one: OnePipelineArgs,
+    #[command(flatten)]
+    pub(crate) data: DataDir,
+}
+
+#[derive(ClapArgs)]
+pub(crate) struct ToSavepoint {
+    /// Instead of `--to`: restores the plan, state and positions of this savepoint.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["to", "reset"])]
+    pub(crate) savepoint: Option<String>,
+    /// With `--savepoint`: continues even though a target gets rows a second time.
+    #[arg(long, conflicts_with = "to")]
+    pub(crate) accept_duplicates: bool,
+    #[command(flatten)]
+    pub(crate) data: DataDir,
+}
+
+/// `rollback --savepoint`.
+pub(crate) struct RewindArgs {
+    pub(crate) act: ActArgs,
+    pub(crate) to: ToSavepoint,
+    pub(crate) accept_state_loss: bool,
+}
+
+#[derive(Default, ClapArgs)]
+pub(crate) struct FromSavepoint {
+    /// Starts from the state and positions of a savepoint: `NAME`, or `PIPELINE/NAME` for that of another pipeline.
+    #[arg(long, value_name = "NAME", conflicts_with = "reset")]
+    pub(crate) from_savepoint: Option<String>,
+    /// With `--from-savepoint`: continues even though a target gets rows a second time.
+    #[arg(long, requires = "from_savepoint")]
+    pub(crate) accept_duplicates: bool,
+}

@@ -1,0 +1,247 @@
+//! `savepoint`, `rollback --savepoint` and `--from-savepoint`, in a cluster or in a data directory.
+
+use std::sync::Arc;
+
+use conveyor_api::client::ChangeOptions;
+use conveyor_api::client::ManifestOrigin as _;
+use conveyor_api::savepoints::{RewindBody, Rewound, SavepointInfo};
+use conveyor_compile::start::{Caller, Checks, savepoint};
+use conveyor_compile::targets::Targets;
+use conveyor_control::node::Node;
+use conveyor_engine::SystemClock;
+use conveyor_model::connector::Registry;
+use conveyor_model::plan::Plan;
+use conveyor_model::{Clock, Error, PipelineId, Result, Watermark};
+use serde_json::json;
+
+use super::plan_file::{ApplySet, Candidate};
+use crate::args::savepoint::{FromSavepoint, RewindArgs, SavepointCommand};
+use crate::args::{ApplyArgs, ClusterArgs, DataDir, Format, Global, RunArgs};
+use crate::cluster::Client;
+use crate::letters::cluster_of;
+use crate::manifests::Failure;
+use crate::output::talk;
+use crate::{codes, manifests, output};
+
+/// Where a pipeline is.
+enum Home {
+    Cluster(Box<Client>),
+    Local(Box<Node>),
+}
+
+impl Home {
+    /// A data directory is opened without its lock, so it may be in use.
+    async fn of(cluster: &ClusterArgs, data: &DataDir) -> Result<Self> {
+        if cluster_of(cluster, data)?.is_none()
+            && let Some(node) = Node::view(data).await?
+        {
+            return Ok(Self::Local(node.into()));
+        }
+        let client = super::client(cluster).map_err(|e| {
+            if e.code() == codes::NO_CLUSTER {
+                e.help("give --endpoint or --context, or the --data-dir of a `run`")
+            } else {
+                e
+            }
+        });
+        Ok(Self::Cluster(client?.into()))
+    }
+
+    async fn list(&self, id: &PipelineId) -> Result<Vec<SavepointInfo>> {
+        match self {
+            Self::Cluster(client) => {
+                Ok(client.savepoints(id).await?.into_iter().map(|one| one.value).collect())
+            }
+            Self::Local(node) => {
+                conveyor_epoch::read(node.log.as_ref(), id).await.map_err(|e| e.in_pipeline(id))?;
+                Ok(node
+                    .store
+                    .savepoints(id)
+                    .await?
+                    .iter()
+                    .map(|one| SavepointInfo::of(&one.name, &one.manifest))
+                    .collect())
+            }
+        }
+    }
+
+    async fn create(&self, id: &PipelineId, name: Option<&str>) -> Result<SavepointInfo> {
+        match self {
+            Self::Cluster(client) => Ok(client.create_savepoint(id, name).await?.value),
+            Self::Local(node) => savepoint::create(node.log.as_ref(), &node.store, id, name, false).await,
+        }
+    }
+
+    async fn delete(&self, id: &PipelineId, name: &str) -> Result<()> {
+        match self {
+            Self::Cluster(client) => client.delete_savepoint(id, name).await,
+            Self::Local(node) => {
+                node.store.delete_savepoint(id, &node.store.savepoint(id, name).await?.name).await
+            }
+        }
+    }
+}
+
+pub(super) async fn run(global: &Global, command: &SavepointCommand) -> Result<()> {
+    let (SavepointCommand::Create { of, .. }
+    | SavepointCommand::List(of)
+    | SavepointCommand::Delete { of, .. }) = command;
+    let (id, home) = (of.one.pipeline.id(), Home::of(&of.one.cluster, &of.data).await?);
+    let all = match command {
+        SavepointCommand::Create { savepoint, .. } => vec![home.create(&id, savepoint.as_deref()).await?],
+        SavepointCommand::List(_) => home.list(&id).await?,
+        SavepointCommand::Delete { savepoint, .. } => {
+            home.delete(&id, savepoint).await?;
+            if !global.quiet {
+                talk(format_args!("{id}: the savepoint {savepoint} is deleted"));
+            }
+            return Ok(());
+        }
+    };
+    if of.one.output != Format::Text {
+        return output::documents(all.iter().map(|one| json!(one)).collect(), of.one.output);
+    }
+    let row = |one: SavepointInfo| {
+        [
+            one.name,
+            Watermark(one.at_us).to_string(),
+            one.version.to_string(),
+            one.epoch.to_string(),
+            one.state_bytes.to_string(),
+        ]
+    };
+    output::table(&["NAME", "TIME", "VERSION", "EPOCH", "STATE BYTES"], all.into_iter().map(row))
+}
+
+pub(super) async fn rollback(
+    global: &Global,
+    RewindArgs { act, to, accept_state_loss }: &RewindArgs,
+    registry: &Registry,
+) -> Result<()> {
+    let (id, request) =
+        (act.pipeline.id(), request(to.savepoint.as_ref(), to.accept_duplicates, *accept_state_loss));
+    let report = match Home::of(&act.cluster, &to.data).await? {
+        Home::Cluster(client) => {
+            client
+                .rewind(
+                    &id,
+                    &request,
+                    ChangeOptions { validate_only: act.validate_only, if_version: act.if_version },
+                )
+                .await?
+                .value
+        }
+        Home::Local(view) => {
+            let node = if act.validate_only { *view } else { Node::open(&to.data).await? };
+            let mut report = restore(&node, registry, (&id, None), &request, act.validate_only).await?;
+            report.effects.push("the next `run` does this; undo the edit in its manifest first".to_owned());
+            report
+        }
+    };
+    show(global, &id, &report, act.validate_only, act.output)
+}
+
+pub(super) async fn apply(
+    global: &Global,
+    args: &ApplyArgs,
+    from: &FromSavepoint,
+    registry: &Registry,
+) -> Result<(), Failure> {
+    let wanted = ApplySet::of(manifests::with_objects(&args.files.files(args.named.clone()), registry)?.0);
+    let Candidate { id, manifest, .. } = only(&wanted.pipelines)?;
+    let (client, mut request) = (
+        super::client(&args.cluster)?,
+        request(from.from_savepoint.as_ref(), from.accept_duplicates, args.accept_state_loss),
+    );
+    request.manifest = Some(manifest.text.clone());
+    let options = ChangeOptions { validate_only: args.validate_only, if_version: args.if_version };
+    let report =
+        client.rewind(id, &request, options).await.map_err(|rejection| manifest.locate(rejection))?;
+    show(global, id, &report, args.validate_only, args.output)?;
+    match args.wait {
+        Some(within) => super::wait::applied(&client, id, within).await,
+        None => Ok(()),
+    }
+}
+
+/// Restores the savepoint of `run --from-savepoint`, if that is given.
+pub(super) async fn before_run(
+    global: &Global,
+    args: &RunArgs,
+    from: &FromSavepoint,
+    registry: &Registry,
+) -> Result<(), Failure> {
+    if from.from_savepoint.is_none() {
+        return Ok(());
+    }
+    let loaded =
+        manifests::load_in(&args.data, &args.files, registry, Node::continued(&args.data, registry).await)
+            .await?;
+    let (plan, node) = (&only(&loaded.compiled)?.plan, Node::open(&args.data).await?);
+    let request = request(from.from_savepoint.as_ref(), from.accept_duplicates, args.accept_state_loss);
+    let report = restore(&node, registry, (&plan.pipeline, Some(plan.clone())), &request, false)
+        .await
+        .map_err(super::with_flags)?;
+    Ok(show(global, &plan.pipeline, &report, false, Format::Text)?)
+}
+
+async fn restore(
+    node: &Node,
+    registry: &Registry,
+    (id, plan): (&PipelineId, Option<Plan>),
+    request: &RewindBody,
+    validate_only: bool,
+) -> Result<Rewound> {
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let checks = Checks::new(&node.store, Targets { registry, clock: &clock }, Caller::Run);
+    let restore = checks.restore(node.log.as_ref(), id, plan, request).await?;
+    if !validate_only {
+        restore.apply(&checks, node.log.as_ref()).await?;
+    }
+    Ok(restore.report)
+}
+
+fn request(savepoint: Option<&String>, accept_duplicates: bool, accept_state_loss: bool) -> RewindBody {
+    let mut body = RewindBody::default();
+    (body.savepoint, body.accept_duplicates, body.accept_state_loss) =
+        (savepoint.cloned().unwrap_or_default(), accept_duplicates, accept_state_loss);
+    body
+}
+
+fn only<T>(pipelines: &[T]) -> Result<&T> {
+    pipelines.first().filter(|_| pipelines.len() == 1).ok_or_else(|| {
+        Error::bad_input(
+            codes::SAVEPOINT_REFUSED,
+            format!("a savepoint is for one pipeline, and the manifests have {}", pipelines.len()),
+        )
+        .help("select one with --pipeline")
+    })
+}
+
+fn show(
+    global: &Global,
+    id: &PipelineId,
+    report: &Rewound,
+    validate_only: bool,
+    format: Format,
+) -> Result<()> {
+    if format != Format::Text {
+        return output::documents(vec![json!(report)], format);
+    }
+    if !global.quiet {
+        let (SavepointInfo { name, at_us, .. }, dry) =
+            (&report.savepoint, if validate_only { " (nothing was changed)" } else { "" });
+        talk(format_args!(
+            "{id}: version {} continues from the savepoint {name} of {}{dry}",
+            report.version,
+            Watermark(*at_us)
+        ));
+        report.effects.iter().for_each(|effect| talk(format_args!("  {effect}")));
+        report
+            .duplicates
+            .iter()
+            .chain(&report.missing_input)
+            .for_each(|what| talk(format_args!("  warning: {what}")));
+    }
+    Ok(())
+}

@@ -1,0 +1,35 @@
+//! Loads a member's lookup tables. They are outside the memory budget, so a sidecar stops a load that would end the process.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use conveyor_model::{Error, Result, memory};
+
+use crate::codes;
+use crate::config::EngineComponents;
+use crate::lookups::LookupTables;
+use crate::member::Portion;
+use crate::restore::steps_here;
+
+/// A load is stopped when less memory is left, and it has used more than is left.
+const RESERVE_BYTES: u64 = 96 << 20;
+const CHECK_EVERY: Duration = Duration::from_millis(5);
+
+pub(crate) async fn open(part: &Portion, components: &EngineComponents) -> Result<LookupTables> {
+    let used: BTreeSet<&str> = steps_here(part).filter_map(|s| s.op.lookup_table()).collect();
+    let mut wanted = part.plan.lookups.clone();
+    wanted.retain(|name, _| used.contains(name.as_str()));
+    let steps: Vec<_> = steps_here(part).filter_map(|step| step.op.lookup()).collect();
+    let mut loading = std::pin::pin!(LookupTables::open(&wanted, &steps, &components.registry));
+    let Some(before) = memory::available().filter(|_| components.exchange.is_some()) else {
+        return loading.await;
+    };
+    while memory::available() >= Some(RESERVE_BYTES.min(before / 2)) {
+        if let Ok(loaded) = tokio::time::timeout(CHECK_EVERY, &mut loading).await {
+            return loaded;
+        }
+    }
+    let (names, mib) = (Vec::from_iter(used).join("`, `"), before >> 20);
+    Err(Error::exhausted(codes::MEMORY_SHORT, format!("the lookup `{names}` does not fit in the {mib} MiB of memory that this process had left"))
+  .help("give the sidecars more memory, select fewer columns, or use a `join`, which spills to disk; then resume the pipeline"))
+}

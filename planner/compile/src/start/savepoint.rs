@@ -1,0 +1,344 @@
+//! Creates savepoints, and lets a pipeline continue from one (ADR 49).
+//!
+//! A restore stops and fences the pipeline, and commits a copy of the savepoint as its next checkpoint. An ordinary start follows.
+
+mod copy;
+mod effects;
+
+use conveyor_api::savepoints::{RewindBody, Rewound, SavepointInfo};
+use conveyor_model::log::{Command, Committed, Expected, Log, Outcome, Phase, PipelineState};
+use conveyor_model::manifest::{Manifest, Manifests as _};
+use conveyor_model::plan::{Forget, NodeOutput, Plan};
+use conveyor_model::rebuild::is_rebuild;
+use conveyor_model::{Epoch, Error, Incarnation, PipelineId, Result};
+use conveyor_store::{Savepoint, Store};
+use futures::future::try_join_all;
+
+use super::Checks;
+use crate::codes;
+use crate::migration::{self, Accept};
+
+/// Begins the reason of a pipeline between the first and the last entry of a restore. The savepoint's name follows.
+const RESTORING: &str = "restoring the savepoint ";
+
+fn refusal(why: impl Into<String>, help: &str) -> Error {
+    Error::bad_input(codes::SAVEPOINT_REFUSED, why.into()).help(help)
+}
+
+/// Retains the newest checkpoint of a pipeline.
+///
+/// # Errors
+/// If it has none, or the name cannot be used.
+pub async fn create(
+    log: &dyn Log,
+    store: &Store,
+    id: &PipelineId,
+    name: Option<&str>,
+    validate_only: bool,
+) -> Result<SavepointInfo> {
+    loop {
+        let last = conveyor_epoch::read(log, id).await?.committed;
+        let last =
+            last.ok_or_else(|| refusal(format!("{id} has no checkpoint yet"), "wait for its first one"))?;
+        let name = name.map_or_else(|| format!("epoch-{}", last.epoch), str::to_owned);
+        if !conveyor_planner::is_name(&name) {
+            return Err(refusal(
+                format!("`{}` is not a valid name", name.escape_debug()),
+                "use up to 63 lower-case letters, digits and `-`",
+            ));
+        }
+        let checkpoint = store.read(id, &last.manifest).await?;
+        store.check_savepoint_name(id, &name).await?;
+        if validate_only || store.save(id, &name, &last.manifest).await? {
+            return Ok(SavepointInfo::of(&name, &checkpoint));
+        }
+    }
+}
+
+/// The savepoint that `PIPELINE/NAME` or `NAME` means for the pipeline `id`. For a new pipeline, a name may be that of any in its namespace.
+///
+/// # Errors
+/// `unknown-savepoint`, also if several pipelines have this name.
+pub async fn find(log: &dyn Log, store: &Store, id: &PipelineId, name: &str) -> Result<Savepoint> {
+    if let Some((pipeline, name)) = name.split_once('/') {
+        return store.savepoint(&PipelineId::new(&id.namespace, pipeline), name).await;
+    }
+    let mut found = Vec::new();
+    if log.read(id).await?.is_none_or(|state| state.committed.is_none()) {
+        let others = Vec::from_iter(
+            log.list()
+                .await?
+                .into_iter()
+                .map(|(other, _)| other)
+                .filter(|other| other.namespace == id.namespace),
+        );
+        found.extend(
+            try_join_all(others.iter().map(|other| store.savepoints(other)))
+                .await?
+                .into_iter()
+                .flatten()
+                .filter(|one| one.name == name),
+        );
+    }
+    match &found[..] {
+        [] => store.savepoint(id, name).await,
+        [one] => Ok(one.clone()),
+        [first, ..] => Err(Error::bad_input(
+            codes::UNKNOWN_SAVEPOINT,
+            format!("{} pipelines have a savepoint `{name}`", found.len()),
+        )
+        .help(format!("name the pipeline too, as in `{}/{name}`", first.manifest.pipeline.name))),
+    }
+}
+
+/// Fails if a restore was interrupted, since the pipeline may have the savepoint's plan without its state.
+pub fn check_complete(id: &PipelineId, state: &PipelineState) -> Result<()> {
+    let Some(name) = state.reason.strip_prefix(RESTORING) else { return Ok(()) };
+    Err(Error::bad_input(
+        codes::RESTORE_UNFINISHED,
+        format!("the restore of the savepoint {name} has not finished"),
+    )
+    .in_pipeline(id)
+    .help(format!("repeat the command that has `--savepoint {name}` or `--from-savepoint {name}`")))
+}
+
+/// A restore that has passed its checks.
+pub struct Restore {
+    savepoint: Savepoint,
+    /// The plan under which the savepoint's state was made, as one of this pipeline.
+    base: Plan,
+    /// The plan to continue with.
+    pub plan: Plan,
+    /// What it does.
+    pub report: Rewound,
+    /// The state that the checks have seen.
+    state: PipelineState,
+}
+
+impl Checks<'_> {
+    /// Checks that the pipeline `id` can continue from a savepoint, with `plan` or else with that of the savepoint. Changes nothing.
+    ///
+    /// # Errors
+    /// If rows would be lost or duplicated without the consent in `request`.
+    pub async fn restore(
+        &self,
+        log: &dyn Log,
+        id: &PipelineId,
+        plan: Option<Plan>,
+        request: &RewindBody,
+    ) -> Result<Restore> {
+        let (state, savepoint) =
+            (log.read(id).await?.unwrap_or_default(), find(log, self.store, id, &request.savepoint).await?);
+        let saved = &savepoint.manifest;
+        conveyor_epoch::check_holder(self.store, id, &state).await?;
+        self.store.check_savepoint(&savepoint).await?;
+        let reference = saved.plan.as_ref().ok_or_else(|| {
+            refusal("the savepoint is from a release that did not record its plan", "use a later one")
+        })?;
+        let mut base = Plan { forget: Forget::default(), ..self.store.get_plan(reference).await? };
+        let is_fork = saved.pipeline != *id;
+        if is_rebuild(&base) || plan.as_ref().is_some_and(is_rebuild) {
+            return Err(refusal(
+                "a rebuild keeps nothing of earlier runs",
+                "run it with the earlier manifest",
+            ));
+        } else if is_fork
+            && (plan.is_none() || state.committed.is_some() && check_complete(id, &state).is_ok())
+        {
+            return Err(refusal(
+                "only a new pipeline can start from the savepoint of another",
+                "give the manifest a new name; to continue this pipeline, leave the savepoint out",
+            ));
+        } else if !is_fork && Some(saved.epoch) <= state.forgotten {
+            return Err(refusal(
+                "the pipeline was reset or deleted after this savepoint",
+                "start one with another name from it, with `--from-savepoint`",
+            ));
+        }
+        let mut report = effects::report(
+            self,
+            &conveyor_epoch::read(log, &saved.pipeline).await?,
+            &savepoint,
+            &base,
+            plan.as_ref().unwrap_or(&base),
+        )
+        .await?;
+        if is_fork {
+            base.nodes.iter_mut().for_each(|node| node.output = NodeOutput::Edges);
+        }
+        let plan = match plan {
+            Some(plan) => self.migrate_from(&savepoint, &base, plan, request.accept_state_loss).await?,
+            None => base.clone(),
+        };
+        effects::require_consent(&report, request).map_err(|e| e.in_pipeline(id))?;
+        report.version = state.version + u64::from(state.plan != Some(Store::reference_of(&plan)?));
+        Ok(Restore { savepoint, base: Plan { pipeline: id.clone(), ..base }, plan, report, state })
+    }
+
+    /// Checks `plan` as an edit of a pipeline that has stopped at the savepoint.
+    async fn migrate_from(
+        &self,
+        savepoint: &Savepoint,
+        base: &Plan,
+        plan: Plan,
+        state_loss: bool,
+    ) -> Result<Plan> {
+        let (Manifest { epoch, incarnation, plan_version, .. }, registry) =
+            (savepoint.manifest.clone(), self.targets.registry);
+        let committed = Some(Committed { epoch, incarnation, manifest: savepoint.reference.clone() });
+        let state = PipelineState {
+            version: plan_version,
+            phase: Phase::Paused,
+            committed,
+            ..PipelineState::default()
+        };
+        let (pipeline, plan) = (plan.pipeline.clone(), Plan { pipeline: base.pipeline.clone(), ..plan });
+        let plan = migration::migrate(
+            self.store,
+            registry,
+            &state,
+            Some(base),
+            plan,
+            Accept { state_loss, reset: false },
+        )
+        .await?;
+        conveyor_epoch::open_files::check(&savepoint.manifest, base, &plan, registry)
+            .map_err(|e| e.help("roll back to the savepoint first, and then apply this manifest"))?;
+        Ok(Plan { pipeline, ..plan })
+    }
+}
+
+impl Restore {
+    /// The savepoint's pipeline, and the version of its plan.
+    pub fn origin(&self) -> (&PipelineId, u64) {
+        (&self.savepoint.manifest.pipeline, self.savepoint.manifest.plan_version)
+    }
+
+    /// The commands that stop and fence the pipeline, and give it its plan. A cluster has to apply them as one entry.
+    ///
+    /// # Errors
+    /// The store's errors.
+    pub async fn begin(&self, checks: &Checks<'_>) -> Result<Vec<Command>> {
+        let (state, at_us) = (&self.state, checks.targets.clock.wall_us());
+        let (pipeline, plan) = (self.plan.pipeline.clone(), checks.store.put_plan(&self.plan).await?);
+        let put = Command::PutPlan {
+            pipeline: pipeline.clone(),
+            plan,
+            expect_version: state.version,
+            expect_epoch: None,
+            reset: false,
+            at_us,
+        };
+        let pause = self.phase(state.incarnation, Phase::Paused, RESTORING, at_us);
+        let fence = Command::NewIncarnation {
+            pipeline,
+            expect: state.incarnation,
+            assignment: state.assignment.clone(),
+            reason: String::new(),
+            life: uuid::Uuid::new_v4().simple().to_string(),
+            at_us,
+        };
+        Ok(if state.plan.is_some() { vec![pause, fence, put] } else { vec![put, pause, fence] })
+    }
+
+    /// After those commands: commits the savepoint as the next checkpoint, and lets the pipeline start.
+    ///
+    /// # Errors
+    /// Those of the log and the store. The pipeline then stays paused until the restore is repeated.
+    pub async fn finish(&self, checks: &Checks<'_>, log: &dyn Log) -> Result<()> {
+        let (id, store, saved) = (&self.plan.pipeline, checks.store, &self.savepoint.manifest);
+        let (incarnation, at_us) =
+            (Incarnation(self.state.incarnation.0 + 1), checks.targets.clock.wall_us());
+        let state = conveyor_epoch::read(log, id).await?;
+        let parent = state.committed.as_ref().map(|last| last.epoch);
+        // The newest checkpoint needs no copy, and may still have to be published.
+        if (id, parent) != (&saved.pipeline, Some(saved.epoch)) {
+            // Their output is about to be removed.
+            for later in store.savepoints(id).await? {
+                if *id == saved.pipeline && later.manifest.epoch > saved.epoch {
+                    store.delete_savepoint(id, &later.name).await?;
+                }
+            }
+            let epoch = Epoch(state.next_epoch);
+            propose(log, Command::BeginEpoch { pipeline: id.clone(), incarnation }).await?;
+            let (plan, version) =
+                (Some(store.put_plan(&self.base).await?), state.version - u64::from(self.plan != self.base));
+            let copy = Manifest {
+                plan,
+                plan_version: version,
+                incarnation,
+                epoch,
+                parent: None,
+                forgotten: state.forgotten,
+                written_us: at_us,
+                watermark: saved.watermark.max(state.watermark),
+                ..copy::of(store, saved, &self.base, incarnation).await?
+            };
+            let (manifest, watermark) = (store.write(&copy).await?, copy.watermark);
+            propose(
+                log,
+                Command::CommitEpoch {
+                    pipeline: id.clone(),
+                    version,
+                    incarnation,
+                    epoch,
+                    parent,
+                    manifest,
+                    watermark,
+                    last: false,
+                    at_us,
+                },
+            )
+            .await?;
+        }
+        let stays_paused = self.state.phase == Phase::Paused
+            && !self.state.by_engine
+            && check_complete(id, &self.state).is_ok();
+        propose(
+            log,
+            self.phase(
+                incarnation,
+                if stays_paused { Phase::Paused } else { Phase::Pending },
+                "restored the savepoint ",
+                at_us,
+            ),
+        )
+        .await
+    }
+
+    /// Does the whole restore, in a log that no control loop follows.
+    ///
+    /// # Errors
+    /// As for [`Self::finish`].
+    pub async fn apply(&self, checks: &Checks<'_>, log: &dyn Log) -> Result<()> {
+        for command in self.begin(checks).await? {
+            propose(log, command).await?;
+        }
+        self.finish(checks, log).await
+    }
+
+    fn phase(&self, incarnation: Incarnation, phase: Phase, reason: &str, at_us: i64) -> Command {
+        let reason = format!("{reason}{}/{}", self.savepoint.manifest.pipeline.name, self.savepoint.name);
+        Command::SetPhase {
+            pipeline: self.plan.pipeline.clone(),
+            incarnation,
+            phase,
+            reason,
+            published: false,
+            by_engine: false,
+            expect: Expected::default(),
+            at_us,
+        }
+    }
+}
+
+async fn propose(log: &dyn Log, command: Command) -> Result<()> {
+    match log.propose(command).await? {
+        Outcome::Refused(why) => {
+            Err(Error::fenced(codes::LOG_REFUSED, "the pipeline was changed or started during the restore")
+                .because(why)
+                .help("repeat the command"))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,65 @@
+//! The content of the checkpoint that a restore commits.
+
+use conveyor_epoch::inbox;
+use conveyor_model::manifest::{Manifest, NamedAck, RESTORED, STAGED_ROWS};
+use conveyor_model::plan::Plan;
+use conveyor_model::state::StateStore as _;
+use conveyor_model::{Epoch, Incarnation, Result};
+use conveyor_store::Store;
+
+/// The positions and state of `saved`, without the output that it has published, for the pipeline of `plan`.
+pub(super) async fn of(
+    store: &Store,
+    saved: &Manifest,
+    plan: &Plan,
+    incarnation: Incarnation,
+) -> Result<Manifest> {
+    let mut copy = Manifest { pipeline: plan.pipeline.clone(), ..saved.clone() };
+    for NamedAck { ack, .. } in &mut copy.tasks {
+        (ack.staged, ack.dead_letters, ack.counters) = Default::default();
+        ack.state.retain(|key, _| !key.starts_with(STAGED_ROWS) && !key.starts_with(RESTORED));
+    }
+    // A copy may not have been published yet, so a copy of it removes the same output.
+    let mut last_kept = saved.restored_epoch().unwrap_or(saved.epoch);
+    if copy.pipeline != saved.pipeline {
+        detach(store, &mut copy, saved, plan, incarnation).await?;
+        last_kept = Epoch(u64::MAX);
+    }
+    if let Some(first) = copy.tasks.first_mut() {
+        first.ack.state.insert(format!("{RESTORED}{last_kept}"), Store::inline_object(&[]));
+    }
+    Ok(copy)
+}
+
+/// Gives a new pipeline its own state objects, and none of the other's output and dead letters.
+async fn detach(
+    store: &Store,
+    copy: &mut Manifest,
+    saved: &Manifest,
+    plan: &Plan,
+    incarnation: Incarnation,
+) -> Result<()> {
+    let is_sink = |name: &str| {
+        plan.nodes
+            .iter()
+            .any(|node| node.name == name && plan.outputs(node.id).all(|edge| edge.carries_dead_letters()))
+    };
+    for NamedAck { node, ack } in &mut copy.tasks {
+        ack.state.retain(|key, _| !is_sink(node) && !key.starts_with(inbox::PREFIX));
+        for object in ack.state.values_mut() {
+            *object = store
+                .put_rows(&plan.pipeline, incarnation, ack.task, "savepoint", store.get(object).await?)
+                .await?;
+        }
+    }
+    copy.rejected.clear();
+    copy.totals.retain(|node, _| !is_sink(node));
+    copy.totals.values_mut().for_each(|rows| rows.filtered += std::mem::take(&mut rows.dead_letters));
+    // The state of `dedupe` counts the replays that it has merged, so those of the new pipeline have to be numbered after them.
+    let mut number = 0;
+    while store.replay_state(&saved.pipeline, number).await?.is_some() {
+        store.add_replay_state(&plan.pipeline, [(format!("{RESTORED}{number}"), Vec::new())].into()).await?;
+        number += 1;
+    }
+    Ok(())
+}

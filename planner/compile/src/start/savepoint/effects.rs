@@ -1,0 +1,186 @@
+//! What continuing from a savepoint means for the input and the output since then.
+
+use std::collections::BTreeSet;
+
+use conveyor_api::savepoints::{RewindBody, Rewound, SavepointInfo};
+use conveyor_model::connector::Registry;
+use conveyor_model::log::{Phase, PipelineState};
+use conveyor_model::manifest::{Manifest, Manifests as _};
+use conveyor_model::plan::{Node, Plan, SinkPlan};
+use conveyor_model::rebuild::Support;
+use conveyor_model::relational::is_keyed_result;
+use conveyor_model::runs::{Output, Roles, WriteMode};
+use conveyor_model::{Error, Result, RowCounters};
+use conveyor_store::Savepoint;
+
+use super::refusal;
+use crate::codes;
+use crate::start::{Caller, Checks, only_copy};
+
+/// What the savepoint's pipeline has done since.
+struct Since<'a> {
+    saved: &'a Manifest,
+    last: Manifest,
+    /// The savepoint's plan, then the later ones.
+    plans: Vec<Plan>,
+    /// It may write more rows before it is stopped.
+    is_running: bool,
+}
+
+impl Since<'_> {
+    fn count(&self, node: &str, of: fn(&RowCounters) -> u64) -> u64 {
+        self.last.totals.get(node).map_or(0, of).saturating_sub(self.saved.totals.get(node).map_or(0, of))
+    }
+}
+
+/// `state` is that of the savepoint's pipeline, `base` the savepoint's plan, and `plan` the one to continue with.
+pub(super) async fn report(
+    checks: &Checks<'_>,
+    state: &PipelineState,
+    savepoint: &Savepoint,
+    base: &Plan,
+    plan: &Plan,
+) -> Result<Rewound> {
+    let (store, saved, id) = (checks.store, &savepoint.manifest, &base.pipeline);
+    let last = match &state.committed {
+        Some(last) => store.read(id, &last.manifest).await?,
+        None => store.newest(id).await?.map_or_else(|| saved.clone(), |(_, last)| last),
+    };
+    let mut plans = vec![base.clone()];
+    for later in &state.plans {
+        if later.version > saved.plan_version {
+            plans.push(store.get_plan(&later.plan).await?);
+        }
+    }
+    let is_running = checks.caller == Caller::Server
+        && !matches!(state.phase, Phase::Paused | Phase::Failed | Phase::Finished);
+    let (since, mut report) = (Since { saved, last, plans, is_running }, Rewound::default());
+    report.savepoint = SavepointInfo::of(&savepoint.name, saved);
+    report.missing_input = missing_input(checks, &since, plan).await;
+    for sink in plan.sinks() {
+        add_sink(&mut report, &since, plan, sink, checks.targets.registry)?;
+    }
+    if plan.pipeline != *id {
+        return Ok(report);
+    }
+    let others = since.plans[1..].iter().flat_map(Plan::sinks).filter(|(_, old)| {
+        !plan.sinks().chain(base.sinks()).any(|(_, now)| checks.targets.registry.same_target(old, now))
+    });
+    report.effects.extend(BTreeSet::from_iter(others.map(|(_, old)| {
+        format!("sink {}: rows that a later version has written to another target stay there", old.name)
+    })));
+    let failed: u64 =
+        since.last.rejected.keys().map(|node| since.count(node, |rows| rows.dead_letters)).sum();
+    if failed > 0 {
+        report.effects.push(format!(
+            "dead letters: the {failed} since the savepoint are removed, and their rows are read again"
+        ));
+        if store.has_replayed_since(id, saved.written_us).await? {
+            report.duplicates.push("dead letters: rows that were replayed since the savepoint are written a second time, unless they fail again".to_owned());
+        }
+    }
+    let later = Vec::from_iter(
+        store
+            .savepoints(id)
+            .await?
+            .into_iter()
+            .filter(|one| one.manifest.epoch > saved.epoch)
+            .map(|one| one.name),
+    );
+    report
+        .effects
+        .extend((!later.is_empty()).then(|| format!("later savepoints are deleted: {}", later.join(", "))));
+    Ok(report)
+}
+
+async fn missing_input(checks: &Checks<'_>, since: &Since<'_>, plan: &Plan) -> Vec<String> {
+    let mut all = Vec::new();
+    for (node, source) in plan.sources() {
+        let Some(connector) = checks.targets.registry.sources.get(source.connector.as_str()) else {
+            continue;
+        };
+        let asked = async {
+            let at = |checkpoint| only_copy::saved(checks, checkpoint, plan.mode, node, source);
+            connector.missing_since(&at(since.saved).await?, &at(&since.last).await?).await
+        };
+        let found = checks.in_time(asked).await.unwrap_or_else(|| Ok(Some("it does not answer".to_owned())));
+        let found = found.unwrap_or_else(|error| Some(format!("it cannot be checked: {error}")));
+        all.extend(found.map(|what| format!("source {}: {what}", source.name)));
+    }
+    all
+}
+
+fn add_sink(
+    report: &mut Rewound,
+    since: &Since<'_>,
+    plan: &Plan,
+    (node, sink): (&Node, &SinkPlan),
+    registry: &Registry,
+) -> Result<()> {
+    let Some(connector) = registry.sinks.get(sink.connector.as_str()) else { return Ok(()) };
+    let writers = |of: &[Plan]| {
+        BTreeSet::from_iter(
+            of.iter()
+                .flat_map(Plan::sinks)
+                .filter(|(_, old)| registry.same_target(old, sink))
+                .map(|(node, _)| node.name.clone()),
+        )
+    };
+    let (all, first) = (writers(&since.plans), writers(&since.plans[..1]));
+    let rows: u64 = all.iter().map(|node| since.count(node, |rows| rows.rows_out)).sum();
+    let written = format!(
+        "the {rows}{} rows written since the savepoint",
+        if since.is_running { " or more" } else { "" }
+    );
+    let version = |plan: &Plan| {
+        plan.nodes.iter().flat_map(|node| &node.steps).find_map(|step| Some(step.op.incremental()?.version))
+    };
+    let (list, effect) = if all.is_empty() || Support::of(sink, registry) == Support::KeepsNothing {
+        (&mut report.effects, "it gets the rows from the savepoint on".to_owned())
+    } else if plan.pipeline != since.saved.pipeline {
+        (&mut report.duplicates, format!("{} writes the same rows to this target", since.saved.pipeline))
+    } else if Roles::of(plan, registry).get(node.id).output() == Output::FullResult {
+        (&mut report.effects, "the next run replaces its report".to_owned())
+    } else if all == first && connector.can_roll_back(&sink.config) {
+        (&mut report.effects, format!("the files with {written} are deleted, and written again"))
+    } else if rows == 0 && !since.is_running {
+        (&mut report.effects, "nothing was written since the savepoint".to_owned())
+    } else if is_keyed_result(&node.schema)
+        && since.plans.iter().any(|later| version(later) != version(&since.plans[0]))
+    {
+        let help = format!(
+            "`rollback --to {}` computes the result again from the current rows",
+            since.saved.plan_version
+        );
+        return Err(refusal("a later version has replaced the whole result, and the savepoint would only correct the rows that change", &help).at(&sink.name));
+    } else if is_keyed_result(&node.schema)
+        || connector.write_mode(&sink.config, sink.delivery) == WriteMode::Upsert
+    {
+        (
+            &mut report.effects,
+            format!("{written} are overwritten by key; a key that is not written again keeps its row"),
+        )
+    } else {
+        (&mut report.duplicates, format!("{written} stay, and are written a second time"))
+    };
+    list.push(format!("sink {}: {effect}", sink.name));
+    Ok(())
+}
+
+pub(super) fn require_consent(report: &Rewound, request: &RewindBody) -> Result<()> {
+    if !report.missing_input.is_empty() && !request.accept_state_loss {
+        let help = "nothing was changed. Restore the input or choose a later savepoint; --accept-state-loss continues with what the sources have";
+        return Err(refusal("the input since the savepoint cannot be read again", help)
+            .because(report.missing_input.join("; ")));
+    }
+    if !report.duplicates.is_empty() && !request.accept_duplicates {
+        let help = "nothing was changed. Pause the pipeline, delete those rows, and add --accept-duplicates; or start a new pipeline with its own targets, with `--from-savepoint`";
+        return Err(Error::bad_input(
+            codes::ROWS_AGAIN,
+            "continuing from the savepoint would duplicate rows",
+        )
+        .because(report.duplicates.join("; "))
+        .help(help));
+    }
+    Ok(())
+}

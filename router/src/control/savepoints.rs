@@ -1,0 +1,188 @@
+//! Savepoints, and the state that a deleted pipeline leaves.
+
+use conveyor_api::client::ChangeOptions;
+use conveyor_api::savepoints::{RewindBody, Rewound, SavepointInfo};
+use conveyor_compile::start::savepoint::{self, Restore};
+use conveyor_model::level::FIFTH;
+use conveyor_model::log::{Outcome, PipelineState, Refusal};
+use conveyor_model::plan::Plan;
+use conveyor_model::{Error, PipelineId, Result};
+use conveyor_planner::Document;
+
+use super::objects::{Planned, record};
+use super::phases::TRIES;
+use super::{Apply, Control, owners, refused, stale, unknown};
+use crate::codes;
+use crate::manifests::{Failure, Selection};
+
+impl Control {
+    /// The state of a pipeline that may have been deleted, if it has the expected version.
+    async fn state_or_deleted(&self, id: &PipelineId, expect: Option<u64>) -> Result<PipelineState> {
+        let state = self.log().read(id).await?.ok_or_else(|| unknown(id))?;
+        match expect.filter(|expect| *expect != state.version) {
+            Some(expect) => Err(stale(expect, state.version).in_pipeline(id)),
+            None => Ok(state),
+        }
+    }
+
+    pub(crate) async fn savepoints(&self, id: &PipelineId) -> Result<Vec<SavepointInfo>> {
+        self.state_or_deleted(id, None).await?;
+        Ok(self
+            .0
+            .store
+            .savepoints(id)
+            .await?
+            .iter()
+            .map(|one| SavepointInfo::of(&one.name, &one.manifest))
+            .collect())
+    }
+
+    pub(crate) async fn create_savepoint(
+        &self,
+        id: &PipelineId,
+        name: Option<&str>,
+        options: ChangeOptions,
+    ) -> Result<SavepointInfo> {
+        self.state_or_deleted(id, options.if_version).await?;
+        let checked = savepoint::create(self.log(), &self.0.store, id, name, true).await?;
+        self.check_savepoints_supported().await?;
+        if options.validate_only {
+            Ok(checked)
+        } else {
+            savepoint::create(self.log(), &self.0.store, id, name, false).await
+        }
+    }
+
+    pub(crate) async fn delete_savepoint(
+        &self,
+        id: &PipelineId,
+        name: &str,
+        options: ChangeOptions,
+    ) -> Result<()> {
+        self.state_or_deleted(id, options.if_version).await?;
+        self.0.store.savepoint(id, name).await?;
+        if options.validate_only { Ok(()) } else { self.0.store.delete_savepoint(id, name).await }
+    }
+
+    pub(crate) async fn purge_state(&self, id: &PipelineId, options: ChangeOptions) -> Result<()> {
+        let state = self.state_or_deleted(id, options.if_version).await?;
+        if state.plan.is_some() {
+            return Err(Error::fenced(codes::OBJECT_IN_USE, "the pipeline still uses its state")
+                .in_pipeline(id)
+                .help("delete the pipeline first"));
+        }
+        conveyor_epoch::check_holder(self.0.store.as_ref(), id, &state).await?;
+        if options.validate_only { Ok(()) } else { self.checks().purge(id, &state).await }
+    }
+
+    /// The plan of one pipeline of these manifests.
+    pub(crate) async fn plan_for_rewind(
+        &self,
+        id: &PipelineId,
+        documents: Vec<Document>,
+    ) -> Result<Plan, Failure> {
+        let selection = Selection {
+            pipeline: Some(id.name.clone()),
+            namespace: Some(id.namespace.clone()),
+            look_outside: true,
+            ..Selection::default()
+        };
+        let all = self.preview(&Apply { documents, selection, ..Apply::default() }).await?;
+        match all.into_iter().find(|one| one.id == *id).ok_or_else(|| unknown(id))?.planned {
+            Planned::Ready(proposal) => Ok(proposal.plan),
+            Planned::Waits(waits) => Err(Error::bad_input(codes::PIPELINE_WAITS, waits.reason)
+                .in_pipeline(id)
+                .help("repeat it once the pipeline can be planned")
+                .into()),
+        }
+    }
+
+    /// Lets a pipeline continue from a savepoint. It then no longer follows stored objects. This continues if the caller goes away.
+    pub(crate) async fn rewind(
+        self,
+        id: PipelineId,
+        plan: Option<Plan>,
+        request: RewindBody,
+        by: String,
+        options: ChangeOptions,
+    ) -> Result<Rewound> {
+        self.check_manager(&id).await?;
+        let current = self.plan_version(&id).await?;
+        if let Some(expect) = options.if_version.filter(|expect| *expect != current) {
+            return Err(stale(expect, current).in_pipeline(&id));
+        }
+        let checked = self.checks().restore(self.log(), &id, plan.clone(), &request).await?;
+        self.check_savepoints_supported().await?;
+        self.0
+            .isolation
+            .iter()
+            .try_for_each(|isolation| isolation.check_plan(&checked.plan, &self.0.registry))?;
+        if options.validate_only {
+            return Ok(checked.report);
+        }
+        let work = tokio::spawn(async move {
+            let (origin, version) = checked.origin();
+            let manifest = request.manifest.clone().or(self
+                .manifest(origin, Some(version))
+                .await
+                .ok()
+                .and_then(|old| old.manifest));
+            let restoring = self.restore_savepoint(checked, plan, &request);
+            let report = if self.is_standalone() {
+                self.while_stopped(&id, restoring).await?
+            } else {
+                restoring.await?
+            };
+            self.record_version(&id, report.version, Some(&by), manifest).await;
+            Ok(report)
+        });
+        work.await
+            .map_err(|e| Error::unavailable(codes::BUSY_PIPELINE, "the restore was interrupted").because(e))?
+    }
+
+    async fn restore_savepoint(
+        &self,
+        mut restore: Restore,
+        plan: Option<Plan>,
+        request: &RewindBody,
+    ) -> Result<Rewound> {
+        let (id, checks) = (&restore.plan.pipeline.clone(), self.checks());
+        if self.is_standalone() {
+            return restore.apply(&checks, self.log()).await.map(|()| restore.report);
+        }
+        for _ in 0..TRIES {
+            let stored = self.stored().await?;
+            match self
+                .write_stored(
+                    &stored,
+                    Vec::from_iter(owners::delete(&stored, record::key(id))),
+                    restore.begin(&checks).await?,
+                )
+                .await?
+            {
+                None => {}
+                // It has restarted since the checks.
+                Some(Outcome::Refused(Refusal::Fenced { .. })) => {
+                    restore = checks.restore(self.log(), id, plan.clone(), request).await?
+                }
+                Some(other @ Outcome::Refused(_)) => return Err(refused(id, "the restore", &other)),
+                Some(_) => return restore.finish(&checks, self.log()).await.map(|()| restore.report),
+            }
+        }
+        Err(Error::runtime(codes::BUSY_PIPELINE, "the pipeline keeps changing")
+            .in_pipeline(id)
+            .help("pause it first"))
+    }
+
+    /// An earlier release would delete the state of a savepoint, and would not remove any output.
+    async fn check_savepoints_supported(&self) -> Result<()> {
+        if self.wait_for_level(FIFTH).await {
+            return Ok(());
+        }
+        Err(Error::unavailable(
+            codes::UPGRADE_UNDER_WAY,
+            "not all processes of this cluster support savepoints",
+        )
+        .help("upgrade them first: `conveyorctl cluster status` names them"))
+    }
+}

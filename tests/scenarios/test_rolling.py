@@ -1,0 +1,63 @@
+"""Files that stay open across checkpoints."""
+
+import random
+import time
+
+import pytest
+from clusters import is_complete, ticks
+from rigs import KILLS, SEED, numbered
+
+
+def checkpoints(job, count):
+    def newest():
+        return max(job.folder.glob(".conveyor/**/manifests/*.json"), default=None)
+
+    for _ in range(count):
+        job.until(lambda before=newest(): newest() != before)  # noqa: B008
+
+
+@pytest.mark.parametrize("format", ["parquet", "csv"])
+def test_kills_and_rescaling(format, job, db):
+    dice, job.spec = random.Random(f"{SEED} {format}"), ticks(rate=5000, format=format, partitionBy=["part"], rollTime="1h")
+    job.spec["steps"].append({"compute": {"part": "id % 3"}})
+    for turn in range(KILLS + 2):
+        job.kill()
+        job.spec["parallelism"] = dice.randint(1, 2)
+        job.start()
+        checkpoints(job, dice.choice([0, 1, 6]) if 0 < turn <= KILLS else 6)
+        time.sleep(dice.random() / 4)
+        assert turn or not [*job.folder.glob("out/part=*/*")]
+    job.stop()
+    assert is_complete([id for (id,) in db.sql(f"SELECT id FROM 'out/part=*/*.{format}'").fetchall()])
+    assert len([*job.folder.glob("out/part=0/*")]) <= 2 * (KILLS + 2)
+
+
+@pytest.mark.parametrize("edition, limits", [(2, {"rollTime": "2s"}), (2, {"rollTime": "1h", "rollSize": "1KiB"}), (1, {"rollTime": "1h"})])
+def test_a_quiet_stream_publishes(edition, limits, job):
+    job.add(numbered(0, 5000))
+    job.define(sink={"file": {"path": "out/", "format": "ndjson", **limits}}, mode="streaming", edition=edition, checkpoint={"interval": "200ms"}).start()
+    job.until(lambda: job.numbers() == [*range(5000)])
+
+
+def test_a_new_column_after_a_kill(job):
+    job.spec = ticks(rollTime="1h")
+    job.start()
+    checkpoints(job, 4)
+    job.kill()
+    job.spec["steps"].append(step := {"compute": {"twice": "2 * id"}})
+    job.fails("files-open")
+    for steps in job.spec["steps"][:-1], [*job.spec["steps"][:-1], step]:
+        job.spec["steps"] = steps
+        job.start()
+        checkpoints(job, 3)
+        job.stop()
+    assert is_complete([row["id"] for row in job.rows()])
+
+
+def test_a_cluster_publishes_before_a_new_column(job, start_cluster):
+    cluster, spec = start_cluster(), ticks(rollTime="1h")
+    for more in [], [{"compute": {"twice": "2 * id"}}]:
+        cluster.apply(spec | {"steps": spec["steps"] + more})
+        cluster.await_checkpoints(3)
+    cluster.ctl("drain", "case", "--wait", "2m")
+    assert is_complete([row["id"] for row in job.rows()]) and {len(row) for row in job.rows()} == {1, 2}

@@ -55,7 +55,7 @@ def faults(cluster: Cluster, s3: Gateway, seconds: int) -> None:
                 cluster.restart(name, signal.SIGTERM)
                 time.sleep(5)
         time.sleep(dice.randint(30, 90))
-        pipelines = cluster.get("pipelines?limit=500")["items"]
+        pipelines = cluster.get("pipelines?page_size=500").get("items", [])
         places = Counter(" ".join([one["phase"], *one.get("sidecars", [])]) for one in pipelines)
         print(f"after {fault or 'a rolling restart'}: {dict(places)}; {footprint(cluster)}", flush=True)
 

@@ -3,23 +3,27 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use conveyor_model::plan::Plan;
+use conveyor_model::step::Step;
 use conveyor_model::{Error, Result, memory};
 
 use crate::codes;
 use crate::config::EngineComponents;
 use crate::lookups::LookupTables;
-use crate::member::Portion;
-use crate::restore::steps_here;
 
 /// A load is stopped when less memory is left, and it has used more than is left.
 const RESERVE_BYTES: u64 = 96 << 20;
 const CHECK_EVERY: Duration = Duration::from_millis(5);
 
-pub(crate) async fn open(part: &Portion, components: &EngineComponents) -> Result<LookupTables> {
-    let used: BTreeSet<&str> = steps_here(part).filter_map(|s| s.op.lookup_table()).collect();
-    let mut wanted = part.plan.lookups.clone();
+pub(crate) async fn open(
+    plan: &Plan,
+    steps: Vec<&Step>,
+    components: &EngineComponents,
+) -> Result<LookupTables> {
+    let used: BTreeSet<&str> = steps.iter().filter_map(|s| s.op.lookup_table()).collect();
+    let mut wanted = plan.lookups.clone();
     wanted.retain(|name, _| used.contains(name.as_str()));
-    let steps: Vec<_> = steps_here(part).filter_map(|step| step.op.lookup()).collect();
+    let steps: Vec<_> = steps.iter().filter_map(|step| step.op.lookup()).collect();
     let mut loading = std::pin::pin!(LookupTables::open(&wanted, &steps, &components.registry));
     let Some(before) = memory::available().filter(|_| components.exchange.is_some()) else {
         return loading.await;

@@ -25,7 +25,7 @@ use crate::join_schedule::JoinSchedule;
 use crate::lookups::LookupTables;
 use crate::metrics::Metrics;
 use crate::publish::Publisher;
-use crate::restore::StartState;
+use crate::restore::{StartState, steps_here};
 use crate::task::Shared;
 use crate::tasks::Tasks;
 use crate::{codes, results, unpublished};
@@ -189,7 +189,7 @@ impl Member {
         }
         let (part, components) = (&self.part, &self.components);
         let restored = StartState::load(manifest.as_ref(), part, components).await?;
-        let lookups = crate::lookup_load::open(part, components).await?;
+        let lookups = crate::lookup_load::open(&part.plan, steps_here(part).collect(), components).await?;
         let (inner, watched) = watch::channel(first);
         let shared = Arc::new(self.shared(watched));
         let builder = Builder {

@@ -47,6 +47,7 @@ class Cluster:
     def __init__(self, folder: Path, routers: int = 1, sidecars: int = 1, **settings: str) -> None:
         self.folder, self.ports = folder, [reserved_port() for _ in range(routers)]
         self.processes, self.options = dict[str, subprocess.Popen[bytes]](), dict[str, Json]()
+        self.command = [PROGRAM]
         endpoints = ",".join(f"http://127.0.0.1:{port}" for port in self.ports)
         self.settings = os.environ | {"CONVEYOR_ENDPOINT": endpoints, "CONVEYOR_STORE": str(folder / "store")} | settings
         peers = ",".join(f"{n}=127.0.0.1:{port + 1}" for n, port in enumerate(self.ports, 1))
@@ -58,7 +59,7 @@ class Cluster:
     def start(self, name: str, **options: Any) -> None:
         settings = self.settings | {key: str(value) for key, value in self.options.setdefault(name, options).items()}
         with (self.folder / f"{name}.log").open("a") as log:
-            self.processes[name] = subprocess.Popen([PROGRAM, name.split("-")[0]], cwd=self.folder, env=settings, stdout=log, stderr=log)
+            self.processes[name] = subprocess.Popen([*self.command, name.split("-")[0]], cwd=self.folder, env=settings, stdout=log, stderr=log)
 
     def add_sidecar(self, name: str, **options: Any) -> None:
         own, routers = reserved_port(), ",".join(f"127.0.0.1:{port + 1}" for port in self.ports)

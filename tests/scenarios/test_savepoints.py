@@ -105,7 +105,7 @@ def test_refusals_change_nothing(job, pg):
     job.add(numbered(3, 5))
     job.run()
     command, newest = ["rollback", "case", "--savepoint", "good"], max(job.folder.glob("in/*"))
-    assert "good" in local(job, *command[:3], "god", fails=True)
+    assert "unknown-savepoint" in local(job, *command[:3], "god", fails=True)
     newest.rename(job.folder / "moved")
     assert newest.name in local(job, *command, fails=True)
     (job.folder / "moved").rename(newest)
@@ -155,3 +155,16 @@ def test_the_files_of_a_running_stream_are_written_again(sink, job, start_cluste
     cluster.await_checkpoints()
     cluster.ctl("drain", "case", "--wait", "2m")
     assert is_complete([row["id"] for row in job.rows()])
+
+
+def test_files_that_a_loader_has_taken_are_not_written_again(job):
+    for n in range(2):
+        job.add([{"n": n}])
+        job.define(steps=[{"filter": f"n <= {n}"}]).run()
+    first, second = sorted(job.folder.glob("out/*.ndjson"))
+    first.rename(job.folder / "out/early.ndjson")
+    moved = second.rename(job.folder / "out/compacted.ndjson")
+    job.fails("1 rows since the savepoint are no longer in", "run", "--from-savepoint", "before-v2")
+    moved.unlink()
+    job.run("run", "--from-savepoint", "before-v2", "--accept-duplicates")
+    assert job.numbers() == [0, 1]

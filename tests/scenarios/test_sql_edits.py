@@ -102,9 +102,9 @@ def test_random_edits(family, seed, job, db):
             edited = copy.deepcopy(query)
             is_right = edited.edit(dice, now)
             define(job, edited.sql())
-            job.start("plan").wait()
-            announced, context = job.log(), f"{query.sql()}\n{edited.sql()}\n{job.log()}"
-            assert ("--accept-state-loss" not in announced) == is_right, context
+            announced = "\n".join(line for line in job.run("plan").splitlines() if line.startswith("  state "))
+            context = f"{query.sql()}\n{edited.sql()}\n{announced}"
+            assert ("state dropped" not in announced and "state rebuilt" not in announced) == is_right, context
             assert ("null" in announced) or edited.functions.keys() == query.functions.keys(), context
             if is_right:
                 query = edited
@@ -136,3 +136,15 @@ def test_over_forgets_only_the_keys_that_no_frame_reaches(job, db):
     db.execute("CREATE TABLE e AS FROM 'in/*.ndjson'")
     same_rows(job, db.sql(sql))
     assert 0 < sizes[3] < 2 * sizes[1] + 200_000
+
+
+def test_a_value_is_not_made_up_from_an_aggregate_that_was_not_kept(job):
+    sql = "SELECT k, sum(v) AS total {} FROM tumble(e, INTERVAL '1 hour') GROUP BY k, window_end"
+    define(job, sql.format(""))
+    read(job, [event(0, 0, v=5, w=5)])
+    for added in "coalesce(sum(w), 0)", "CASE WHEN max(v) > 3 THEN 'alert' ELSE 'ok' END", "greatest(max(w), sum(v))", "concat('n=', count(*))":
+        define(job, sql.format(f", {added} AS added"))
+        assert "which was not kept" in job.run("plan"), added
+    define(job, sql.format(", coalesce(sum(v), 0) AS kept, round(sum(w) / 2) AS added"))
+    read(job, [event(1, 1, v=1, w=1)], "--final")
+    assert [(row["kept"], row.get("added")) for row in job.rows()] == [(6, None)]

@@ -1,7 +1,6 @@
 """A cluster recovers from faults of its store, its sidecars and its targets without an operator."""
 
 import contextlib
-import resource
 import time
 import uuid
 
@@ -47,8 +46,9 @@ def test_a_pipeline_leaves_a_sidecar_without_the_store(server, bucket, job, star
 
 
 def test_a_lookup_that_is_too_large_stops_only_its_pipeline(job, start_cluster):
-    cluster, spec = start_cluster(), ticks("enriched/")
-    resource.prlimit(cluster.processes["sidecar-1"].pid, resource.RLIMIT_DATA, (500 << 20, 500 << 20))
+    cluster, spec = start_cluster(sidecars=0), ticks("enriched/")
+    cluster.command[:0] = "prlimit", f"--data={500 << 20}"
+    cluster.add_sidecar("sidecar-1")
     cluster.apply(ticks(), name="healthy")
     with pq.ParquetWriter(job.folder / "users.parquet", pa.schema({"id": pa.int64(), "text": pa.string()}), use_dictionary=False) as writer:
         for n in range(200):

@@ -83,13 +83,15 @@ pub(super) async fn delete(
             Err(failure) => drop(super::report(global, failure)),
         }
     }
+    let purged = if purge { " with its state and savepoints" } else { "" };
     for id in meant {
         let mut done = client.delete(&id, args.force, options).await;
-        if purge
-            && !args.validate_only
-            && done.as_ref().err().is_none_or(|error| error.code() == codes::UNKNOWN_PIPELINE)
-        {
-            done = client.purge_state(&id).await;
+        if purge && done.as_ref().err().is_none_or(|error| error.code() == codes::UNKNOWN_PIPELINE) {
+            done = if args.validate_only {
+                client.savepoints(&id).await.map(drop)
+            } else {
+                client.purge_state(&id).await
+            };
         }
         match done.map_err(Failure::from) {
             Ok(()) if global.quiet => {}
@@ -97,7 +99,7 @@ pub(super) async fn delete(
                 talk(format_args!("{id}: delete is possible, and nothing was changed"));
             }
             Ok(()) => talk(format_args!(
-                "{id}: deleted; what it has published stays. Applied again, it reads its sources from the start and writes all \
+                "{id}: deleted{purged}; what it has published stays. Applied again, it reads its sources from the start and writes all \
                  rows once more"
             )),
             Err(failure) if first.is_none() => first = Some(failure),

@@ -6,16 +6,27 @@ use conveyor_model::manifest::{Manifest, Manifests};
 use conveyor_model::plan::{Node, Plan, SinkPlan};
 use conveyor_model::sink::Committer;
 
+/// The settings that hold the address of a server.
+const ADDRESSES: [&str; 2] = ["url", "brokers"];
+
 /// The entry of [`Forget::steps`](conveyor_model::plan::Forget::steps) that allows dropping the last checkpoint of a removed sink.
 pub fn abandoned(sink: &str) -> String {
     format!("#abandoned:{sink}")
 }
 
-/// The sinks of `now` that have the name and connector of one in `before`, but another target.
+/// The sinks of `now` that have the name and connector of one in `before`, and whose target differs only in its address.
+///
+/// A ledger alone does not prove a move: the single files of one folder share theirs.
 pub fn candidates<'p>(before: &Plan, now: &'p Plan, registry: &Registry) -> Vec<(&'p Node, &'p SinkPlan)> {
     let differs = |sink: &SinkPlan| {
         before.sinks().any(|(_, old)| {
-            (&old.name, &old.connector) == (&sink.name, &sink.connector) && !registry.same_target(old, sink)
+            let mut moved = old.clone();
+            for name in ADDRESSES {
+                if let Some((address, new)) = moved.config.get_mut(name).zip(sink.config.get(name)) {
+                    *address = new.clone();
+                }
+            }
+            old.name == sink.name && !registry.same_target(old, sink) && registry.same_target(&moved, sink)
         })
     };
     now.sinks().filter(|(_, sink)| differs(sink)).collect()

@@ -59,14 +59,12 @@ impl Worker {
             states.push((source_records::STEP.to_owned(), state));
         }
         let share = self.shares.close(epoch);
+        let staged_rows = crate::staging::objects(&share.staged);
         let ack = TaskAck {
             task: self.id,
             positions: read.positions,
             whole: read.whole,
-            state: crate::staging::objects(&share.staged)
-                .into_iter()
-                .chain(self.output.held_rows())
-                .collect(),
+            state: staged_rows.into_iter().chain(self.output.held_rows()).collect(),
             staged: share.staged,
             dead_letters: if planted("dead-letters-unacked") { Vec::new() } else { share.dead_letters },
             counters: share.counters,

@@ -201,9 +201,19 @@ impl Checks<'_> {
             plan,
             Accept { state_loss, reset: false },
         )
-        .await?;
+        .await
+        .map_err(|error| match pipeline == base.pipeline {
+            true => error,
+            // The usual advice would reset the other pipeline.
+            false => refusal(
+                "the new pipeline cannot use the state of the savepoint",
+                "start it without the savepoint, so that it reads all rows",
+            )
+            .because(error.message())
+            .in_pipeline(&pipeline),
+        })?;
         conveyor_epoch::open_files::check(&savepoint.manifest, base, &plan, registry)
-            .map_err(|e| e.help("roll back to the savepoint first, and then apply this manifest"))?;
+            .map_err(|e| e.help("roll back to the savepoint, let its manifest run so that it publishes the files, and then make this edit"))?;
         Ok(Plan { pipeline, ..plan })
     }
 }

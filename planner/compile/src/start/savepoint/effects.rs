@@ -59,6 +59,9 @@ pub(super) async fn report(
     report.missing_input = missing_input(checks, &since, plan).await;
     for sink in plan.sinks() {
         add_sink(&mut report, &since, plan, sink, checks.targets.registry)?;
+        if plan.pipeline == *id {
+            report.duplicates.extend(moved_files(checks, state, saved, plan, sink).await?);
+        }
     }
     if plan.pipeline != *id {
         return Ok(report);
@@ -110,6 +113,24 @@ async fn missing_input(checks: &Checks<'_>, since: &Since<'_>, plan: &Plan) -> V
     all
 }
 
+/// The rows since the savepoint that a sink cannot remove, because a loader or a compaction has taken their files.
+async fn moved_files(
+    checks: &Checks<'_>,
+    state: &PipelineState,
+    saved: &Manifest,
+    plan: &Plan,
+    (node, sink): (&Node, &SinkPlan),
+) -> Result<Option<String>> {
+    let connector = checks.targets.registry.sinks.get(sink.connector.as_str());
+    if !connector.is_some_and(|connector| connector.can_roll_back(&sink.config)) {
+        return Ok(None);
+    }
+    // A target counts only the rows after the forgotten epoch as gone.
+    let state = PipelineState { forgotten: Some(saved.epoch), ..state.clone() };
+    let held = checks.targets.open(plan, (node, sink), &state).await?.holdings().await?;
+    Ok(held.filter(|held| held.gone > 0).map(|held| format!("sink {}: the files with {} rows since the savepoint are no longer in {}, so they cannot be deleted", sink.name, held.gone, held.place)))
+}
+
 fn add_sink(
     report: &mut Rewound,
     since: &Since<'_>,
@@ -142,14 +163,17 @@ fn add_sink(
     } else if Roles::of(plan, registry).get(node.id).output() == Output::FullResult {
         (&mut report.effects, "the next run replaces its report".to_owned())
     } else if all == first && connector.can_roll_back(&sink.config) {
-        (&mut report.effects, format!("the files with {written} are deleted, and written again"))
+        (
+            &mut report.effects,
+            format!("the files with {written} are deleted when it starts, and written again"),
+        )
     } else if rows == 0 && !since.is_running {
         (&mut report.effects, "nothing was written since the savepoint".to_owned())
     } else if is_keyed_result(&node.schema)
         && since.plans.iter().any(|later| version(later) != version(&since.plans[0]))
     {
         let help = format!(
-            "`rollback --to {}` computes the result again from the current rows",
+            "use `rollback --to {}`, or `run` the earlier manifest without a savepoint: that computes the result again from the current rows",
             since.saved.plan_version
         );
         return Err(refusal("a later version has replaced the whole result, and the savepoint would only correct the rows that change", &help).at(&sink.name));
@@ -174,7 +198,7 @@ pub(super) fn require_consent(report: &Rewound, request: &RewindBody) -> Result<
             .because(report.missing_input.join("; ")));
     }
     if !report.duplicates.is_empty() && !request.accept_duplicates {
-        let help = "nothing was changed. Pause the pipeline, delete those rows, and add --accept-duplicates; or start a new pipeline with its own targets, with `--from-savepoint`";
+        let help = "nothing was changed. Add --accept-duplicates if readers tolerate that, or after you have paused the pipeline and deleted those rows; or start a new pipeline with its own targets, with `--from-savepoint`";
         return Err(Error::bad_input(
             codes::ROWS_AGAIN,
             "continuing from the savepoint would duplicate rows",

@@ -5590,6 +5590,12 @@ spec:
                           rollTime:
                             type: string
                             nullable: true
+                          publish:
+                            type: string
+                            enum:
+                              - checkpoint
+                              - roll
+                            nullable: true
                           partitionBy:
                             type: array
                             items:
@@ -17870,11 +17876,18 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                       nullable: true
                     rollTime:
-                      description: "Closes a file when it has been open this long. Every checkpoint also closes all files."
+                      description: "Closes a file when it has been open this long. With `publish: roll`, the default is 15m."
                       type: string
                       nullable: true
+                    publish:
+                      description: "`checkpoint` closes and publishes all files at each checkpoint. With `roll`, a stream keeps them open until one has `rollSize` or `rollTime`. That is the default in edition 2 if `rollTime` is set. Default: checkpoint."
+                      type: string
+                      enum:
+                        - checkpoint
+                        - roll
+                      nullable: true
                     partitionBy:
-                      description: "Columns that become Hive partitions: folders named `column=value`. Each subtask writes one file for each value and checkpoint."
+                      description: "Columns that become Hive partitions: folders named `column=value`. Each subtask writes one file for each value whenever it publishes."
                       type: array
                       items:
                         type: string

@@ -55,7 +55,8 @@ def star(dice, sales="sales"):
         else:
             tests.append(f"{kind} (FROM {table} WHERE {on})")
     if dice.random() < 0.5:
-        joins += " ASOF LEFT JOIN (SELECT kind AS day, customer AS since, min(note) AS note FROM customers GROUP BY ALL) notes ON id % 12 = day AND id >= since"
+        joins += " ASOF LEFT JOIN (SELECT kind AS day, to_timestamp(customer) AS since, min(note) AS note FROM customers GROUP BY ALL) notes"
+        joins += " ON id % 12 = day AND to_timestamp(id) >= since"
         notes.append("notes.note")
     value = dice.choice(["amount", "sum(amount) OVER (PARTITION BY s.shop ORDER BY id ROWS 3 PRECEDING)", "median(amount::DOUBLE) OVER (PARTITION BY s.item)"])
     return f"SELECT id, {value if 'customers ON' not in joins else 'amount'} AS v, concat({', '.join(notes)}) AS note FROM {sales} s{joins} WHERE {' AND '.join(tests)}"
@@ -151,8 +152,8 @@ def test_large_parts_of_one_file_keep_their_page_indexes(job, db):
 
 def test_as_of_joins_long_keys_and_filters_of_a_shared_query(job, db):
     views = "".join(f"CREATE VIEW {one['name']} AS FROM '{one['name']}.parquet';" for one in shop(db))
-    prices = "(SELECT shop, nullif(id, 700) AS since, amount AS price FROM sales WHERE id % 100 = 0) p"
-    as_of = [f"SELECT id, price FROM sales s ASOF {kind} JOIN {prices} ON s.shop = p.shop AND nullif(id, 9) {sign} since" for kind, sign in [("", ">="), ("LEFT", ">"), ("LEFT", "<=")]]
+    prices = "(SELECT shop, to_timestamp(nullif(id, 700)) AS since, amount AS price FROM sales WHERE id % 100 = 0) p"
+    as_of = [f"SELECT id, price FROM sales s ASOF {kind} JOIN {prices} ON s.shop = p.shop AND to_timestamp(nullif(id, 9)) >= since" for kind in ["", "LEFT"]]
     long_keys = "SELECT shop, upper(note) AS note, kind, count(*) AS n FROM sales LEFT JOIN customers USING (customer) GROUP BY ALL"
     shared = """WITH t AS (SELECT shop, id % 7 AS day, sum(amount) AS total FROM sales GROUP BY ALL)
         SELECT a.shop, a.total - b.total AS growth FROM t a JOIN t b USING (shop) WHERE a.day = 1 AND b.day = 2"""

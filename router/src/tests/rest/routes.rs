@@ -148,6 +148,10 @@ async fn validating_changes_nothing() {
             "/v1/objects" => {
                 assert!(status.is_success() || answer["code"] == "upgrade-under-way", "{answer}")
             }
+            // The pipeline exists, and has no checkpoint.
+            "/v1/pipelines/a/one/rewind" => assert_eq!(answer["code"], "unknown-savepoint"),
+            "/v1/pipelines/a/one/savepoints" => assert_eq!(answer["code"], "savepoint-refused"),
+            "/v1/pipelines/a/one/state" => assert_eq!(answer["code"], "object-in-use"),
             // Nothing listens there.
             "/v1/cluster/routers" => assert_eq!(answer["code"], "router-not-reached"),
             _ => assert!(status.is_success(), "{method} {path}: {status}"),

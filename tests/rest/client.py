@@ -30,6 +30,7 @@ session.cookies.set_policy(http.cookiejar.DefaultCookiePolicy(allowed_domains=[]
 
 # Values of required parameters, by name.
 VALUES: dict[str, Any] = {"namespace": "default", "name": "guarded", "kind": "Sink", "id": 999, "version": 1, "from": 1, "to": 1, "link": "source:in"}
+VALUES["savepoint"] = "kept"
 # Bodies, by the last segment of the path.
 BODIES = {
     "{name}": {"manifest": MANIFEST.read_text()},
@@ -38,6 +39,7 @@ BODIES = {
     "objects": {"manifest": "{apiVersion: etl.router/v1, kind: Sink, metadata: {name: guarded}, spec: {blackhole: {}}}"},
     "schemas": {"name": "999", "columns": [{"name": "a", "type": "int64"}]},
     "rollback": {"version": 1},
+    "rewind": {"savepoint": "kept"},
     "routers": {"id": 9, "address": os.environ["ROUTER_ADDRESS"]},
     "bootstrap": {"routers": [{"id": 1, "address": os.environ["ROUTER_ADDRESS"]}]},
     "query": {"sql": "select count(*) as n from dead_letters"},

@@ -11,6 +11,7 @@ for condition, status in [({"if-none-match": "*"}, 201), ({"if-none-match": "*"}
     answer = ask("PUT", ONE, OPERATOR | condition, BODIES["plan"])
     assert answer[0] == status, answer
 assert until(lambda: ask("GET", ONE, OPERATOR)[1]["phase"] == "finished"), ask("GET", ONE, OPERATOR)
+assert ask("POST", ONE + "/savepoints", OPERATOR, {"name": "kept"})[0] == 200
 
 changes = [operation for operation in operations() if operation.has("if-match")]
 for operation in changes:

@@ -152,6 +152,7 @@ def check_answers(operation: Operation) -> None:
 
 # Operations that cannot succeed on one router with a finished pipeline.
 REFUSED = {"addRouter": 409, "removeRouter": 404, "restoreBackup": 409, "pausePipeline": 409, "drainPipeline": 409, "tapPipeline": 409}
+REFUSED["purgePipelineState"] = 409
 
 add_token("viewer", "reader")
 add_token("operator", "tenant")

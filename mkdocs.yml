@@ -58,6 +58,7 @@ nav:
           - tasks/run-a-job-again.md
           - tasks/incremental-reports.md
           - tasks/change-a-running-pipeline.md
+          - tasks/undo-a-bad-deploy.md
           - repair.md
           - dashboard.md
       - Your own code:

@@ -1,8 +1,10 @@
 //! What a query needs of the planner. Sources and steps are known by number.
 
+use std::sync::LazyLock;
+
 use arrow::datatypes::SchemaRef;
 use conveyor_expr::ExprError;
-use conveyor_expr::dialect::Dialect;
+use conveyor_expr::dialect::Dialect as ExprDialect;
 use conveyor_model::plan::Port;
 use conveyor_model::statistics::Statistics;
 use conveyor_model::windows::TimeColumn;
@@ -12,6 +14,21 @@ use crate::outline::TableName;
 
 /// The message of an error that [`Steps::add`] should have reported already.
 pub const REPORTED: &str = "the query cannot be planned";
+
+/// The dialects of release 0.3.0. Each converts into a value for [`Steps::dialect`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dialect {
+    /// Dividing integers truncates, and so does a cast to one.
+    Steps,
+    /// `/` gives a float, a cast rounds, and some functions of text and lists differ.
+    DuckDb,
+}
+
+impl From<Dialect> for ExprDialect {
+    fn from(dialect: Dialect) -> Self {
+        Self { is_duckdb: dialect == Dialect::DuckDb, ..Self::default() }
+    }
+}
 
 /// What a name in `FROM` stands for.
 #[derive(Debug, Clone)]
@@ -73,14 +90,21 @@ pub trait Steps {
     fn is_stream(&self) -> bool;
 
     /// Whether the result of a query without COPY is a data frame, whose values keep their types.
-    fn returns_frame(&self) -> bool;
+    fn returns_frame(&self) -> bool {
+        false
+    }
 
     /// Whether the text is a script, and not a step of a manifest.
-    fn is_script(&self) -> bool;
+    fn is_script(&self) -> bool {
+        false
+    }
 
-    /// What its expressions mean.
-    fn dialect(&self) -> &Dialect;
+    /// What its expressions mean. The default is [`Dialect::Steps`].
+    fn dialect(&self) -> &ExprDialect {
+        static DEFAULT: LazyLock<ExprDialect> = LazyLock::new(ExprDialect::default);
+        &DEFAULT
+    }
 
-    /// Reports a warning.
-    fn warn(&mut self, warning: ExprError);
+    /// Reports a warning. By default, warnings are ignored.
+    fn warn(&mut self, _warning: ExprError) {}
 }

@@ -8,6 +8,7 @@ mod laws;
 mod named_schemas;
 mod plans;
 mod queries;
+mod released_steps;
 mod schema;
 mod services;
 mod slips;

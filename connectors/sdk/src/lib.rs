@@ -22,5 +22,7 @@ pub mod tables;
 #[cfg(feature = "tls")]
 pub mod tls;
 
+/// The version of Arrow whose batches and schemas connectors exchange with Conveyor.
+pub use arrow;
 pub use conveyor_model::typed;
 pub use {conveyor_formats as formats, conveyor_model as model};

@@ -8,9 +8,9 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
-use arrow::json::ArrayWriter;
 use async_trait::async_trait;
+use conveyor_connector_sdk::arrow::array::RecordBatch;
+use conveyor_connector_sdk::arrow::json::ArrayWriter;
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::typed::{SinkCapabilities, TypedSink};
 use conveyor_model::connector::Probe;
@@ -184,7 +184,7 @@ impl Committer for Open {
 
 #[cfg(test)]
 mod tests {
-    use arrow::array::StringArray;
+    use conveyor_connector_sdk::arrow::array::StringArray;
     use conveyor_connector_sdk::conformance::{SinkCase, check_sink, show};
     use conveyor_model::plan::Mode;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, UInt64Array};
-use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use async_trait::async_trait;
+use conveyor_connector_sdk::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, UInt64Array};
+use conveyor_connector_sdk::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::typed::TypedSource;
 use conveyor_model::connector::Registry;

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, StringArray};
-use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use async_trait::async_trait;
 use bytes::Bytes;
+use conveyor_connector_sdk::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, StringArray};
+use conveyor_connector_sdk::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::typed::TypedSource;
 use conveyor_model::dead_letter::{Rejected, RowError};

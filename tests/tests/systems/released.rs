@@ -1,4 +1,4 @@
-//! Compatibility with the releases of format levels 1 to 3: their unfinished state can be opened and completed, and their
+//! Compatibility with the releases of format levels 1 to 5: their unfinished state can be opened and completed, and their
 //! accepted input and their output are unchanged. `tests/released` has both, with the scripts that made them.
 
 use std::ffi::OsString;
@@ -55,6 +55,14 @@ fn a_run_a_cluster_and_a_backup_of_the_third_release_go_on() {
 fn a_run_a_cluster_and_a_backup_of_the_fourth_release_go_on() {
     for (archive, what) in [("run", "run"), ("cluster", "cluster"), ("cluster", "backup")] {
         let archive = format!("level-4/{archive}.tar.xz");
+        assert_eq!(script("reopen.py", &[&archive, what]), "every row is there once\n");
+    }
+}
+
+#[test]
+fn a_run_a_cluster_and_a_backup_of_the_fifth_release_go_on() {
+    for (archive, what) in [("run", "run"), ("cluster", "cluster"), ("cluster", "backup")] {
+        let archive = format!("level-5/{archive}.tar.xz");
         assert_eq!(script("reopen.py", &[&archive, what]), "every row is there once\n");
     }
 }

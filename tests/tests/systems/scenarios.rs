@@ -40,7 +40,7 @@ fn clickhouse_examples_and_grpc() {
     pytest(&[
         "--ignore=test_kills.py",
         "--ignore-glob=test_queue*",
-        "--ignore=test_level_4.py",
+        "--ignore-glob=test_level_*",
         "--ignore=test_resets.py",
         "--ignore=test_savepoints.py",
         "--ignore=test_rolling.py",
@@ -97,6 +97,11 @@ fn repairs() {
 #[test]
 fn data_of_level_4() {
     pytest(&["test_level_4.py"]);
+}
+
+#[test]
+fn data_of_level_5() {
+    pytest(&["test_level_5.py"]);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use conveyor_formats::TextFormat;
 use conveyor_model::connector::Probe;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
+use conveyor_model::predicate::OptionalConditions;
 use conveyor_model::secret::Secrets;
 use conveyor_model::source::{
     DiscoverRequest, Discovered, EarlierInput, Examined, Pushdown, Rereader, SavedRecords, Source,
@@ -73,6 +74,12 @@ impl FileSourceConnector {
             && let Some(sizes) = statistics::of(&found, !declared.is_empty()).await
         {
             sizes.attach(Arc::make_mut(&mut found.schema));
+        }
+        // Every format can compare local times, but only Parquet reads less for it.
+        let has_parquet =
+            found.files.iter().any(|file| matches!(file.format(&found.config), Ok(FileFormat::Parquet)));
+        if *mode == Mode::Job && has_parquet {
+            OptionalConditions::LocalTimes.declare(Arc::make_mut(&mut found.schema));
         }
         let discovered = Discovered {
             schema: found.schema,

@@ -151,6 +151,20 @@ fn the_predicate_comes_before_all_other_faults() {
 }
 
 #[test]
+fn predicates_on_times_without_a_zone() {
+    let input = b"{\"t\":\"2024-12-31T23:59:59\"}\n{\"t\":\"2025-01-01T00:00:00\"}\n{\"t\":null}\n";
+    for unit in [TimeUnit::Microsecond, TimeUnit::Nanosecond] {
+        let value = Literal::TimestampUs(1_735_689_600_000_000);
+        let condition = Condition::Compare { column: "t".into(), op: Comparison::GtEq, value };
+        let columns = schema(&[("t", DataType::Timestamp(unit, None))]);
+        let options = DecodeOptions { predicate: Predicate { all: vec![condition] }, ..all(&columns) };
+        let found = decode(&JSON, options, input, &[1000]);
+        assert_eq!(found.pruned, 2);
+        assert!(found.json().contains("2025-01-01"));
+    }
+}
+
+#[test]
 fn predicates_on_every_type() {
     let input =
         br#"{"id":1,"ts":"2024-01-01T00:00:00Z","name":"a\u0062","ok":true,"day":"2024-01-01","big":3}

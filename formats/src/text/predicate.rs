@@ -52,7 +52,7 @@ impl Constant {
             (Kind::Float | Kind::Single, Literal::Float(v)) => Constant::Float(*v),
             (Kind::Float | Kind::Single, Literal::Int(v)) => Constant::Float(*v as f64),
             (Kind::Text, Literal::Text(v)) => Constant::Text(v.as_bytes().into()),
-            (Kind::Timestamp(unit), Literal::TimestampUs(v)) => match unit {
+            (Kind::Timestamp(unit) | Kind::Local(unit), Literal::TimestampUs(v)) => match unit {
                 TimeUnit::Microsecond => Constant::Int(*v),
                 _ => Constant::Instant(i128::from(*v) * 1_000, unit),
             },

@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 
 use conveyor_expr::Expr;
-use conveyor_model::predicate::Predicate;
+use conveyor_model::predicate::{OptionalConditions, Predicate};
 use conveyor_model::source::Pushdown;
-use conveyor_model::statistics::Statistics;
 use conveyor_model::step::Op;
 
 use super::Catalog;
@@ -104,9 +103,12 @@ fn push_down(
     if how == Pushdown::No || def.event_time.is_some() {
         return predicate;
     }
-    // Only Parquet files have statistics, and only a rebuild has no state that depends on its steps.
+    // Only a rebuild has no state that depends on its steps.
     let local_times = is_rebuild
-        && catalog.sources.get(&def.name.value).is_some_and(|found| Statistics::of(&found.schema).is_some());
+        && catalog
+            .sources
+            .get(&def.name.value)
+            .is_some_and(|found| OptionalConditions::LocalTimes.are_declared(&found.schema));
     let count = consumers(flow);
     let mut at = source;
     while count[at] == 1 {

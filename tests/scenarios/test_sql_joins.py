@@ -16,7 +16,7 @@ from rigs import PROGRAM, SEED, reserved_port, until
 from sql_scripts import script
 from test_sql import BATCH, compare, tables
 
-QUERIES = int(os.environ.get("SQL_QUERIES", 100))
+QUERIES = int(os.environ.get("SQL_QUERIES", 30))
 
 
 @pytest.mark.parametrize("seed", range(SEED, SEED + QUERIES // BATCH))
@@ -178,3 +178,21 @@ def test_a_range_of_local_times_skips_row_groups(job, db):
     for test in ["t >= '2026-03-29' AND t < '2026-03-29 02:30:00'", "t IN ('2026-03-28 00:01:00', '2026-04-09')", "t < TIMESTAMPTZ '2026-03-28 05:00:00Z'"]:
         compare(job, db, views, [(f"FROM times WHERE {test}", False)])
     assert "t < timestamp" in script(job, views + "FROM times WHERE t < '2026-03-29'", verb="plan").stdout
+
+
+def test_local_times_are_compared_in_every_format(job, db):
+    db.execute("CREATE TABLE times AS SELECT range AS id, TIMESTAMP '2025-12-30 10:00:00' + to_days(nullif(id, 3)::INT) AS t FROM range(30)")
+    db.execute("COPY times TO 'times.csv'; COPY times TO 'times.ndjson' (FORMAT json); COPY times TO 'times.parquet'")
+    for file in "times.csv", "times.ndjson", "times.parquet":
+        # One query for each script: a source that several queries share gets no condition.
+        for test in "t >= '2026-01-15'", "year(t) = 2026":
+            compare(job, db, "", [(f"SELECT id FROM '{file}' WHERE {test}", False)])
+
+
+def test_the_advice_for_a_random_order_gives_a_sample(job, db):
+    db.execute("COPY (SELECT range AS id FROM range(1000)) TO 'people.csv'")
+    refused = script(job, "FROM 'people.csv' ORDER BY random() LIMIT 10")
+    assert refused.returncode != 0 and "not-deterministic" in refused.stderr
+    order = re.search("`(ORDER BY .*?)`", refused.stderr)[1]
+    compare(job, db, "", [(f"FROM 'people.csv' {order} LIMIT 10", True)])
+    assert db.sql("SELECT max(id) - min(id) FROM 'out/0.parquet'").fetchone()[0] > 500

@@ -28,7 +28,7 @@ use self::subquery::Subquery;
 use crate::outline::TableName;
 use crate::relation::{Form, Named, Op, Over, Rel};
 use crate::steps::{Steps, Table};
-use crate::trees::{Id, Ids, Result, Text, column, ids, refused, truth};
+use crate::trees::{Id, Ids, Result, Text, column, ids, is_call_without_columns, refused, truth};
 
 /// Most queries and tables of a text, which bounds the depth of its relation.
 const MAX_PARTS: usize = 1000;
@@ -328,6 +328,20 @@ impl Binder<'_> {
         Ok(limit.is_some())
     }
 
+    /// The terms such as `random()` by which a subquery is sorted. That sort is removed, so an operator that picks
+    /// rows takes these terms, and lowering refuses them unless they are constants.
+    fn unchecked_order(&self, rel: &Rel) -> Vec<OrderByExpr> {
+        match rel {
+            Rel::Shared(at, ..) => self.unchecked_order(&self.shared[*at]),
+            Rel::Unary(_, Op::Sort(order, _)) => {
+                order.iter().filter(|term| is_call_without_columns(&term.expr)).cloned().collect()
+            }
+            Rel::Unary(_, Op::Aggregate { .. }) | Rel::Scan(..) | Rel::Union(..) => Vec::new(),
+            Rel::Unary(input, _) => self.unchecked_order(input),
+            Rel::Join(join) => self.unchecked_order(&join.left),
+        }
+    }
+
     /// Keeps the rows of each partition whose rank is above `after` and at most `last`.
     fn keep_first(
         &mut self,
@@ -340,9 +354,10 @@ impl Binder<'_> {
     ) -> Result<()> {
         let rank = self.fresh("");
         let calls = vec![(rank, template(if ties { "rank()" } else { "row_number()" }, &[])?)];
+        let order = if order.is_empty() { self.unchecked_order(rel) } else { order.to_vec() };
         rel.push(Op::Over(Over {
             partition,
-            order: order.to_vec(),
+            order,
             calls,
             limit: last.map(|last| (last.unsigned_abs(), ties)),
         }));

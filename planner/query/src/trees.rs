@@ -5,8 +5,9 @@ use std::ops::ControlFlow;
 
 use conveyor_expr::ExprError;
 use conveyor_sql::ast::{BinaryOperator, Expr, Ident, Value};
+use conveyor_sql::functions::CLOCKS;
 use conveyor_sql::parse;
-use conveyor_sql::tree::{bare, enclosed};
+use conveyor_sql::tree::{any, bare, enclosed, name_of};
 use conveyor_sql::walk::{change_each, find};
 
 pub(crate) use conveyor_sql::error::refused;
@@ -64,6 +65,12 @@ pub(crate) fn ids<'t>(trees: impl IntoIterator<Item = &'t Expr>) -> Ids {
     let mut all = Ids::new();
     trees.into_iter().for_each(|tree| each(tree, |node| all.extend(id_of(node))));
     all
+}
+
+/// Whether a tree reads no column, but is not known to be a constant until it is compiled, as with `random()`.
+pub(crate) fn is_call_without_columns(tree: &Expr) -> bool {
+    ids([tree]).is_empty()
+        && any(tree, |node| matches!(node, Expr::Function(call) if !CLOCKS.contains(&name_of(call).as_str())))
 }
 
 /// Visits each node, the outer ones first.

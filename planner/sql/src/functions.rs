@@ -137,11 +137,13 @@ impl Functions {
     }
 }
 
+/// The functions that read the clock.
+pub const CLOCKS: &[&str] = &["now", "current_timestamp", "current_date", "current_time", "today"];
+
 /// Refuses a function whose result is not determined by its arguments.
 pub fn check_stable(function: &ScalarUDF, sql: &str) -> Result<(), ExprError> {
-    let clocks = ["now", "current_timestamp", "current_date", "current_time", "today"];
     let volatile = function.signature().volatility == Volatility::Volatile;
-    if !volatile && !clocks.contains(&function.name()) {
+    if !volatile && !CLOCKS.contains(&function.name()) {
         return Ok(());
     }
     let name = function.name();
@@ -155,6 +157,10 @@ pub fn check_stable(function: &ScalarUDF, sql: &str) -> Result<(), ExprError> {
     .help(match name {
         "input_file_name" => {
             "set `nameColumn: file` or `pathColumn: file` on the file source, and use that column"
+        }
+        "random" => {
+            "use a hash of a unique column; with the column `id`, `ORDER BY md5(concat(id, 'seed'))` shuffles the rows, \
+             and another seed gives another order"
         }
         _ => "results must be the same after a restart and in a replay: take the value from the data",
     }))

@@ -41,3 +41,24 @@ fn ids_and_versions_stay() {
     }
     expect_file!["snapshots/query-plans.txt"].assert_eq(&text);
 }
+
+#[test]
+fn terms_without_columns_are_checked() {
+    for query in [
+        "FROM flights ORDER BY TERM",
+        "FROM flights ORDER BY TERM LIMIT 10",
+        "FROM flights ORDER BY day, TERM LIMIT 10",
+        "FROM (FROM flights ORDER BY TERM) LIMIT 10",
+        "SELECT DISTINCT ON (day) * FROM flights ORDER BY day, TERM",
+        "SELECT DISTINCT ON (day) * FROM (FROM flights ORDER BY TERM)",
+        "SELECT row_number() OVER (ORDER BY TERM) AS n FROM flights",
+        "SELECT count(*) OVER (PARTITION BY TERM) AS n FROM flights",
+        "SELECT first(day ORDER BY TERM) AS n FROM flights",
+        "SELECT count(*) AS n FROM flights GROUP BY TERM",
+    ] {
+        let with = |term: &str| findings(&pipeline(&format!("    - sql: {}", query.replace("TERM", term))));
+        assert!(with("random()").contains("ORDER BY md5("), "{query}: {}", with("random()"));
+        assert!(with("nothing()").contains("unknown-function"), "{query}: {}", with("nothing()"));
+        assert!(!with("abs(1)").contains("error["), "{query}: {}", with("abs(1)"));
+    }
+}

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use super::expression::unused_name;
 use super::{BOUNDS, Lowering, PENDING, Rows, ungrouped};
 use crate::relation::{Over, Rel, Values};
-use crate::trees::{Ids, Result, id_of, ids, refused};
+use crate::trees::{Ids, Result, id_of, ids, is_call_without_columns, refused};
 
 /// The greatest `limit` of a `top`.
 const MAX_TOP: u64 = 1_000_000;
@@ -83,6 +83,9 @@ impl Lowering<'_> {
 
     /// Without constants. `top` always has nulls last, so for it a further term puts them first.
     fn order(&self, rows: &Rows, order: &[OrderByExpr], for_top: bool) -> Result<Vec<String>> {
+        for term in terms(order).filter(|term| is_call_without_columns(term)) {
+            self.typed(rows, term)?;
+        }
         let mut all = Vec::new();
         for OrderByExpr { expr, options, .. } in order.iter().filter(|term| !ids([&term.expr]).is_empty()) {
             let (direction, nulls_first) =

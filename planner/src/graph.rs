@@ -2,6 +2,7 @@
 
 mod count;
 mod extra_stages;
+mod implicit_union;
 mod order;
 mod otherwise;
 mod references;
@@ -337,17 +338,6 @@ impl Resolver<'_> {
         let table = match def.body.link() {
             Link::Transform(name) => return self.transform(def, name, scope, refs),
             Link::Table(table) => Some(self.lookup(table)),
-            // Only a step that has no `from` and follows no other has several resolved inputs.
-            Link::Right(_) if matches!(refs[..], [Ref::To(_), Ref::To(_), ..]) => {
-                let message = "there are several sources, so the join must say which is its left input";
-                self.diags.error_help(
-                    codes::MISSING_FROM,
-                    &def.at,
-                    message,
-                    "add `from:` with its name".to_owned(),
-                );
-                None
-            }
             Link::None
             | Link::Query(_)
             | Link::Select(_)

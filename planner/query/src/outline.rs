@@ -105,6 +105,27 @@ impl Outline {
         })
     }
 
+    /// The tables that a text reads and does not define itself.
+    pub fn outer_tables(sql: &str) -> Result<Vec<TableName>> {
+        parse::planning(|| {
+            let mut views = Vec::<String>::new();
+            let mut all = Vec::new();
+            for (statement, _) in script::parse(sql)? {
+                let Some(query) = statement.query() else { continue };
+                for table in walk::outer_tables(query) {
+                    let name = TableName::of(&table, Text(sql))?.0;
+                    if !matches!(&name, TableName::Name(name) if views.contains(&name.to_lowercase())) {
+                        all.push(name);
+                    }
+                }
+                if let Statement::CreateView(name, ..) = &statement {
+                    views.push(name.value.to_lowercase());
+                }
+            }
+            Ok(all)
+        })
+    }
+
     /// The parser drops the place of the path in `FROM 'a.csv'`, and the same text may be a value too.
     /// So each occurrence is replaced by its offset, and a second parse tells which are tables.
     fn place_paths(&mut self, sql: &str) -> Result<()> {

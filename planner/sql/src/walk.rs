@@ -102,3 +102,51 @@ pub fn tables(query: &ast::Query) -> Vec<ast::TableFactor> {
     _ = ast::Visit::visit(query, &mut found);
     found.0
 }
+
+/// As [`tables`], without the uses of the query's own `WITH` queries.
+pub fn outer_tables(query: &ast::Query) -> Vec<ast::TableFactor> {
+    /// The `WITH` queries of one query. They are visited first and in order, and each is visible once it has ended.
+    struct Scope {
+        names: Vec<String>,
+        ended: usize,
+    }
+
+    #[derive(Default)]
+    struct Tables {
+        scopes: Vec<Scope>,
+        found: Vec<ast::TableFactor>,
+    }
+
+    impl ast::Visitor for Tables {
+        type Break = ();
+
+        fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<()> {
+            let defined = query.with.iter().flat_map(|with| &with.cte_tables);
+            self.scopes
+                .push(Scope { names: defined.map(|one| one.alias.name.value.clone()).collect(), ended: 0 });
+            ControlFlow::Continue(())
+        }
+
+        fn post_visit_query(&mut self, _: &ast::Query) -> ControlFlow<()> {
+            self.scopes.pop();
+            if let Some(outer) = self.scopes.last_mut() {
+                outer.ended += 1;
+            }
+            ControlFlow::Continue(())
+        }
+
+        fn pre_visit_table_factor(&mut self, table: &ast::TableFactor) -> ControlFlow<()> {
+            if let ast::TableFactor::Table { name, .. } = table {
+                let name = name.to_string();
+                let mut visible = self.scopes.iter().flat_map(|scope| scope.names.iter().take(scope.ended));
+                if !visible.any(|own| own.eq_ignore_ascii_case(name.trim_matches('"'))) {
+                    self.found.push(table.clone());
+                }
+            }
+            ControlFlow::Continue(())
+        }
+    }
+    let mut tables = Tables::default();
+    _ = ast::Visit::visit(query, &mut tables);
+    tables.found
+}

@@ -1,6 +1,6 @@
 //! References to sources and steps, looked up once all names are known.
 
-use super::{GraphSink, GraphStep, Input, MAX_NESTING, Ref, Resolver};
+use super::{GraphSink, GraphStep, Input, MAX_NESTING, Ref, Resolver, implicit_union};
 use crate::codes;
 use crate::diagnostic::did_you_mean;
 use crate::steps::Link;
@@ -9,10 +9,15 @@ impl Resolver<'_> {
     /// Looks up all references by name.
     pub(super) fn finish(mut self, sinks: Vec<(GraphSink, Vec<Ref>)>) -> (Vec<GraphStep>, Vec<GraphSink>) {
         let pending = std::mem::take(&mut self.pending);
-        let steps = pending
+        // Only a step that has no `from` and follows no other has several resolved inputs.
+        let union = pending.iter().position(|p| matches!(p.refs[..], [Ref::To(_), Ref::To(_), ..]));
+        let mut steps: Vec<GraphStep> = pending
             .into_iter()
             .map(|p| GraphStep { inputs: self.inputs(p.refs, 0), right: self.right(&p.step), ..p.step })
             .collect();
+        if let Some(first) = union {
+            implicit_union::narrow(&mut steps, first, self.diags);
+        }
         let sinks =
             sinks.into_iter().map(|(s, refs)| GraphSink { inputs: self.inputs(refs, 0), ..s }).collect();
         (steps, sinks)

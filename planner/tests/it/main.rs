@@ -3,6 +3,7 @@
 mod diagnostics;
 mod diffs;
 mod hints;
+mod inputs;
 mod kubectl;
 mod laws;
 mod named_schemas;

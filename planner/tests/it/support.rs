@@ -9,6 +9,7 @@ use conveyor_expr::{Expr, ExprError, Select};
 use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
 use conveyor_model::lookup::{LookupConnector, LookupRequest};
 use conveyor_model::plan::{Delivery, Mode, NodeInput, Partition, Plan, Port};
+use conveyor_model::rebuild::Support;
 use conveyor_model::sink::{Committer, Product, Sink, SinkConnector, SinkContext};
 use conveyor_model::source::{
     DiscoverRequest, Discovered, Pushdown, Source, SourceConnector, SourceContext, Survival,
@@ -127,6 +128,9 @@ impl SinkConnector for Fake {
     }
     fn keeps_together(&self, config: &serde_json::Value) -> Vec<String> {
         config["options"]["key"].as_str().map(str::to_owned).into_iter().collect()
+    }
+    fn rebuild_support(&self, config: &serde_json::Value) -> Support {
+        if config["options"]["existing"] == "replace" { Support::Target } else { Support::Never }
     }
     fn is_serial(&self, config: &serde_json::Value) -> bool {
         config["options"]["order"] == "all"

@@ -14,6 +14,7 @@ import pyarrow as pa
 from . import _yaml
 from ._dlt_plan import apply_hints
 from ._errors import InvalidError
+from ._first_input import as_mapping, with_first_input
 from ._functions import Servers, locate
 from ._process import Json, PathLike
 
@@ -66,6 +67,7 @@ class Manifest:
     def __init__(self, metadata: Json, spec: Json) -> None:
         self._metadata, self._spec = metadata, spec
         self._others: Sequence[Json] = ()
+        self._first_sources: Sequence[str] = ()
 
     def _add(self, section: str, item: object) -> Self:
         for sink in self._spec.get("sinks", ()) if section != "sinks" else ():
@@ -74,11 +76,11 @@ class Manifest:
                 raise InvalidError(message, "argument", "add the sink last, or name its input with `from_`")
         other = copy.copy(self)
         other._spec = {**self._spec, section: [*self._spec.get(section, ()), _copied(item)]}
-        if section == "sources" and "sources" in self._spec and "steps" in self._spec:
+        if section == "sources" and "steps" in self._spec and "from" not in as_mapping(self._spec["steps"][0]):
             # In a manifest the first step reads all sources, but in a chain only those before it.
-            first, *rest = self._spec["steps"]
-            earlier = [source["name"] for source in self._spec["sources"]]
-            other._spec["steps"] = [{"from": earlier, **({"use": first} if isinstance(first, str) else first)}, *rest]
+            other._first_sources = [source["name"] for source in self._spec.get("sources", ())]
+        if other._first_sources:
+            other._spec["steps"] = with_first_input(other._spec["steps"], other._first_sources)
         return other
 
     def _value_step(self, keyword: str, value: object, keywords: Mapping[str, Any]) -> Self:

@@ -208,6 +208,13 @@ impl Node {
         Ok(self.components_with(dlq, registry))
     }
 
+    pub(crate) fn secrets(&self) -> Arc<dyn Secrets> {
+        match &self.served {
+            Some(served) => served.secrets.clone(),
+            None => Arc::new(EnvSecrets),
+        }
+    }
+
     pub(crate) fn components_with(
         &self,
         dlq: impl DeadLetterQueue + 'static,
@@ -219,10 +226,7 @@ impl Node {
             state: self.store.clone(),
             dlq: Arc::new(dlq),
             clock: Arc::new(SystemClock::new()),
-            secrets: match &self.served {
-                Some(served) => served.secrets.clone(),
-                None => Arc::new(EnvSecrets),
-            },
+            secrets: self.secrets(),
             seed: None,
             before: None,
             exchange: None,
@@ -280,6 +284,19 @@ impl Node {
     /// # Errors
     /// If another process registered one in between.
     pub async fn put_plan(&self, plan: &Plan, expect_version: u64) -> Result<u64> {
+        self.propose_plan(plan, expect_version, false).await
+    }
+
+    /// Registers a plan that differs from the current one, and resets the pipeline in the same entry of the log.
+    /// So the reset never holds for the targets of the earlier plan, not even after a crash.
+    ///
+    /// # Errors
+    /// As [`Node::put_plan`].
+    pub async fn put_plan_and_reset(&self, plan: &Plan, expect_version: u64) -> Result<u64> {
+        self.propose_plan(plan, expect_version, true).await
+    }
+
+    async fn propose_plan(&self, plan: &Plan, expect_version: u64, reset: bool) -> Result<u64> {
         let reference = self.store.put_plan(plan).await?;
         let at_us = SystemClock::new().wall_us();
         let pipeline = plan.pipeline.clone();
@@ -288,7 +305,7 @@ impl Node {
             plan: reference,
             expect_version,
             expect_epoch: None,
-            reset: false,
+            reset,
             at_us,
         };
         match self.log.propose(command).await? {

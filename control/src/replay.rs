@@ -8,6 +8,7 @@ mod inbox_sink;
 mod into_state;
 mod job;
 pub mod letters_file;
+mod masked;
 pub mod plan;
 mod recorder;
 pub mod source;

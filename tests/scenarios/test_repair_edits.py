@@ -1,6 +1,7 @@
 """Corrections of columns from which others were derived, edited exports, and the reports that they belong to."""
 
 import csv
+import hashlib
 import json
 
 import pyarrow as pa
@@ -23,6 +24,30 @@ def test_derived_columns_are_computed_again_or_refused(job):
     job.run("dlq", "replay", "--where", "n = -3", "--correct", 'n = -n, shop = 2, "town" = "town"')
     job.run("dlq", "replay", "--correct", "n = -n, total = 6")
     assert sorted((row["n"], row["total"], row["part"]) for row in job.rows()) == [(3, 15, 4), (4, 6, 10)]
+
+
+@pytest.mark.parametrize("runs", ["incremental", "rebuild"])
+def test_corrected_values_are_masked_once(runs, job):
+    job.add([{"n": 1, "mail": "ada@x"}, {"n": -2, "mail": None}, {"n": -3, "mail": "ada@x"}, {"n": -4, "mail": "typo"}, {"n": -5, "mail": "typo"}])
+    steps = [{"mask": {"mail": "hash"}}, {"rename": {"mail": "contact"}}, {"compute": {"tag": "left(contact, 5)"}}, POSITIVE | {"parallelism": 3}]
+    job.define(steps=steps, laterRuns=runs).run()
+    job.fails("correct the column that it comes from", "dlq", "replay", "--correct", "n = -n, tag = 'ada@x'")
+    job.fails("in clear text", "dlq", "replay", "--where", "n = -4", "--correct", "n = -n, contact = contact || '@x'")
+    job.run("dlq", "replay", "--where", "n = -4", "--correct", "n = -n, contact = 'ada@x'")
+    job.run("dlq", "replay", "--where", "n > -4", "--correct", "n = -n, contact = coalesce(contact, 'ada@x')")
+    dlq(job, "export", file := job.folder / "failed.ndjson", "--where", "n = -5")
+    file.write_text(json.dumps(json.loads(file.read_text()) | {"n": 5, "contact": "ada@x"}))
+    job.run("dlq", "replay", "--from", file)
+    job.run()
+    digest = hashlib.sha256(b"ada@x").hexdigest()
+    assert sorted((row["n"], row["contact"], row["tag"]) for row in job.rows()) == [(n, digest, digest[:5]) for n in range(1, 6)]
+
+
+def test_a_corrected_member_is_masked(job):
+    job.add([{"n": n, "who": {"mail": mail, "town": "a"}} for n, mail in [(-1, "ada@x"), (-2, None)]])
+    job.define(steps=[{"mask": {"who.mail": "hash"}}, POSITIVE]).run()
+    job.run("dlq", "replay", "--correct", "n = -n, who = named_struct('mail', coalesce(who['mail'], 'ada@x'), 'town', 'b')")
+    assert [row["who"] for row in job.rows()] == [{"mail": hashlib.sha256(b"ada@x").hexdigest(), "town": "b"}] * 2
 
 
 @pytest.mark.parametrize("form", ["ndjson", "parquet", "csv", "excel.csv"])

@@ -43,7 +43,7 @@ struct Formula {
 }
 
 /// How a step makes one of its columns.
-enum Made {
+pub(super) enum Made {
     Copy(String),
     Computed(Expr),
     From(Vec<String>),
@@ -93,20 +93,7 @@ impl Derived {
     }
 
     fn after(self, step: &Step) -> Self {
-        let names = step.output.fields().iter().map(|field| field.name());
-        let select =
-            if let Op::Sql { query } = &step.op { Select::compile(query, &step.input).ok() } else { None };
-        let columns: Vec<_> = match select {
-            Some(select) => names
-                .zip(select.outputs().map(|(expr, is_unnested)| match expr.as_column() {
-                    _ if is_unnested => Made::From(expr.columns().iter().cloned().collect()),
-                    Some(name) => Made::Copy(name.to_owned()),
-                    None => Made::Computed(expr.clone()),
-                }))
-                .collect(),
-            None => names.map(|name| (name, made(step, name))).collect(),
-        };
-        self.through(&step.input, &columns)
+        self.through(&step.input, &outputs(step))
     }
 
     fn through(&self, input: &SchemaRef, columns: &[(&String, Made)]) -> Self {
@@ -237,10 +224,27 @@ impl Formula {
 }
 
 /// Whether a row has another value in this column.
-fn changed(old: &RecordBatch, new: &RecordBatch, name: &str) -> impl Fn(usize) -> bool + use<> {
+pub(super) fn changed(old: &RecordBatch, new: &RecordBatch, name: &str) -> impl Fn(usize) -> bool + use<> {
     let both = old.column_by_name(name).zip(new.column_by_name(name));
     let order = both.and_then(|(old, new)| make_comparator(old, new, Default::default()).ok());
     move |row| order.as_ref().is_some_and(|order| order(row, row).is_ne())
+}
+
+/// How a step makes each of its columns.
+pub(super) fn outputs(step: &Step) -> Vec<(&String, Made)> {
+    let names = step.output.fields().iter().map(|field| field.name());
+    let select =
+        if let Op::Sql { query } = &step.op { Select::compile(query, &step.input).ok() } else { None };
+    match select {
+        Some(select) => names
+            .zip(select.outputs().map(|(expr, is_unnested)| match expr.as_column() {
+                _ if is_unnested => Made::From(expr.columns().iter().cloned().collect()),
+                Some(name) => Made::Copy(name.to_owned()),
+                None => Made::Computed(expr.clone()),
+            }))
+            .collect(),
+        None => names.map(|name| (name, made(step, name))).collect(),
+    }
 }
 
 fn made(step: &Step, name: &String) -> Made {

@@ -30,6 +30,7 @@ use super::apart;
 use super::corrections::Corrections;
 use super::derived::Derived;
 use super::into_state::{self, Held};
+use super::masked::Masked;
 use super::plan::{Entry, derive};
 use super::sql_correction::SqlCorrection;
 use crate::codes;
@@ -357,6 +358,7 @@ impl Replay<'_> {
         let replay = if refusal.is_some() { None } else { Some(self.begin(era, scratch.as_ref())?) };
         Ok(Group {
             replay,
+            masked: entry.as_ref().and_then(|entry| Masked::at(self.plan, entry, self.node.secrets())),
             derived: entry.map(|entry| Derived::at(self.plan, &entry)).unwrap_or_default(),
             refusal,
             scratch,

@@ -95,6 +95,14 @@ impl SqlCorrection {
         self.assignments.contains_key(field)
     }
 
+    /// The fields that the new value of this one was computed from, once the correction is applied.
+    pub(super) fn inputs_of(&self, field: &str) -> BTreeSet<String> {
+        let compiled = self.compiled.lock();
+        let own =
+            compiled.iter().filter(|((name, _), _)| name == field).filter_map(|(_, expr)| expr.as_ref().ok());
+        own.flat_map(|expr| expr.value_columns()).map(str::to_owned).collect()
+    }
+
     /// Checks that a server may evaluate it.
     pub(crate) fn restricted(self) -> Result<Self> {
         let all = Vec::from_iter(self.assignments.values().map(String::as_str)).join(", ");

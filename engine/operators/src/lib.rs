@@ -59,6 +59,7 @@ pub use crate::aggregate::Combiner;
 pub use crate::changes::check_lookups;
 pub use crate::join::later_runs::may_repeat;
 pub use crate::layout::kernel;
+pub use crate::mask::{is_digest, mask_values};
 use crate::operator::{BuildContext, Operator, StepInfo};
 pub use crate::window::upserts::Upserts;
 

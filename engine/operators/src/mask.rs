@@ -65,7 +65,29 @@ impl Mask {
         }
         Ok(Self { columns: parts, digest, layout: Layout::new(step, &made)? })
     }
+}
 
+/// Masks one column as a `mask` step with this key does.
+///
+/// # Errors
+/// If the values lack the target's member, or have no text form.
+pub fn mask_values(values: &ArrayRef, target: &MaskTarget, key: Option<&[u8]>) -> Result<ArrayRef> {
+    if with_member(values.data_type(), &target.path, &mut |member| member.clone()).is_none() {
+        return Err(Error::bad_input(codes::MASK_TYPE, format!("there is no `{}` to mask", target.name())));
+    }
+    Keyed::new(key).hide_all(values, std::slice::from_ref(target))
+}
+
+/// Whether a text has the form of a result of `hash` or `tokenize`.
+pub fn is_digest(text: &str, method: &MaskMethod) -> bool {
+    match method {
+        MaskMethod::Hash => text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit()),
+        MaskMethod::Tokenize => text.strip_prefix("tok_").is_some_and(|rest| rest.len() == TOKEN_CHARS),
+        MaskMethod::Redact { .. } | MaskMethod::Partial { .. } | MaskMethod::Nullify => false,
+    }
+}
+
+impl Keyed {
     fn hide_all(&self, values: &ArrayRef, targets: &[MaskTarget]) -> Result<ArrayRef> {
         targets.iter().try_fold(values.clone(), |values, target| match target.path.as_slice() {
             [] => self.hide(&values, &target.method),
@@ -108,7 +130,7 @@ impl Mask {
 
     /// Maps each value to a string derived from its digest.
     fn digests(&self, values: &ArrayRef, write: impl Fn(&[u8; 32], &mut String)) -> Result<ArrayRef> {
-        Ok(map_text(&as_text(values)?, |text, to| write(&self.digest.of(text.as_bytes()), to)))
+        Ok(map_text(&as_text(values)?, |text, to| write(&self.of(text.as_bytes()), to)))
     }
 }
 
@@ -117,7 +139,7 @@ impl Operator for Mask {
         let made = self
             .columns
             .iter()
-            .map(|c| self.hide_all(batch.rows().column(c.index), &c.targets))
+            .map(|c| self.digest.hide_all(batch.rows().column(c.index), &c.targets))
             .collect::<Result<Vec<_>>>()?;
         let rows = self.layout.assemble(batch.rows(), &made)?;
         out.emit(batch.with_rows(rows));

@@ -12,6 +12,7 @@ use crate::codes;
 use crate::letters::FieldDecoder;
 use crate::replay::derived::Derived;
 use crate::replay::letters_file::Writer;
+use crate::replay::masked::Masked;
 use crate::replay::recorder::{SHOWN, add_failures, add_to_sample};
 use crate::replay::sql_correction::{Refused, SqlCorrection};
 
@@ -29,6 +30,7 @@ pub(super) struct Group {
     /// Why they cannot be replayed. This does not keep other groups from it.
     pub(super) refusal: Option<Error>,
     pub(super) refused: Refused,
+    pub(super) masked: Option<Masked>,
     pub(super) derived: Derived,
     /// Of a dry run.
     pub(super) scratch: Option<Scratch>,
@@ -73,9 +75,15 @@ impl Group {
         let by_hand = edits
             .filter(|edits| !edits.is_empty())
             .map(|edits| SqlCorrection::with(edits, repair.correction.as_ref()));
-        let [before, after] = match by_hand.as_ref().or(repair.correction.as_ref()) {
+        let correction = by_hand.as_ref().or(repair.correction.as_ref());
+        let [before, after] = match correction {
             Some(correction) => self.refused.take(&letters, correction.apply(&edited, decoder)?)?,
             None => [letters, edited],
+        };
+        // Masks come first, so that no column is derived from a clear value.
+        let [before, after] = match &self.masked {
+            Some(masked) => self.refused.take(&before, masked.update(&before, after, correction)?)?,
+            None => [before, after],
         };
         let is_assigned = |name: &str| repair.correction.as_ref().is_some_and(|sql| sql.assigns(name));
         let [before, after] =

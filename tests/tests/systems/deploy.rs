@@ -9,7 +9,7 @@ use conveyor_tests::workspace::root;
 use conveyor_tests::{binary, python};
 use serde_json::Value;
 
-const YAML: &str = "pyyaml==6.0.3";
+const YAML: &str = "PyYAML==6.0.5";
 const LOAD: &str = "import json, sys, yaml; print(json.dumps(yaml.safe_load(open(sys.argv[1]))))";
 
 fn conveyorctl(arguments: &[String]) -> Command {
@@ -186,6 +186,16 @@ fn the_package_installs_a_program_with_pages_completions_and_units() {
     assert!(listed.lines().any(|line| line.ends_with("/bin/conveyorctl")), "{listed}");
     assert!(succeed(Command::new("sha256sum").args(["-c", "SHA256SUMS"]).current_dir(&made)).is_ok());
     succeed(Command::new(root().join("deploy/release/check")).arg(&made)).expect("each of them runs a job");
+}
+
+#[test]
+fn the_wheel_and_the_archive_are_made_without_dpkg() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut script = Command::new(root().join("tests/without-dpkg"));
+    succeed(script.arg(binary::conveyorctl().expect("a binary")).current_dir(&folder)).expect("packages");
+    let made = below(&folder.path().join("made"));
+    let kinds: Vec<_> = made.iter().filter_map(|name| name.rsplit('.').next()).collect();
+    assert_eq!(kinds, ["SHA256SUMS", "gz", "whl"]);
 }
 
 #[test]

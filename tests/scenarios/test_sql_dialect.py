@@ -1,7 +1,6 @@
 """An expression has one meaning wherever it stands. DIALECT_SEEDS sets the number of seeds."""
 
 import csv
-import datetime
 import math
 import os
 import random
@@ -9,6 +8,7 @@ import time
 from decimal import Decimal
 from fractions import Fraction
 
+import pyarrow
 import pytest
 from answers import difference
 from expressions import TABLE, Expressions
@@ -109,7 +109,7 @@ def test_a_correction_and_a_window_have_the_rules_of_their_pipeline(job, other):
 @pytest.mark.parametrize("later_runs", ["rebuild", "incremental"])
 def test_now_is_the_start_of_the_run_also_after_a_kill(later_runs, job):
     def times():
-        return {datetime.datetime.fromisoformat(row["at"]).timestamp() for file in job.folder.glob("out/*.csv") for row in csv.DictReader(file.open())}
+        return {pyarrow.scalar(row["at"]).cast(pyarrow.timestamp("us", "UTC")).value / 1e6 for file in job.folder.glob("out/*.csv") for row in csv.DictReader(file.open())}
 
     job.add({"n": n} for n in range(150000))
     steps, began = [{"rate_limit": {"rowsPerSecond": 50000, "burst": 1}}, {"filter": "n % 1000 = 0"}, {"compute": {"at": "now()"}}], time.time()

@@ -2,6 +2,7 @@
 
 import importlib
 import inspect
+import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import nullcontext, suppress
@@ -51,7 +52,7 @@ class Function:
                 return with_dates(as_rows(self._service.apply(rows, stage), self._labels.index, self._per in ("group", "input")), dates)
         except (AttributeError, TypeError) as error:
             if self._takes == "arrow" and "pyarrow.lib." in str(error):
-                error.add_note('The function gets an Arrow batch. For a data frame, give the step `takes="pandas"` or `takes="polars"`.')
+                _add_note(error, 'The function gets an Arrow batch. For a data frame, give the step `takes="pandas"` or `takes="polars"`.')
             raise
 
     def answer(self, batch: pa.RecordBatch, stage: Stage, planned: pa.Schema, failed: Failed) -> tuple[pa.Table, pa.Array]:
@@ -171,9 +172,9 @@ class Function:
             return declared
         if not types:
             error = failures[0] if failures else TypeError("it has returned no rows")
-            error.add_note(f"Its input has these columns: {', '.join(f'{field.name} {field.type}' for field in given)}")
+            _add_note(error, f"Its input has these columns: {', '.join(f'{field.name} {field.type}' for field in given)}")
             if index := [name for name in self._labels.index if name in given.names]:
-                error.add_note(f"A pandas frame has {', '.join(index)} as its index, as the input had: `reset_index()` makes them columns")
+                _add_note(error, f"A pandas frame has {', '.join(index)} as its index, as the input had: `reset_index()` makes them columns")
             raise error
         self._frames.returned_zones |= {name: kind.tz for name, kind in types.items() if getattr(kind, "tz", None)}
         return pa.schema([(name, kind if kind != pa.null() else given.field(name).type if name in given.names else pa.string()) for name, kind in types.items()])
@@ -255,3 +256,10 @@ def _origins_by_key(batch: pa.RecordBatch, result: pa.Table) -> pa.Array | None:
                 if not found.null_count:
                     return found.cast(pa.uint32())
     return None
+
+
+def _add_note(error: BaseException, note: str) -> None:
+    if sys.version_info >= (3, 11):
+        error.add_note(note)
+    else:
+        error.args = (f"{error}\n{note}",)

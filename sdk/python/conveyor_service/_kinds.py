@@ -2,15 +2,21 @@
 
 import functools
 import inspect
+import sys
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypedDict, Unpack, overload
+from typing import TYPE_CHECKING, Any, TypedDict, overload
 
 import pyarrow as pa
 
 from ._calls import awaited, completed
+
+if sys.version_info >= (3, 11):
+    from typing import Unpack
+elif TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 ROW = "_row"
 """The last column of a transform's input. A function that drops, adds or reorders rows must return it.
@@ -191,7 +197,7 @@ def _decorator(kind: str, options: Options, **attributes: Any) -> Callable[[Func
 def transform(function: Function, /) -> Service: ...
 @overload
 def transform(
-    *, schema: pa.Schema | None = None, columns: Sequence[str] = (), **options: Unpack[Options]
+    *, schema: pa.Schema | None = None, columns: Sequence[str] = (), **options: "Unpack[Options]"
 ) -> Callable[[Function], Service]: ...
 def transform(
     function: Function | None = None,
@@ -199,7 +205,7 @@ def transform(
     *,
     schema: pa.Schema | None = None,
     columns: Sequence[str] = (),
-    **options: Unpack[Options],
+    **options: "Unpack[Options]",
 ) -> Any:
     """A function from a RecordBatch to Arrow data, a data frame, a dict of columns or a list of dicts.
 
@@ -211,7 +217,7 @@ def transform(
     return decorate if function is None else decorate(function)
 
 
-def lookup(*, schema: pa.Schema, **options: Unpack[Options]) -> Callable[[Function], Service]:
+def lookup(*, schema: pa.Schema, **options: "Unpack[Options]") -> Callable[[Function], Service]:
     """A function from a RecordBatch of distinct keys to the rows that have these keys, key columns included."""
     return _decorator("lookup", options, schema=schema)
 
@@ -221,7 +227,7 @@ def source(
     schema: pa.Schema,
     splits: Sequence[str] = (),
     ack: Callable[[Stage, str, Any], Any] | None = None,
-    **options: Unpack[Options],
+    **options: "Unpack[Options]",
 ) -> Callable[[Function], Service]:
     """A generator that takes a `Read` and yields `Chunk`s. When it returns, the split is exhausted until the next run.
 
@@ -234,8 +240,8 @@ def source(
 @overload
 def sink(function: Function, /) -> Service: ...
 @overload
-def sink(**options: Unpack[Options]) -> Callable[[Function], Service]: ...
-def sink(function: Function | None = None, /, **options: Unpack[Options]) -> Any:
+def sink(**options: "Unpack[Options]") -> Callable[[Function], Service]: ...
+def sink(function: Function | None = None, /, **options: "Unpack[Options]") -> Any:
     """A function that takes a RecordBatch and returns when its rows are durable. Delivery is at least once."""
     decorate = _decorator("sink", options)
     return decorate if function is None else decorate(function)
@@ -244,8 +250,8 @@ def sink(function: Function | None = None, /, **options: Unpack[Options]) -> Any
 @overload
 def effect(function: Callable[[Stage], Any], /) -> Service: ...
 @overload
-def effect(**options: Unpack[Options]) -> Callable[[Callable[[Stage], Any]], Service]: ...
-def effect(function: Callable[[Stage], Any] | None = None, /, **options: Unpack[Options]) -> Any:
+def effect(**options: "Unpack[Options]") -> Callable[[Callable[[Stage], Any]], Service]: ...
+def effect(function: Callable[[Stage], Any] | None = None, /, **options: "Unpack[Options]") -> Any:
     """A function that takes a `Stage` and runs next to a pipeline. It should return once `stage.stopping()` is true."""
     decorate = _decorator("effect", options)
     return decorate if function is None else decorate(function)

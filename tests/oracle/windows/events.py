@@ -49,7 +49,7 @@ class Timeline:
     def draw(random: Random, zoned: bool) -> "Timeline":
         days = ["1970-01-01", "1970-01-01", "1931-05-17", "2024-02-29"]
         zone, day = random.choice(ZONE_CHANGES) if zoned else (None, random.choice(days))
-        middle = int(datetime.fromisoformat(f"{day}T00:00Z").timestamp()) * SECOND
+        middle = int(datetime.strptime(f"{day}Z", "%Y-%m-%d%z").timestamp()) * SECOND
         if zoned:
             return Timeline(middle, 30 * MINUTE, random.choice([50, 150]), zone)
         return Timeline(middle, random.choice([1000, SECOND, 10 * MINUTE]), random.choice([5, 20, 60]), None)

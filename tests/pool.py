@@ -1,4 +1,4 @@
-"""Runs the tests of `tests/tests`, each in a process of its own and the longest first, and records their times."""
+"""Runs the tests of `tests/tests`, each in a process of its own, and records their times."""
 
 from __future__ import annotations
 
@@ -8,13 +8,14 @@ import os
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Container
+from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 TIMES = ROOT / "tests/results/times.tsv"
+FAULTS = ROOT / "tests/faults.txt"
 # With these variables, a test need not ask cargo for the programs.
 PROGRAMS = {"conveyorctl": "CONVEYORCTL", "own-connector": "OWN_CONNECTOR", "conveyor-operator": "CONVEYOR_OPERATOR"}
 # Java's optimizing compiler and NumPy's thread pool cost short-lived processes more than they save.
@@ -48,6 +49,10 @@ def build(*programs: str) -> list[Test]:
     return [Test(program, line.removesuffix(": test")) for program, lines in lists.items() for line in lines.splitlines()]
 
 
+def faults() -> list[str]:
+    return [line for line in FAULTS.read_text().splitlines() if line and not line.startswith("#")]
+
+
 def recorded() -> dict[str, tuple[float, float]]:
     """The wall and CPU seconds of each test. The CPU time is `nan` if it was not measured."""
     rows = (line.split("\t") for line in TIMES.read_text().splitlines()[1:])
@@ -59,38 +64,41 @@ def record(outcomes: list[Outcome]) -> None:
     TIMES.write_text("test\tseconds\tCPU seconds\n" + "".join(f"{name}\t{wall:.0f}\t{cpu:.0f}\n" for name, (wall, cpu) in sorted(times.items())))
 
 
+def failure_of(status: int, output: str) -> str | None:
+    """A test program also succeeds if the test is ignored, if no test has the name, or if the test ends the process."""
+    if status:
+        return output
+    return None if "test result: ok. 1 passed;" in output else f"{output}\nThe test did not run to its end. Is it ignored?"
+
+
 def run_one(test: Test) -> Outcome:
     began = time.monotonic()
     with tempfile.TemporaryFile("w+", errors="replace") as log:
-        command = [test.program, "--exact", test.name]
+        command = [test.program, "--color=never", "--exact", test.name]
         child = subprocess.Popen(command, cwd=ROOT / "tests", env=ENVIRONMENT | os.environ, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         _, child.returncode, usage = os.wait4(child.pid, 0)
         log.seek(0)
-        outcome = Outcome(test.name, time.monotonic() - began, usage.ru_utime + usage.ru_stime, log.read() if child.returncode else None)
+        outcome = Outcome(test.name, time.monotonic() - began, usage.ru_utime + usage.ru_stime, failure_of(child.returncode, log.read()))
     verdict = "ok" if outcome.failure is None else f"FAILED\n{outcome.failure}"
     print(f"{outcome.seconds:5.0f} s {outcome.cpu_seconds:5.0f} CPU s  {test.name} ... {verdict}\n", end="", flush=True)
     return outcome
 
 
-def run(tests: list[Test], one_test: Callable[[Test], Outcome] = run_one, last: Container[str] = (), last_within: float = math.inf) -> list[Outcome]:
-    """Most tests wait for servers, leases and checkpoints, so two run for each core.
-
-    The tests named in `last` start after the others, and only if their recorded time ends within `last_within` seconds.
-    """
-    times, workers = recorded(), int(os.environ.get("RUST_TEST_THREADS", 2 * (os.cpu_count() or 1)))
-    deadline = time.monotonic() + last_within
-
-    def in_time(test: Test) -> Outcome | None:
-        seconds, _ = times.get(test.name, (0, 0))
-        return None if test.name in last and time.monotonic() + seconds > deadline else one_test(test)
-
-    tests = sorted(tests, key=lambda test: (test.name in last, -times.get(test.name, (math.inf, 0))[0]))
+def run(tests: list[Test], required: Collection[str] = ()) -> list[Outcome]:
+    """Starts the required tests and then the others, the longest of each first. A required test that is not among `tests` fails."""
+    times = recorded()
+    # Most tests wait for servers, leases and checkpoints, so two run for each core.
+    workers = int(os.environ.get("RUST_TEST_THREADS", 2 * (os.cpu_count() or 1)))
+    outcomes = []
+    for name in sorted(set(required) - {test.name for test in tests}):
+        failure = f"There is no such test. If it was renamed, update {FAULTS.relative_to(ROOT)}."
+        print(f"{name} ... FAILED\n{failure}", flush=True)
+        outcomes.append(Outcome(name, 0, 0, failure))
+    tests = sorted(tests, key=lambda test: (test.name not in required, -times.get(test.name, (math.inf, 0))[0]))
     with ThreadPoolExecutor(workers) as pool:
-        outcomes = [outcome for outcome in pool.map(in_time, tests) if outcome is not None]
-    if late := sorted({test.name for test in tests} - {one.name for one in outcomes}):
-        print("NOT RUN, because the time for long tests was over. Run them with `tests/suites --long --skip-unchanged`:", *late, sep="\n    ")
+        outcomes.extend(pool.map(run_one, tests))
     failed = [one for one in outcomes if one.failure is not None]
     if failed:
         print("failures:", *(one.name for one in failed), sep="\n    ")
-    print(f"test result: {len(outcomes) - len(failed)} passed, {len(failed)} failed, {len(late)} not run")
+    print(f"test result: {len(outcomes) - len(failed)} passed, {len(failed)} failed")
     return outcomes

@@ -26,4 +26,4 @@ jobs:
       - name: Make room for the build
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/local/.ghcup
       # The Kubernetes tests create network namespaces.
-      - run: sudo --preserve-env env "PATH=$PATH" .ci/run --long-within=inf
+      - run: sudo --preserve-env env "PATH=$PATH" .ci/run

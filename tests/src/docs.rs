@@ -269,7 +269,7 @@ impl Drop for Checkout {
 const CARGO: &str = r#"#!/bin/sh
 case "$*" in
   "run --no-default-features --features dev -- "*) shift 5; exec conveyorctl "$@" ;;
-  "run --bin conveyorctl -- "*) shift 4; exec conveyorctl "$@" ;;
+  "run --features dev -- "*) shift 4; exec conveyorctl "$@" ;;
   "run -p conveyor-own-connector -- "*) shift 4; exec own-connector "$@" ;;
   "test -p conveyor-own-connector") exit 0 ;;
   "install --locked --path cli") exit 0 ;;

@@ -38,19 +38,13 @@ fn queues() {
 #[test]
 fn clickhouse_examples_and_grpc() {
     pytest(&[
-        "--ignore=test_kills.py",
-        "--ignore-glob=test_queue*",
-        "--ignore-glob=test_level_*",
-        "--ignore=test_resets.py",
-        "--ignore=test_savepoints.py",
-        "--ignore=test_rolling.py",
-        "--ignore=test_supervision.py",
-        "--ignore=test_views.py",
-        "--ignore=test_copy_definitions.py",
-        "--ignore-glob=test_rebuild*",
-        "--ignore-glob=test_repair*",
-        "--ignore-glob=test_sql*",
-        "--ignore-glob=test_iceberg*",
+        "test_clickhouse.py",
+        "test_clickhouse_copies.py",
+        "test_clickhouse_setups.py",
+        "test_everyday_tasks.py",
+        "test_examples.py",
+        "test_grpc.py",
+        "test_import.py",
     ]);
 }
 
@@ -107,7 +101,7 @@ fn data_of_level_5() {
 #[test]
 fn results_that_follow_changes_and_resets() {
     // They share their servers.
-    pytest(&["test_sql_changes.py", "test_resets.py"]);
+    pytest(&["test_sql_changes.py", "test_resets.py", "test_reset_targets.py"]);
 }
 
 #[test]

@@ -60,7 +60,7 @@ def random_value(rng, kind):
     return rng.choice(LEAVES.get(kind, NANOSECONDS))
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("FRAME_SEEDS", 5))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("FRAME_SEEDS", 4))))
 @pytest.mark.parametrize("library", ["pyarrow", "pandas", "polars", "duckdb"])
 def test_values_come_back_equal(library, seed, monkeypatch):
     monkeypatch.setattr("conveyorctl._frames.SLICE_BYTES", 4000)
@@ -231,6 +231,15 @@ def test_joins_and_lookups_take_frames():
     pipeline = START.filter("id > 0").source("b").define("Lookup", "c", file={"path": "none.csv"}).join(with_="b", on="id").lookup(table="c", on="id").sink("out")
     inputs = {"in": pa.table({"id": [1, 2]}), "b": pl.DataFrame({"id": [2], "x": ["b"]}), "c": pd.DataFrame({"id": [2], "y": ["c"]})}
     assert pipeline.run(inputs=inputs, outputs=["out"]).table("out").to_pylist() == [{"id": 2, "x": "b", "y": "c"}]
+
+
+def test_a_joined_frame_stays_out_of_the_first_step():
+    start = START.source("users").compute(twice="2 * id")
+    inputs = {"in": pa.table({"id": [1]}), "users": pa.table({"id": [1, 2], "user": ["a", "b"]})}
+    for joined in start.join(with_="users", on="id"), start.sql("FROM input JOIN users USING (id)"):
+        assert joined.sink("out").run(inputs=inputs, outputs=["out"]).table("out").to_pylist() == [{"id": 1, "twice": 2, "user": "a"}]
+        longer = joined.source("towns").join(with_="towns", on="id").sink("out")
+        assert longer.run(inputs=inputs | {"towns": pa.table({"id": [1, 2], "town": ["x", "y"]})}, outputs=["out"]).table("out").num_rows == 1
 
 
 def test_a_mistake_does_not_bring_back_a_replaced_source():

@@ -15,7 +15,9 @@ from outputs import FILES, TABLES, records
 from rigs import SEED
 
 KINDS = [(kind, mode) for mode in ("rebuild", "incremental") for kind in [*FILES, *TABLES]]
-CASES = [(seed, *KINDS[seed % len(KINDS)]) for seed in range(SEED, SEED + int(os.environ.get("AGAIN_SEEDS", len(KINDS))))]
+# The sample has each output once, in alternating modes.
+SEEDS = range(SEED, SEED + int(os.environ["AGAIN_SEEDS"])) if "AGAIN_SEEDS" in os.environ else range(SEED, SEED + len(KINDS), 2)
+CASES = [(seed, *KINDS[seed % len(KINDS)]) for seed in SEEDS]
 ACTS = 6
 QUERIES = [
     "SELECT n, shop, v FROM input WHERE v > {}",

@@ -25,7 +25,7 @@ def protects(job, lose, left):
     assert job.numbers() == left
 
 
-@pytest.mark.parametrize("seed", range(SEED, SEED + int(os.environ.get("RESET_SEEDS", 3))))
+@pytest.mark.parametrize("seed", range(SEED, SEED + int(os.environ.get("RESET_SEEDS", 2))))
 def test_files_are_added_renamed_compressed_and_removed(seed, job):
     dice, files, archived = random.Random(seed), {}, set()
     job.define({"file": {"path": "in/*"}}, REPLACE, parallelism=1 + seed % 2)

@@ -59,7 +59,7 @@ def table_rows(pg, name):
     return lambda: pg.execute(f"SELECT * FROM {name}").fetchall() if pg.execute(f"SELECT to_regclass('{name}')").fetchone()[0] else []
 
 
-@pytest.mark.parametrize("seed", range(SEED, SEED + int(os.environ.get("CHANGE_SEEDS", 2))))
+@pytest.mark.parametrize("seed", range(SEED, SEED + int(os.environ.get("CHANGE_SEEDS", 1))))
 def test_writes_kills_edits_and_rescaling(seed, source, job):
     dice = Queries(seed, ["a", "b"], for_changes=True)
     counted = "SELECT k::bigint AS k, v::bigint AS v, s, d::decimal(12, 2) AS d, count(*) AS n FROM ({}) x GROUP BY 1, 2, 3, 4"

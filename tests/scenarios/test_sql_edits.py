@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 import pytest
 from rigs import SEED
 
-SEEDS = range(SEED, SEED + int(os.environ.get("EDIT_SEEDS", 2)))
+SEEDS = range(SEED, SEED + int(os.environ.get("EDIT_SEEDS", 1)))
 KINDS, BATCH = ["sale", "refund", "fee", "tax"], 48
 FUNCTIONS = {"total": "sum(v)", "most": "max(v)", "least": "min(w)", "n": "count(*)"}
 

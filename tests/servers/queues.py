@@ -50,7 +50,8 @@ def install_moto(folder: Path) -> None:
 
 
 def moto_command(programs: Path, _folder: Path, port: int, _settings: list[str]) -> list[str]:
-    return ["env", "AWS_EC2_METADATA_DISABLED=true", str(programs / "bin/moto_server"), "-H", "127.0.0.1", "-p", str(port)]
+    # It is installed without bytecode, so the first start must write that of the few modules that it uses.
+    return ["env", "PYTHONDONTWRITEBYTECODE=", "AWS_EC2_METADATA_DISABLED=true", str(programs / "bin/moto_server"), "-H", "127.0.0.1", "-p", str(port)]
 
 
 def moto_addresses(port: int) -> list[str]:

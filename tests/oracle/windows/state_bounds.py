@@ -54,10 +54,14 @@ def budget(engine: Engine) -> Measurements:
 
 def main() -> None:
     failed = []
-    for what, measured, limit in {"flat": flat, "incremental": incremental, "budget": budget}[sys.argv[2]](Engine(sys.argv[1])):
+    engine = Engine(sys.argv[1])
+    for what, measured, limit in {"flat": flat, "incremental": incremental, "budget": budget}[sys.argv[2]](engine):
         print(f"{what}: {measured:,.0f} bytes, limit {limit:,.0f}", flush=True)
         if not 0 < measured <= limit:
             failed.append(what)
+    # The CPU time of a child is recorded only if its parent waits for it.
+    engine.process.kill()
+    engine.process.wait()
     if failed:
         sys.exit(f"out of bounds: {failed}")
 

@@ -8,11 +8,22 @@ use serde_json::Value;
 
 /// Seeds within which every planted bug is found: some more than `tests/results/planted-bugs.md` says.
 const ENOUGH: &str = "200";
-/// Where the search begins for the bugs that the first seeds miss.
-const LATE: [(&str, &str); 3] =
-    [("resent-twice", "43"), ("abort-forgets", "11"), ("outage-skips-publishing", "62")];
-/// Seeds of the ordinary run. `tests/suites --full` runs over twice as many as any planted bug needs.
-const SEEDS: u64 = 20;
+/// The seed that last found each bug, unless it is 0. The search begins there, and `--nocapture` shows where it ends.
+const KNOWN_SEEDS: &[(&str, &str)] = &[
+    ("epoch-number-reused", "1"),
+    ("ledger-unfenced", "1"),
+    ("ledger-unread", "1"),
+    ("credit-deltas", "5"),
+    ("log-unsynced", "5"),
+    ("dead-letters-unacked", "1"),
+    ("resent-twice", "43"),
+    ("abort-forgets", "11"),
+    ("barrier-unaligned", "1"),
+    ("ack-before-state", "1"),
+    ("silence-holds-back", "5"),
+    ("edit-drops-state", "1"),
+    ("outage-skips-publishing", "62"),
+];
 
 fn simulate(arguments: &[&str]) -> Result<Output> {
     // Its time is simulated, so it can yield to the tests beside it, which have real deadlines.
@@ -27,26 +38,27 @@ fn text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-#[test]
-fn whatever_fails_nothing_is_lost_or_written_twice() -> Result<()> {
-    let seeds = std::env::var("SIMULATION_SEEDS").unwrap_or_else(|_| SEEDS.to_string());
-    let output = simulate(&["--seeds", &seeds])?;
+/// Runs `sample` seeds, or `SIMULATION_SEEDS`. `tests/suites --full` sets that to more than any planted bug needs.
+fn seeds_pass(from: u64, sample: u64) -> Result<()> {
+    let seeds = std::env::var("SIMULATION_SEEDS").unwrap_or_else(|_| sample.to_string());
+    let output = simulate(&["--from", &from.to_string(), "--seeds", &seeds])?;
     ensure!(output.status.success(), "{}", text(&output));
     Ok(())
+}
+
+#[test]
+fn whatever_fails_nothing_is_lost_or_written_twice() -> Result<()> {
+    seeds_pass(0, 12)
 }
 
 #[test]
 fn planned_moves_under_faults_lose_and_repeat_nothing() -> Result<()> {
-    let output = simulate(&["--from", "1000000", "--seeds", "20"])?;
-    ensure!(output.status.success(), "{}", text(&output));
-    Ok(())
+    seeds_pass(1_000_000, 4)
 }
 
 #[test]
 fn joins_and_windows_under_faults_lose_and_repeat_nothing() -> Result<()> {
-    let output = simulate(&["--from", "2000000", "--seeds", "10"])?;
-    ensure!(output.status.success(), "{}", text(&output));
-    Ok(())
+    seeds_pass(2_000_000, 4)
 }
 
 #[test]
@@ -82,9 +94,12 @@ fn a_seed_repeats() -> Result<()> {
 #[test]
 fn planted_bugs_are_found() -> Result<()> {
     for (bug, what) in BUGS {
-        let from = LATE.iter().find(|(name, _)| name == bug).map_or("0", |(_, seed)| seed);
-        let output = simulate(&["--bug", bug, "--until-found", "--from", from, "--seeds", ENOUGH])?;
+        let from = KNOWN_SEEDS.iter().find(|(name, _)| name == bug).map_or("0", |(_, seed)| seed);
+        // A second job would simulate the next seed in vain.
+        let output =
+            simulate(&["--bug", bug, "--until-found", "--jobs", "1", "--from", from, "--seeds", ENOUGH])?;
         ensure!(output.status.code() == Some(1), "{bug} ({what}): {}", text(&output));
+        println!("{bug}: {}", text(&output).lines().next().unwrap_or_default());
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 """Queries that name the tables of a PostgreSQL source, against the database's own answer."""
 
+import os
 import subprocess
 import time
 from pathlib import Path
@@ -245,6 +246,10 @@ def test_a_cluster_plans_again_by_itself(shop, job, start_cluster):
 def test_readers_see_only_whole_transactions(pg, job, kind):
     pgbench = Path(pg.execute("SELECT setting FROM pg_config WHERE name = 'BINDIR'").fetchone()[0]) / "pgbench"
     subprocess.run([pgbench, "-iq", pg.url], check=True, capture_output=True)
+    accounts = int(os.environ.get("PGBENCH_ACCOUNTS", 30_000))
+    pg.execute(f"DELETE FROM pgbench_accounts WHERE aid > {accounts}")
+    transaction = subprocess.check_output([pgbench, "--show-script=tpcb-like"], stderr=subprocess.STDOUT, text=True)
+    (job.folder / "transaction.sql").write_text(transaction.replace("100000 * :scale", str(accounts)))
     sums = "SELECT " + ", ".join(f"(SELECT sum({t[0]}balance) FROM public.pgbench_{t}) AS {t}" for t in ("accounts", "tellers", "branches"))
     view(job, pg, sums, [], table="result" if kind == "result" else "copy.{_table}")
     if kind == "copy":
@@ -252,7 +257,7 @@ def test_readers_see_only_whole_transactions(pg, job, kind):
     job.run()
     job.spec["mode"], read, seen = "streaming", "TABLE result" if kind == "result" else sums.replace("public.", "copy."), set()
     large = "UPDATE pgbench_accounts SET abalance = abalance + 1 WHERE aid <= 30000; UPDATE pgbench_tellers SET tbalance = tbalance + 3000; "
-    writes = subprocess.Popen([pgbench, "-nT600", "-R100", pg.url])
+    writes = subprocess.Popen([pgbench, "-nT600", "-R100", "-f", job.folder / "transaction.sql", pg.url])
     job.started.append(writes)
     for change in "SELECT", large + "UPDATE pgbench_branches SET bbalance = bbalance + 30000", "ALTER TABLE pgbench_tellers ADD note text DEFAULT 'x'":
         stream, goal = job.start(), len(seen) + 10

@@ -142,6 +142,26 @@ pub(crate) fn context(
     }
 }
 
+/// Keeps a reset from replacing output for which it was not ordered, or whose source cannot be read again.
+async fn limit_reset(
+    committer: &mut dyn Committer,
+    reset: Epoch,
+    plan: &Plan,
+    (node, sink): (&Node, &SinkPlan),
+    components: &EngineComponents,
+) -> Result<()> {
+    let targets = components.state.reset_targets(&plan.pipeline, reset).await?;
+    if targets.is_some_and(|targets| !targets.covers(sink, &components.registry)) {
+        committer.keep_earlier_output();
+    }
+    if let Some(source) = conveyor_epoch::reset::one_time_source(plan, node, &components.registry)
+        && let Some(held) = committer.holdings().await?.filter(|held| held.replaced)
+    {
+        conveyor_epoch::reset::check_replace(source, &held.place, held.rows.saturating_sub(held.new))?;
+    }
+    Ok(())
+}
+
 impl Publisher {
     /// Opens committers for the sink nodes `share` of a plan, which need not be the running one. `dlq` is set
     /// if this member also publishes the dead letters.
@@ -175,15 +195,8 @@ impl Publisher {
             };
             committer.set_level(part.level);
             committer.set_waiting(waits.place());
-            if part.forgotten.is_some()
-                && let Some(source) = conveyor_epoch::reset::one_time_source(plan, node, registry)
-                && let Some(held) = committer.holdings().await?.filter(|held| held.replaced)
-            {
-                conveyor_epoch::reset::check_replace(
-                    source,
-                    &held.place,
-                    held.rows.saturating_sub(held.new),
-                )?;
+            if let Some(reset) = part.forgotten.filter(|_| !is_rebuild(plan)) {
+                limit_reset(committer.as_mut(), reset, plan, (node, sink), components).await?;
             }
             let meters = metrics.sink_meters(&node.name);
             let (node, name) = (node.name.clone(), sink.name.clone());

@@ -14,6 +14,8 @@ pub mod cause;
 pub mod changes;
 pub mod clock;
 pub mod codes;
+#[doc(hidden)]
+pub mod cold_sort;
 pub mod columns;
 pub mod connector;
 pub mod counters;
@@ -55,6 +57,7 @@ pub mod rebuild;
 pub mod redact;
 pub mod relational;
 pub mod replica;
+pub mod reset;
 pub mod results;
 pub mod retry;
 pub mod runs;

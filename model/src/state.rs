@@ -6,7 +6,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{Incarnation, PipelineId, Result, TaskId};
+use crate::reset::ResetTargets;
+use crate::{Epoch, Incarnation, PipelineId, Result, TaskId};
 
 /// The objects with the state that a replay of dead letters has added, by step id.
 pub type ReplayState = BTreeMap<String, Vec<StateRef>>;
@@ -71,6 +72,14 @@ pub trait StateStore: Send + Sync {
     /// # Errors
     /// If the store is unavailable, or the record is damaged.
     async fn run_start(&self, _pipeline: &PipelineId) -> Result<Option<i64>> {
+        Ok(None)
+    }
+
+    /// The recorded targets of the reset that followed this epoch. Without a record, the reset holds for all targets of the stored plan.
+    ///
+    /// # Errors
+    /// If the store is unavailable, or the record is damaged.
+    async fn reset_targets(&self, _pipeline: &PipelineId, _reset: Epoch) -> Result<Option<ResetTargets>> {
         Ok(None)
     }
 

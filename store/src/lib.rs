@@ -17,6 +17,7 @@ mod newest;
 mod objects;
 mod paths;
 mod repairs;
+mod reset_targets;
 mod run_start;
 mod savepoints;
 mod sites;

@@ -159,6 +159,14 @@ pub(crate) fn missing_input(id: &PipelineId) -> String {
     format!("{}/missing-input.json", pipeline(id))
 }
 
+pub(crate) fn reset_versions(id: &PipelineId, reset: Epoch) -> String {
+    format!("{}/resets/{reset}/", pipeline(id))
+}
+
+pub(crate) fn reset_version(id: &PipelineId, reset: Epoch, version: usize) -> String {
+    format!("{}{version:020}.json", reset_versions(id, reset))
+}
+
 /// The newest starts of the pipeline.
 pub(crate) fn starts(id: &PipelineId) -> String {
     format!("{}/starts/", pipeline(id))

@@ -9,8 +9,9 @@ use bytes::Bytes;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::{Manifest, ManifestRef, Manifests};
 use conveyor_model::plan::Plan;
+use conveyor_model::reset::ResetTargets;
 use conveyor_model::state::{ReplayState, StateRef, StateStore};
-use conveyor_model::{Error, Incarnation, Kind, PipelineId, Result, TaskId, nested};
+use conveyor_model::{Epoch, Error, Incarnation, Kind, PipelineId, Result, TaskId, nested};
 use conveyor_objects::StoreLocation;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
@@ -118,7 +119,16 @@ impl Store {
             ),
             _ => e,
         })?;
-        self.parse("plan", &reference.key, &bytes, conveyor_model::plan::NEWEST)
+        self.parse_plan(&reference.key, &bytes)
+    }
+
+    /// Generic code in an `async fn` is compiled in each crate that awaits it. So the two large parsers have plain functions.
+    fn parse_plan(&self, key: &str, bytes: &[u8]) -> Result<Plan> {
+        self.parse("plan", key, bytes, conveyor_model::plan::NEWEST)
+    }
+
+    pub(crate) fn parse_manifest(&self, key: &str, bytes: &[u8]) -> Result<Manifest> {
+        self.parse("manifest", key, bytes, conveyor_model::manifest::FORMAT)
     }
 
     /// The plan under which a committed epoch of a pipeline was made, if that was another version than `version`.
@@ -237,8 +247,7 @@ impl Manifests for Store {
     async fn read(&self, pipeline: &PipelineId, reference: &ManifestRef) -> Result<Manifest> {
         let read = async {
             let bytes = self.verified("manifest", &reference.key, &reference.sha256, None).await?;
-            let manifest: Manifest =
-                self.parse("manifest", &reference.key, &bytes, conveyor_model::manifest::FORMAT)?;
+            let manifest: Manifest = self.parse_manifest(&reference.key, &bytes)?;
             if manifest.pipeline != *pipeline {
                 let why = format!("a manifest belongs to the pipeline {}", manifest.pipeline);
                 return Err(self.corrupt(codes::MANIFEST_FOREIGN, &reference.key, why));
@@ -304,6 +313,10 @@ impl StateStore for Store {
 
     async fn run_start(&self, pipeline: &PipelineId) -> Result<Option<i64>> {
         self.get_run_start(pipeline).await
+    }
+
+    async fn reset_targets(&self, pipeline: &PipelineId, reset: Epoch) -> Result<Option<ResetTargets>> {
+        self.get_reset_targets(pipeline, reset).await
     }
 
     async fn replay_state(&self, pipeline: &PipelineId, number: u64) -> Result<Option<ReplayState>> {

@@ -53,6 +53,8 @@ pub(crate) struct FileCommitter {
     noted: bool,
     /// See [`Committer::replace_before`].
     replace_before: Option<Incarnation>,
+    /// See [`Committer::keep_earlier_output`].
+    keeps_earlier: bool,
 }
 
 impl FileCommitter {
@@ -75,6 +77,7 @@ impl FileCommitter {
             cleaned: false,
             noted: false,
             replace_before: None,
+            keeps_earlier: false,
         })
     }
 
@@ -115,7 +118,7 @@ impl FileCommitter {
 
     /// Whether this sink, or a replay of its pipeline's dead letters, created the file.
     async fn has_made(&self, name: &str) -> Result<bool> {
-        for epoch in self.epochs().await? {
+        for epoch in self.continued_epochs().await? {
             if self.ledger.entry(epoch).await?.joined.as_deref() == Some(name) {
                 return Ok(true);
             }
@@ -463,6 +466,10 @@ impl Committer for FileCommitter {
 
     fn replace_before(&mut self, incarnation: Incarnation) {
         self.replace_before = Some(incarnation);
+    }
+
+    fn keep_earlier_output(&mut self) {
+        self.keeps_earlier = true;
     }
 
     async fn other_sinks(&mut self) -> Vec<String> {

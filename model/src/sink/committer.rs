@@ -80,6 +80,10 @@ pub trait Committer: Send {
     /// Only for sinks with [`WriteMode::Replace`](crate::runs::WriteMode::Replace).
     fn replace_before(&mut self, _incarnation: Incarnation) {}
 
+    /// Says that the pipeline's last reset was ordered for other targets, so the output from before it must stay. Called before
+    /// anything is read or committed.
+    fn keep_earlier_output(&mut self) {}
+
     /// The other sinks of a pipeline with this name that have a ledger at this target; empty if unknown. Read-only.
     async fn other_sinks(&mut self) -> Vec<String> {
         Vec::new()

@@ -8,6 +8,8 @@ pub(crate) const DEFAULT_CHANGED: &str = "default-changed";
 pub(crate) const EDITED: &str = "edited";
 /// The job has not finished with other parameter values. If it has stopped, run it with them again. (warning)
 pub(crate) const INSTANCE_UNFINISHED: &str = "instance-unfinished";
+/// A rebuild has the name of an incremental pipeline that writes elsewhere. Rename the rebuild. (input)
+pub(crate) const NAME_OF_JOB: &str = "name-of-job";
 /// The pipeline is skipped because it has `enabled: false`. (input)
 pub const PIPELINE_DISABLED: &str = "pipeline-disabled";
 /// A relative path depends on where the cluster's processes run. Use a shared absolute path or an object store. (warning)

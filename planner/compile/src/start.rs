@@ -4,6 +4,7 @@ mod clearing;
 mod into_rebuild;
 mod only_copy;
 mod redelivery;
+mod removals;
 mod results;
 pub mod savepoint;
 mod sink_edits;
@@ -22,6 +23,7 @@ use conveyor_model::runs::{Output, Roles, WriteMode};
 use conveyor_model::{Epoch, NodeId, PipelineId, Result};
 use conveyor_store::Store;
 
+use self::removals::Removals;
 use crate::codes;
 use crate::migration::{self, Accept};
 use crate::targets::{self, Targets};
@@ -59,6 +61,14 @@ pub struct Admitted {
     missing_input: Option<BTreeMap<String, String>>,
     /// The nodes of the sinks whose targets are cleared before the reset.
     cleared: Vec<NodeId>,
+    removals: Removals,
+}
+
+impl Admitted {
+    /// Whether the reset is limited to some targets. That record names the last epoch, so the log must refuse the plan after another commit.
+    pub fn has_limited_reset(&self) -> bool {
+        self.accept.reset && self.removals.unrecorded.is_some()
+    }
 }
 
 /// What a start means for rows that were read earlier.
@@ -92,7 +102,14 @@ impl<'a> Checks<'a> {
     ) -> Result<Admitted> {
         let id = &plan.pipeline.clone();
         conveyor_epoch::check_holder(self.store, id, state).await?;
-        let accept = accept.for_plan(self.store, state, old, &plan).await?;
+        let given = accept;
+        let accept = given.for_plan(self.store, state, old, &plan).await?;
+        let removals = if is_rebuild(&plan) {
+            into_rebuild::check_name(self, state, old, &plan, given).map(|()| Removals::default())
+        } else {
+            removals::list(self, state, old, &plan, given).await
+        };
+        let removals = removals.map_err(|e| e.in_pipeline(id))?;
         if !accept.reset {
             savepoint::check_complete(id, state)?;
         }
@@ -103,8 +120,14 @@ impl<'a> Checks<'a> {
             results::refill(self, state, old, &mut plan).await
         };
         checked.map_err(|e| e.in_pipeline(id))?;
-        let mut admitted =
-            Admitted { plan, accept, stale_targets: Vec::new(), missing_input: None, cleared: Vec::new() };
+        let mut admitted = Admitted {
+            plan,
+            accept,
+            stale_targets: Vec::new(),
+            missing_input: None,
+            cleared: Vec::new(),
+            removals,
+        };
         self.check_outputs(state, old, &mut admitted).await.map_err(|e| e.in_pipeline(id))?;
         Ok(admitted)
     }
@@ -121,7 +144,7 @@ impl<'a> Checks<'a> {
             return Ok(());
         }
         if accept.reset {
-            admitted.cleared = clearing::choose(self, state, old, plan, accept).await?;
+            admitted.cleared = clearing::choose(self, state, old, plan, accept, &admitted.removals).await?;
         } else {
             admitted.stale_targets = self.check_targets(state, old, plan, accept).await?;
             redelivery::check(self, state, old, plan).await?;
@@ -131,7 +154,8 @@ impl<'a> Checks<'a> {
         if accept.reset && (state.committed.is_some() || !admitted.cleared.is_empty()) {
             self.in_time(self.targets.take_reset(&rest, state)).await.unwrap_or(Ok(()))?;
         }
-        admitted.missing_input = only_copy::check(self, state, old, &rest, accept).await?;
+        admitted.missing_input =
+            only_copy::check(self, state, old, &rest, accept, &admitted.removals).await?;
         Ok(())
     }
 
@@ -145,6 +169,7 @@ impl<'a> Checks<'a> {
         for sink in plan.sinks().filter(|(node, _)| admitted.cleared.contains(&node.id)) {
             self.targets.open(plan, sink, &after).await?.clear().await.map_err(|e| e.at(&sink.1.name))?;
         }
+        admitted.removals.record(self, &plan.pipeline).await?;
         let Some(missing) = admitted.missing_input.clone() else { return Ok(()) };
         self.store.put_missing_input(&plan.pipeline, missing).await
     }

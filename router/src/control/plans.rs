@@ -5,6 +5,7 @@ mod warnings;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use conveyor_compile::start::Admitted;
 use conveyor_model::log::{Command, Outcome, Phase, PipelineState, Refusal};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::Plan;
@@ -360,7 +361,7 @@ impl Control {
             pipeline: id.clone(),
             plan: reference,
             expect_version: if state.plan.is_some() { expect } else { state.version },
-            expect_epoch: self.plan_for_state(&id, &state, accept).await?,
+            expect_epoch: self.plan_for_state(&id, &state, &admitted).await?,
             reset: accept.reset && !same,
             at_us,
         };
@@ -398,9 +399,12 @@ impl Control {
         &self,
         id: &PipelineId,
         state: &PipelineState,
-        accept: Accept,
+        admitted: &Admitted,
     ) -> Result<Option<Epoch>> {
-        if state.plan.is_none() || accept.reset {
+        if admitted.has_limited_reset() {
+            return Ok(Some(state.committed.as_ref().map_or(Epoch(0), |last| last.epoch)));
+        }
+        if state.plan.is_none() || admitted.accept.reset {
             return Ok(None);
         }
         let Some(committed) = &state.committed else { return Ok(Some(Epoch(0))) };

@@ -17,6 +17,7 @@ use conveyor_model::sink::Holdings;
 use conveyor_model::{Clock, Error, PipelineId, Result};
 use conveyor_planner::{Diagnostic, ObjectKind, StateVerdict};
 use conveyor_router::control::Accept;
+use conveyor_store::Store;
 use futures::future::join_all;
 
 use crate::args::RunArgs;
@@ -140,10 +141,15 @@ impl Accepted {
         let checks = Checks::new(&node.store, Targets { registry, clock: &clock }, Caller::Run);
         checks.prepare(&self.state, &self.admitted).await?;
         checks.save_before_edit(node.log.as_ref(), &self.admitted).await?;
-        if self.reset {
-            reset(node, &self.admitted.plan.pipeline).await?;
-        }
-        let version = node.put_plan(&self.admitted.plan, self.state.version).await?;
+        let plan = &self.admitted.plan;
+        let version = if self.reset && self.state.plan != Some(Store::reference_of(plan)?) {
+            node.put_plan_and_reset(plan, self.state.version).await?
+        } else {
+            if self.reset {
+                reset(node, &plan.pipeline).await?;
+            }
+            node.put_plan(plan, self.state.version).await?
+        };
         Ok((self.admitted.plan, version, self.outputs))
     }
 }

@@ -95,22 +95,24 @@ impl FileCommitter {
         let replaced = self.is_replaced_on_reset();
         let mut held = Holdings { place: self.target.display(name), replaced, ..Holdings::default() };
         if self.plan.single.is_some() {
-            let (mut rows, mut made, mut first) = (0, false, None);
-            for epoch in self.epochs().await? {
+            let mut rows = 0;
+            let mut new = 0;
+            let mut made = false;
+            let mut first = None;
+            for epoch in self.continued_epochs().await? {
                 let entry = self.ledger.entry(epoch).await?;
                 first = first.max(entry.replaced_before);
-                rows += entry
-                    .files
-                    .iter()
-                    .filter(|file| Layout::stager(&file.path) >= first)
-                    .map(|file| file.rows)
-                    .sum::<u64>();
+                let files = entry.files.iter().filter(|file| Layout::stager(&file.path) >= first);
+                let written: u64 = files.map(|file| file.rows).sum();
+                rows += written;
+                new += if self.is_ours(epoch) { written } else { 0 };
                 made |= entry.joined.as_deref() == Some(name);
             }
-            match (made, self.target.exists(name).await?) {
-                (false, _) => {}
-                (true, true) => (held.rows, held.new) = (rows, rows),
-                (true, false) => held.gone = rows,
+            if made && self.target.exists(name).await? {
+                held.rows = rows;
+                held.new = new;
+            } else if made {
+                held.gone = new;
             }
             return Ok(held);
         }

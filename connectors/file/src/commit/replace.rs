@@ -33,7 +33,7 @@ impl FileCommitter {
         if self.plan.config.existing != Existing::Replace {
             return Ok(false);
         }
-        for epoch in self.epochs().await? {
+        for epoch in self.continued_epochs().await? {
             let entry = self.ledger.entry(epoch).await?;
             if entry.last {
                 return Ok(entry.replaced_before.is_some());

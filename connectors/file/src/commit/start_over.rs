@@ -17,9 +17,16 @@ impl FileCommitter {
     /// Whether the run after a reset replaces what the sink has written.
     pub(super) fn is_replaced_on_reset(&self) -> bool {
         match self.plan.config.existing {
+            _ if self.keeps_earlier => false,
             Existing::Error => reset_replaces(&self.context.config),
             existing => existing == Existing::Replace,
         }
+    }
+
+    /// The epochs whose output the sink adds to, the newest first.
+    pub(super) async fn continued_epochs(&self) -> Result<Vec<Epoch>> {
+        let all = self.ledger.epochs().await?;
+        Ok(all.into_iter().rev().filter(|epoch| self.keeps_earlier || self.is_ours(*epoch)).collect())
     }
 
     /// Whether the first run, or the first after a reset, replaces the single file.

@@ -7,6 +7,7 @@ use conveyor_model::rebuild::{Clearable, Support, is_rebuild};
 use conveyor_model::{Epoch, Error, NodeId, Result};
 
 use super::only_copy::{missing_or_unknown, refusal};
+use super::removals::Removals;
 use super::{Caller, Checks};
 use crate::codes;
 use crate::migration::{Accept, can_commit};
@@ -18,6 +19,7 @@ pub(super) async fn choose(
     old: Option<&Plan>,
     plan: &Plan,
     accept: Accept,
+    removals: &Removals,
 ) -> Result<Vec<NodeId>> {
     let was_rebuild = old.is_some_and(is_rebuild);
     let (replaces, mut cleared) = (was_rebuild || PlanOption::ResetReplaces.is_set(plan), Vec::new());
@@ -37,9 +39,15 @@ pub(super) async fn choose(
             if replaces { Some(asked.await?) } else { checks.in_time(asked).await.and_then(Result::ok) };
         match found {
             Some((_, true, Some(Clearable::Listed(0) | Clearable::Table(0)))) => {}
+            _ if !removals.permitted.covers(sink, checks.targets.registry) => continue,
             Some((_, true, Some(Clearable::Listed(_)))) if accept.state_loss => {}
             Some((epoch, false, Some(Clearable::Table(rows @ 1..)))) => {
                 let Some((earlier, written)) = written(checks, state, old, sink, epoch).await? else {
+                    if epoch > Some(Epoch(0)) && PlanOption::ResetReplaces.is_set(plan) {
+                        let why =
+                            "the job wrote to it earlier, and its last checkpoint does not count those rows";
+                        return Err(rows_again(why.to_owned()).at(&sink.name));
+                    }
                     continue;
                 };
                 if checks.caller == Caller::Server && can_commit(state) || rows != written {
@@ -81,7 +89,14 @@ async fn written(
 }
 
 fn shared_table(rows: u64, written: u64) -> Error {
+    rows_again(format!(
+        "it has {rows} rows, and the job has written {written}. A reset empties a table only if the job is \
+         stopped, and has written all its rows"
+    ))
+}
+
+fn rows_again(why: String) -> Error {
     Error::bad_input(codes::ROWS_AGAIN, "starting over would write the job's rows to the table a second time")
-        .because(format!("it has {rows} rows, and the job has written {written}. A reset empties a table only if the job is stopped, and has written all its rows"))
+        .because(why)
         .help("if no other writer needs its rows, empty the table and repeat this command. Otherwise delete the job's rows yourself, and set `onReset: keep` in the spec")
 }

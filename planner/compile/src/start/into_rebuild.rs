@@ -1,17 +1,48 @@
-//! Keeps a rebuild from replacing the output of an incremental job, which may be the only copy of its rows.
+//! Keeps a rebuild from replacing the progress of an incremental job, or its output, which may be the only copy of its rows.
 
 use std::collections::BTreeMap;
 
 use conveyor_model::log::PipelineState;
-use conveyor_model::plan::{Plan, SinkPlan};
-use conveyor_model::rebuild::{Claim, Clearable, is_rebuild};
+use conveyor_model::plan::{Node, Plan, SinkPlan};
+use conveyor_model::rebuild::{Claim, Clearable, Support, is_rebuild};
 use conveyor_model::relational::is_script;
 use conveyor_model::{Error, Result};
 
-use super::only_copy::{missing_or_unknown, refusal, stored_checkpoint};
+use super::only_copy::{DISCARDED_BY_REBUILD, missing_or_unknown, refusal, stored_checkpoint};
 use super::{Caller, Checks};
 use crate::codes;
 use crate::migration::Accept;
+
+/// Refuses a rebuild under the name of an incremental pipeline that writes elsewhere. `--reset` does not allow it: that flag is meant for the rebuild.
+pub(super) fn check_name(
+    checks: &Checks<'_>,
+    state: &PipelineState,
+    old: Option<&Plan>,
+    plan: &Plan,
+    accept: Accept,
+) -> Result<()> {
+    let Some(old) = old.filter(|old| is_incremental(old) && state.committed.is_some() && !accept.state_loss)
+    else {
+        return Ok(());
+    };
+    let Some((_, sink)) = left_behind(checks, old, plan).into_iter().next() else { return Ok(()) };
+    let name = &plan.pipeline.name;
+    let message =
+        format!("`{name}` is the name of an incremental pipeline that writes to {}", place(checks, sink));
+    let rename = if is_script(plan) { "Rename the script's file" } else { "Give the rebuild another name" };
+    Err(Error::bad_input(codes::NAME_OF_JOB, message)
+        .because("a rebuild of that name would discard the pipeline's record of what it has read")
+        .help(format!(
+            "nothing was changed. {rename}; or add --accept-state-loss if that pipeline will not run again"
+        )))
+}
+
+/// The sinks of `old` that store rows in a target that `rebuild` does not have.
+fn left_behind<'p>(checks: &Checks<'_>, old: &'p Plan, rebuild: &Plan) -> Vec<(&'p Node, &'p SinkPlan)> {
+    let registry = checks.targets.registry;
+    let storing = old.sinks().filter(|(_, sink)| Support::of(sink, registry) != Support::KeepsNothing);
+    storing.filter(|(_, sink)| !rebuild.sinks().any(|(_, new)| registry.same_target(sink, new))).collect()
+}
 
 /// Returns the new record of missing input, if it has changed.
 pub(super) async fn check(
@@ -67,6 +98,11 @@ pub(super) async fn check(
         }
         if let Some(why) = why.filter(|_| !accept.state_loss) {
             return Err(refusal(&place(checks, sink), why.clone()).at(&sink.name));
+        }
+    }
+    if let Some(before) = before.as_ref().filter(|_| state.newest_published().is_some()) {
+        for (node, _) in left_behind(checks, before, plan) {
+            missing.entry(node.name.clone()).or_insert_with(|| DISCARDED_BY_REBUILD.to_owned());
         }
     }
     Ok(Some(missing).filter(|missing| *missing != recorded))

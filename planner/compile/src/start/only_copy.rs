@@ -17,8 +17,13 @@ use conveyor_model::source::{EarlierInput, SavedRecords, SourceContext, Survival
 use conveyor_model::{Error, PipelineId, Result};
 
 use super::Checks;
+use super::removals::Removals;
 use crate::codes;
 use crate::migration::Accept;
+
+/// Why the input of a job that a rebuild has replaced cannot be checked.
+pub(super) const DISCARDED_BY_REBUILD: &str =
+    "a rebuild of the same name has discarded the record of what was read";
 
 /// Returns the new record of missing input, if it has changed.
 pub(super) async fn check(
@@ -27,22 +32,29 @@ pub(super) async fn check(
     old: Option<&Plan>,
     plan: &Plan,
     accept: Accept,
+    removals: &Removals,
 ) -> Result<Option<BTreeMap<String, String>>> {
     // A pipeline that was deleted starts over too.
     let starts_over = accept.reset || state.plan.is_none();
     let has_earlier_output = state.forgotten.is_some() || starts_over && state.committed.is_some();
-    // The output of a rebuild is defined as the result over its current input.
-    if !has_earlier_output || old.is_some_and(is_rebuild) {
+    let was_rebuild = old.is_some_and(is_rebuild);
+    if !has_earlier_output {
         return Ok(None);
     }
     let recorded = checks.store.missing_input(&plan.pipeline).await?;
     let mut missing = recorded.clone();
     for (node, sink) in plan.sinks() {
+        let is_permitted = removals.permitted.covers(sink, checks.targets.registry);
+        let has_kept_rows = removals.with_kept_rows.contains(&sink.name);
+        // The output of a rebuild is defined as the result over its current input.
+        if was_rebuild && !has_kept_rows {
+            continue;
+        }
         let is_edited = old.is_none_or(|old| {
             old.sinks().all(|(_, before)| before != sink)
                 || PlanOption::ResetReplaces.is_set(old) != PlanOption::ResetReplaces.is_set(plan)
         });
-        let may_delete = starts_over || is_edited && recorded.contains_key(&node.name);
+        let may_delete = starts_over || is_permitted && is_edited && recorded.contains_key(&node.name);
         // Every start protects the rows of a source that cannot be read again at all.
         if !may_delete || one_time_source(plan, node, checks.targets.registry).is_some() {
             continue;
@@ -60,12 +72,15 @@ pub(super) async fn check(
                 Holdings { place: sink.name.clone(), rows: 1, replaced, ..Holdings::default() }
             }
         };
-        let mut why = recorded.get(&node.name).filter(|_| held.rows > held.new).cloned();
-        if why.is_none() && starts_over {
+        let mut why = recorded.get(&node.name).filter(|_| has_kept_rows || held.rows > held.new).cloned();
+        if why.is_none() && was_rebuild {
+            why = Some(DISCARDED_BY_REBUILD.to_owned());
+        } else if why.is_none() && starts_over {
             why = missing_or_unknown(checks, state, old, plan, node).await;
         }
         let Some(why) = why else { continue };
-        match (held.replaced && held.rows > 0, accept.state_loss) {
+        let deletes_rows = is_permitted && held.replaced && (has_kept_rows || held.rows > 0);
+        match (deletes_rows, accept.state_loss) {
             // The rows stay, here or in an earlier target to which the sink may return.
             (false, _) => missing.insert(node.name.clone(), why),
             (true, true) => missing.remove(&node.name),

@@ -230,6 +230,13 @@ impl Restore {
     /// The store's errors.
     pub async fn begin(&self, checks: &Checks<'_>) -> Result<Vec<Command>> {
         let (state, at_us) = (&self.state, checks.targets.clock.wall_us());
+        // The restored plan may have other targets than the last reset.
+        if let Some(current) = state.plan.as_ref().filter(|_| state.forgotten.is_some()) {
+            let current = checks.store.get_plan(current).await?;
+            let removals =
+                super::removals::list(checks, state, Some(&current), &self.plan, Accept::default()).await?;
+            removals.record(checks, &self.plan.pipeline).await?;
+        }
         let (pipeline, plan) = (self.plan.pipeline.clone(), checks.store.put_plan(&self.plan).await?);
         let put = Command::PutPlan {
             pipeline: pipeline.clone(),

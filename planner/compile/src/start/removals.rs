@@ -1,0 +1,121 @@
+//! Lists the targets whose earlier output a start may remove (ADR 52). This file gathers the facts, and `decide` has the rules.
+
+mod decide;
+
+use std::collections::BTreeSet;
+
+use conveyor_epoch::reset::one_time_source;
+use conveyor_model::log::PipelineState;
+use conveyor_model::plan::{Node, Plan, SinkPlan};
+use conveyor_model::rebuild::{Clearable, is_rebuild};
+use conveyor_model::reset::ResetTargets;
+use conveyor_model::state::StateStore as _;
+use conveyor_model::{Epoch, Kind, PipelineId, Result};
+
+use self::decide::{Facts, Start};
+use super::Checks;
+use crate::migration::Accept;
+
+/// What an incremental pipeline may remove.
+#[derive(Debug, Default)]
+pub(super) struct Removals {
+    /// The sinks that may replace their output from before the reset.
+    pub(super) permitted: ResetTargets,
+    /// The names of the sinks whose targets have rows that no earlier reset was to replace. Empty if the pipeline continues.
+    pub(super) with_kept_rows: BTreeSet<String>,
+    /// The reset whose stored targets differ from `permitted`.
+    pub(super) unrecorded: Option<Epoch>,
+}
+
+impl Removals {
+    /// Stores the list. Call it before the log takes the plan.
+    pub(super) async fn record(&self, checks: &Checks<'_>, id: &PipelineId) -> Result<()> {
+        let Some(reset) = self.unrecorded else { return Ok(()) };
+        checks.store.put_reset_targets(id, reset, self.permitted.clone()).await
+    }
+}
+
+/// The list for `plan`, which follows `old`. `given` has the flags of the command, without the reset that a rebuild implies.
+pub(super) async fn list(
+    checks: &Checks<'_>,
+    state: &PipelineState,
+    old: Option<&Plan>,
+    plan: &Plan,
+    given: Accept,
+) -> Result<Removals> {
+    let registry = checks.targets.registry;
+    let was_rebuild = old.is_some_and(is_rebuild);
+    let start = if given.reset || old.is_none() {
+        Start::Reset
+    } else if was_rebuild {
+        Start::AfterRebuild
+    } else if state.committed.is_none() {
+        Start::FromBeginning
+    } else {
+        Start::Continues
+    };
+    let stored = match stored_targets(checks, &plan.pipeline, state.forgotten).await {
+        // A reset is the way out of a damaged record.
+        Err(error) if given.reset && error.kind() == Kind::Corrupt => Some(ResetTargets::default()),
+        stored => stored?,
+    };
+    let mut facts = Facts {
+        start,
+        accepts_loss: given.state_loss,
+        old_sinks: old.into_iter().flat_map(Plan::sinks).map(|(_, sink)| sink).collect(),
+        sinks: plan.sinks().map(|(_, sink)| sink).collect(),
+        stored: stored.as_ref(),
+        with_kept_rows: BTreeSet::new(),
+    };
+    if start != Start::Continues && state.forgotten.is_some() {
+        let earlier = facts.earlier_reset(registry);
+        for (node, sink) in plan.sinks() {
+            let was_reset = !was_rebuild && earlier.covers(sink, registry);
+            if was_reset || one_time_source(plan, node, registry).is_some() {
+                continue;
+            }
+            let is_rebuilt = was_rebuild && facts.had_target(sink, registry);
+            // A target that does not answer gains no permission from that.
+            let answer = checks.in_time(has_kept_rows(checks, state, plan, (node, sink), is_rebuilt)).await;
+            if matches!(answer, Some(Ok(true))) {
+                facts.with_kept_rows.insert(sink.name.clone());
+            }
+        }
+    }
+    let permitted = facts.permitted(registry)?;
+    let reset = if start == Start::Continues { state.forgotten } else { state.newest_published() };
+    let recorded = stored.as_ref().filter(|_| reset == state.forgotten);
+    let differs = facts.sinks.iter().any(|sink| {
+        recorded.is_none_or(|targets| targets.covers(sink, registry)) != permitted.covers(sink, registry)
+    });
+    Ok(Removals { permitted, with_kept_rows: facts.with_kept_rows, unrecorded: reset.filter(|_| differs) })
+}
+
+async fn stored_targets(
+    checks: &Checks<'_>,
+    id: &PipelineId,
+    reset: Option<Epoch>,
+) -> Result<Option<ResetTargets>> {
+    let Some(reset) = reset else { return Ok(None) };
+    checks.store.reset_targets(id, reset).await
+}
+
+/// Whether a target has rows that the sink wrote as part of an incremental pipeline, before the last reset.
+async fn has_kept_rows(
+    checks: &Checks<'_>,
+    state: &PipelineState,
+    plan: &Plan,
+    sink: (&Node, &SinkPlan),
+    is_rebuilt: bool,
+) -> Result<bool> {
+    let mut committer = checks.targets.open(plan, sink, state).await?;
+    if !is_rebuilt {
+        committer.keep_earlier_output();
+    }
+    if let Some(held) = committer.holdings().await? {
+        return Ok(held.rows > held.new);
+    }
+    // The ledger of a table outlives the rows that a rebuild has replaced.
+    let has_written = !is_rebuilt && committer.ledger().await? > Some(Epoch(0));
+    Ok(has_written && matches!(committer.clearable().await?, Some(Clearable::Table(1..))))
+}

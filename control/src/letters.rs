@@ -18,6 +18,7 @@ use std::str::FromStr;
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use conveyor_api::Client;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::{Epoch, Error, Incarnation, Life, PipelineId, Result};
 use conveyor_store::dlq::{DeadLetterFile, Era, Standing};
@@ -190,7 +191,7 @@ pub async fn select(
     for place in places {
         let mut files = place.files().await?;
         let standing = if all { None } else { Some(place.standing(&files).await?) };
-        files.sort_by(|a, b| (&b.date, b.epoch).cmp(&(&a.date, a.epoch)));
+        files.cold_sort_by(|a, b| (&b.date, b.epoch).cmp(&(&a.date, a.epoch)));
         for file in files {
             for mut batch in place.reader.read(&file).await? {
                 if let Some(standing) = &standing {

@@ -300,14 +300,8 @@ impl Node {
         let reference = self.store.put_plan(plan).await?;
         let at_us = SystemClock::new().wall_us();
         let pipeline = plan.pipeline.clone();
-        let command = Command::PutPlan {
-            pipeline,
-            plan: reference,
-            expect_version,
-            expect_epoch: None,
-            reset,
-            at_us,
-        };
+        let command =
+            Command::PutPlan { pipeline, plan: reference, expect_version, expect_epoch: None, reset, at_us };
         match self.log.propose(command).await? {
             Outcome::PlanVersion(version) => Ok(version),
             Outcome::Refused(why) => {

@@ -15,6 +15,7 @@ use conveyor_model::progress::{self, Progress, Report};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::results::refilled;
 use conveyor_model::{Epoch, Error, Incarnation, Life, NodeId, Result, TaskId, level};
+use futures::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -124,7 +125,7 @@ pub async fn work(
     let reports = place.reports.clone();
     let pipeline = part.plan.pipeline.clone();
     let worker = Member { part, components, config, metrics, place };
-    if let Err(error) = worker.work().await
+    if let Err(error) = worker.boxed().await
         && reports.send(Report::Failed(error.in_pipeline(pipeline))).is_err()
     {
         tracing::debug!("a member failed after its control loop was gone");
@@ -140,6 +141,11 @@ struct Member {
 }
 
 impl Member {
+    /// Boxed, or each crate that awaits it would compile it again.
+    fn boxed(self) -> BoxFuture<'static, Result<()>> {
+        Box::pin(self.work())
+    }
+
     async fn work(mut self) -> Result<()> {
         if !(FORMAT..=NEWEST).contains(&self.part.plan.format) {
             let message = format!(

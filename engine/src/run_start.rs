@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use conveyor_epoch::plan_json;
 use conveyor_expr::dialect::clock;
 use conveyor_model::plan::Plan;
 use conveyor_model::plan_options::PlanOption;
@@ -16,10 +17,14 @@ pub(crate) async fn filled(plan: &Arc<Plan>, components: &EngineComponents) -> R
     }
     let time_us =
         components.state.run_start(&plan.pipeline).await?.unwrap_or_else(|| components.clock.wall_us());
-    let filled = clock::fill(&**plan, time_us).map_err(|why| {
+    let filled = fill(plan, time_us).map_err(|why| {
         Error::bad_input(codes::PLAN_FORMAT, "the time of the run cannot be put into the plan")
             .because(why)
             .help("replace now() with a parameter")
     })?;
     Ok(filled.map_or_else(|| plan.clone(), Arc::new))
+}
+
+fn fill(plan: &Plan, time_us: i64) -> serde_json::Result<Option<Plan>> {
+    clock::fill(&plan_json::to_value(plan)?, time_us)?.map(plan_json::from_value).transpose()
 }

@@ -17,6 +17,7 @@ use arrow_ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteOptions};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use conveyor_model::batch::record_batch;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::nested::levels;
 use conveyor_model::sink::Refused;
@@ -211,7 +212,7 @@ impl PortableCast {
         if refused.is_empty() {
             return Ok((fitted, refused));
         }
-        refused.sort_by_key(|(row, _)| *row);
+        refused.cold_sort_by_key(|(row, _)| *row);
         refused.dedup_by_key(|(row, _)| *row);
         let mut keep = vec![true; rows.num_rows()];
         refused.iter().for_each(|(row, _)| keep[*row] = false);

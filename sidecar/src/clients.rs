@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use conveyor_connectors::flight::{FlightSource, NAME as FLIGHT};
-use conveyor_connectors::service::plain::is_pushed;
+use conveyor_connector_flight::{FlightSource, NAME as FLIGHT};
+use conveyor_connector_service::plain::is_pushed;
 use conveyor_engine::EngineComponents;
 use conveyor_flight::{Directory, Flight, FlightExchange, Settings};
 use conveyor_model::plan::{NodeInput, Plan};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use conveyor_connectors::flight::NAME as FLIGHT;
+use conveyor_connector_flight::NAME as FLIGHT;
 use conveyor_flight::{Directory, Flight};
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::{NodeInput, Plan, Port};

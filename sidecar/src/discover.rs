@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use conveyor_connectors::service::local;
+use conveyor_connector_service::local;
 use conveyor_proto::v1::FoundService;
 use futures::StreamExt;
 use tokio::net::TcpStream;

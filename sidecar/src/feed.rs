@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use conveyor_connectors::flight::{Intake, Offered, subtask_of};
+use conveyor_connector_flight::{Intake, Offered, subtask_of};
 use conveyor_flight::{Committed, Ingest, Put};
 use conveyor_model::{PipelineId, Result};
 

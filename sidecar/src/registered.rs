@@ -1,6 +1,6 @@
 //! Adds the services that have registered themselves to those that discovery has found.
 
-use conveyor_connectors::service::plain::{Registered, registered};
+use conveyor_connector_service::plain::{Registered, registered};
 use conveyor_proto::v1::FoundService;
 
 /// The scanned and the registered services.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conveyor_connectors::flight::NAME as FLIGHT;
+use conveyor_connector_flight::NAME as FLIGHT;
 use conveyor_control::{RowComponents, RowService};
 use conveyor_engine::Compute;
 use conveyor_model::Result;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use conveyor_connectors::flight::{FlightSource, Intake};
-use conveyor_connectors::service::plain::wire::registry::service_registry_server::ServiceRegistryServer;
-use conveyor_connectors::service::plain::wire::source::source_router_server::SourceRouterServer;
-use conveyor_connectors::service::plain::{Pushes, Registrations};
+use conveyor_connector_flight::{FlightSource, Intake};
+use conveyor_connector_service::plain::wire::registry::service_registry_server::ServiceRegistryServer;
+use conveyor_connector_service::plain::wire::source::source_router_server::SourceRouterServer;
+use conveyor_connector_service::plain::{Pushes, Registrations};
 use conveyor_flight::{Dial, Directory, FlightExchange, Lane, Public, Settings, Wire};
 use conveyor_model::{Clock, Error, Result};
 use conveyor_net::{

@@ -1,6 +1,7 @@
 //! Savepoints: copies of a checkpoint's manifest, whose objects garbage collection retains (ADR 49).
 
 use bytes::Bytes;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::manifest::{FORMAT, Manifest, ManifestRef, Manifests as _};
 use conveyor_model::{Error, PipelineId, Result, Watermark};
 
@@ -44,7 +45,7 @@ impl Store {
                 self.parse("savepoint", &key, &bytes, FORMAT).map_err(|e| e.help("delete this object"))?;
             all.push(Savepoint { name, reference: ManifestRef { key, sha256: sha256(&bytes) }, manifest });
         }
-        all.sort_by_key(|one| one.manifest.epoch);
+        all.cold_sort_by_key(|one| one.manifest.epoch);
         Ok(all)
     }
 

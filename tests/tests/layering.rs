@@ -41,7 +41,19 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "sidecar",
-        &["api", "control", "model", "proto", "expr", "engine", "connectors", "store", "flight", "net"],
+        &[
+            "api",
+            "control",
+            "model",
+            "proto",
+            "expr",
+            "engine",
+            "connectors",
+            "connector-*",
+            "store",
+            "flight",
+            "net",
+        ],
     ),
     ("router", &["api", "model", "proto", "expr", "planner", "compile", "raft", "store", "epoch", "net"]),
     ("operator", &["api", "model", "net"]),
@@ -146,17 +158,27 @@ fn every_crate_depends_on_lower_layers_only() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// The crates of a build, each with its features.
+fn built_crates(selection: &[&str], without: &[&str]) -> BTreeSet<String> {
+    let tree = ["tree", "--offline", "--prefix", "none", "--format", "{p} {f}"];
+    let printed = succeed(cargo().args(tree).args(selection)).expect("cargo tree").stdout;
+    let lines = String::from_utf8_lossy(&printed).replace(" (*)", "");
+    let counts = |line: &&str| line.split_once(' ').is_some_and(|(name, _)| !without.contains(&name));
+    lines.lines().filter(counts).map(str::to_owned).collect()
+}
+
+#[test]
+fn all_ways_to_build_a_release_have_the_same_features() {
+    let built = built_crates(&["--edges", "normal,build"], &["conveyor-unify"]);
+    let installed = built_crates(&["--edges", "normal,build", "--package", "conveyor-cli"], &[]);
+    let differing: Vec<_> = built.symmetric_difference(&installed).collect();
+    assert!(differing.is_empty(), "compiled twice; enable these features in cli/Cargo.toml: {differing:#?}");
+}
+
 #[test]
 fn the_tests_reuse_the_dependencies_of_the_first_build() {
-    let crates = |selection: &[&str]| -> BTreeSet<String> {
-        let tree = ["tree", "--offline", "--prefix", "none", "--format", "{p} {f}"];
-        let printed = succeed(cargo().args(tree).args(selection)).expect("cargo tree").stdout;
-        let lines = String::from_utf8_lossy(&printed).replace(" (*)", "");
-        // These two select the connectors that the first build leaves out.
-        let selects =
-            |line: &&str| line.starts_with("conveyor-cli ") || line.starts_with("conveyor-connectors ");
-        lines.lines().filter(|line| !selects(line)).map(str::to_owned).collect()
-    };
+    // These two select the connectors that the first build leaves out.
+    let crates = |selection: &[&str]| built_crates(selection, &["conveyor-cli", "conveyor-connectors"]);
     let first = crates(&["--no-default-features", "--features", "dev", "--edges", "normal,build"]);
     let all = crates(&["--workspace"]);
     let again: Vec<_> = first.difference(&all).collect();

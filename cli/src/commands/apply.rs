@@ -6,6 +6,7 @@ use conveyor_api::apply::{ApplyAllBody, ExpectedPlan};
 use conveyor_api::client::{ChangeOptions, ManifestOrigin as _, Typed};
 use conveyor_api::open::{AppliedPipeline, Open};
 use conveyor_api::views::ApplyBody;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::connector::Registry;
 use conveyor_model::log::Phase;
 use conveyor_model::{Error, PipelineId};
@@ -123,7 +124,8 @@ async fn apply_together(
     stored.pipelines.iter().for_each(|pipeline| done.add(global, args, &manifest, pipeline));
     // The pipelines of the manifests come before other users of their objects.
     done.documents.extend((0..wanted.pipelines.len()).map(|at| stored.json["pipelines"][at].clone()));
-    done.documents.sort_by_key(|one| ["namespace", "name"].map(|key| one[key].as_str().map(str::to_owned)));
+    done.documents
+        .cold_sort_by_key(|one| ["namespace", "name"].map(|key| one[key].as_str().map(str::to_owned)));
     Ok(Some(done))
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use conveyor_api::open::{Open, PipelineStatus};
 use conveyor_api::status::EdgeStatus;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::log::Phase;
 use serde::Serialize;
 use serde_json::json;
@@ -78,7 +79,7 @@ fn show(flows: &[Flow]) -> Result<(), Failure> {
     )?;
     let mut edges: Vec<(&Flow, &Edge)> =
         flows.iter().flat_map(|f| f.edges.iter().map(move |e| (f, e))).collect();
-    edges.sort_by(|a, b| b.1.starved_share.total_cmp(&a.1.starved_share));
+    edges.cold_sort_by(|a, b| b.1.starved_share.total_cmp(&a.1.starved_share));
     output::table(
         &["PIPELINE", "EDGE", "ROWS/S", "BYTES/S", "CREDIT", "STARVED"],
         edges.iter().map(|(flow, e)| {
@@ -151,7 +152,7 @@ fn edges(before: &[EdgeStatus], now: &[EdgeStatus], every: Duration) -> Vec<Edge
         }
     };
     let mut edges: Vec<Edge> = now.iter().map(edge).collect();
-    edges.sort_by(|a, b| b.starved_share.total_cmp(&a.starved_share));
+    edges.cold_sort_by(|a, b| b.starved_share.total_cmp(&a.starved_share));
     edges
 }
 

@@ -20,6 +20,7 @@ use conveyor_connector_sdk::plain::Pace;
 use conveyor_data_files::encode::FLUSH;
 use conveyor_data_files::partition;
 use conveyor_formats::Encoder;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::secret::Secrets;
@@ -354,7 +355,7 @@ impl FileSink {
             refused.extend(of_part.into_iter().map(|(row, error)| (indices.value(row) as usize, error)));
         }
         refused.extend(self.wait(&in_file, others).await?);
-        refused.sort_by_key(|r| r.0);
+        refused.cold_sort_by_key(|r| r.0);
         Ok(refused)
     }
 

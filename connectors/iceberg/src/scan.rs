@@ -12,6 +12,7 @@ use arrow::datatypes::Int64Type;
 use arrow::row::{RowConverter, SortField};
 use conveyor_model::Result;
 use conveyor_model::batch::record_batch;
+use conveyor_model::cold_sort::ColdSort as _;
 use futures::TryStreamExt as _;
 use parquet::arrow::arrow_reader::ArrowReaderOptions;
 use parquet::arrow::async_reader::ParquetRecordBatchStream;
@@ -87,7 +88,7 @@ impl Task {
         };
         let mut all =
             Vec::from_iter(live.iter().filter(|entry| entry.file.content == Content::Data).map(task));
-        all.sort_by(|a, b| a.data.file.path.cmp(&b.data.file.path));
+        all.cold_sort_by(|a, b| a.data.file.path.cmp(&b.data.file.path));
         all
     }
 
@@ -120,7 +121,7 @@ impl Task {
         }
         let mut equal =
             Vec::from_iter(self.deletes.iter().filter(|of| of.file.content == Content::EqualityDeletes));
-        equal.sort_by_key(|delete| &delete.file.equality_ids);
+        equal.cold_sort_by_key(|delete| &delete.file.equality_ids);
         for deletes in equal.chunk_by(|a, b| a.file.equality_ids == b.file.equality_ids) {
             self.add_equal(table, deletes, &mut deleted).await?;
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, RecordBatch, StringViewArray};
 use arrow::datatypes::DataType;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, PipelineId, Result};
 use conveyor_store::dlq::schema::{
@@ -174,7 +175,7 @@ impl Corrections {
                     .get("replay_status")
                     .map(|_| Exported { columns: letter.clone(), is_csv: letter[ROW_INDEX].is_string() }),
             });
-            same.sort_by_key(|one| one.attempts);
+            same.cold_sort_by_key(|one| one.attempts);
         }
         if by.is_empty() {
             return Err(wrong(format!("{what} contains no dead letters")));

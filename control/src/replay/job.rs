@@ -15,6 +15,7 @@ use arrow::array::RecordBatch;
 use conveyor_api::Client;
 use conveyor_api::repair::Preview;
 use conveyor_engine::{Metrics, Summary, SystemClock};
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::connector::Registry;
 use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::manifest::ManifestRef;
@@ -176,7 +177,7 @@ impl Replay<'_> {
         let mut found = 0;
         let mut eras = reader.kept_eras();
         eras.retain(|era| wanted.life.is_none_or(|lives| lives.mean(&era.life)));
-        eras.sort_by_key(|era| era.since);
+        eras.cold_sort_by_key(|era| era.since);
         eras.extend(self.eras(&reader, wanted.life).await?);
         for era in eras {
             for ((operator, raw), group) in self.select(&reader, &era, condition, wanted, repair).await? {

@@ -7,6 +7,7 @@ use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::datatypes::{Schema, TimestampMicrosecondType};
 use conveyor_api::graph::Column;
 use conveyor_api::rows::Rows;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::{Result, credit};
 use conveyor_store::dlq::schema::{self, FAILED_AT, POSITION, RAW, ROW_JSON, ROW_SCHEMA, SPLIT};
 use serde_json::Value;
@@ -43,7 +44,7 @@ pub(super) async fn newest(
             annotations.add(place, &files).await?;
         }
         files.retain(|file| condition.admits_step(&file.operator));
-        files.sort_by_key(|file| Reverse(file.epoch));
+        files.cold_sort_by_key(|file| Reverse(file.epoch));
         // For each writer and step, an epoch with a row that is too old. Earlier epochs need not be read.
         let mut too_old = BTreeMap::new();
         for file in &files {
@@ -182,7 +183,7 @@ fn add_lines(rows: &mut [Vec<Value>]) {
     let [split, position, raw] =
         [SPLIT, POSITION, RAW].map(|name| stored.index_of(name).expect("a stored column"));
     let mut rows: Vec<_> = rows.iter_mut().collect();
-    rows.sort_by_key(|row| row[position].as_u64());
+    rows.cold_sort_by_key(|row| row[position].as_u64());
     let (mut lines, mut reached, mut scanned) = (Lines::default(), BTreeMap::new(), 0);
     for row in rows {
         let line = row[split].as_str().zip(row[position].as_u64()).and_then(|(split, at)| {

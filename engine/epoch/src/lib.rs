@@ -19,6 +19,8 @@ mod metrics;
 pub mod moved;
 #[doc(hidden)]
 pub mod open_files;
+#[doc(hidden)]
+pub mod plan_json;
 pub mod rebuild;
 #[doc(hidden)]
 pub mod reset;

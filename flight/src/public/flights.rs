@@ -3,6 +3,7 @@
 use arrow_flight::{FlightDescriptor, FlightEndpoint, FlightInfo, Ticket};
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::{Error, PipelineId, Result};
 use serde_json::json;
 
@@ -42,7 +43,7 @@ pub trait Directory: Send + Sync {
 pub(crate) async fn list(public: &Public, allowed: &NamespaceCheck) -> Result<Vec<FlightInfo>> {
     let mut flights = public.directory.flights(None).await?;
     flights.retain(|flight| !flight.at.is_empty() && allowed.check(&flight.pipeline).is_ok());
-    flights.sort_by(|a, b| (&a.pipeline, a.source, &a.name).cmp(&(&b.pipeline, b.source, &b.name)));
+    flights.cold_sort_by(|a, b| (&a.pipeline, a.source, &a.name).cmp(&(&b.pipeline, b.source, &b.name)));
     flights.iter().map(info_of).collect()
 }
 

@@ -7,6 +7,7 @@ use arrow::array::{Array, ArrayRef, AsArray, new_null_array};
 use arrow::compute::interleave;
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, UnionFields};
 use arrow::error::ArrowError;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::types::MEANING;
 
 use super::canonical::canonical_field;
@@ -23,7 +24,7 @@ pub(super) fn widest(members: &UnionFields) -> Option<DataType> {
         return None;
     }
     // Text can represent all the others.
-    kinds.sort_by_key(|kind| *kind != DataType::Utf8View);
+    kinds.cold_sort_by_key(|kind| *kind != DataType::Utf8View);
     let mut kinds = kinds.into_iter();
     let first = kinds.next().unwrap_or(DataType::Null);
     kinds.try_fold(first, |sum, kind| common(&sum, &kind))

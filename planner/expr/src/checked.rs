@@ -14,6 +14,7 @@ use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt32Array};
 use arrow::compute::{and_kleene, or_kleene, take, take_record_batch};
 use arrow_schema::{DataType, Field, Schema, SchemaRef};
 use conveyor_model::batch::record_batch;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use datafusion_expr::Operator;
 use datafusion_physical_expr::expressions::{
@@ -324,7 +325,7 @@ fn merge(first: Vec<(u32, RowError)>, second: Vec<(u32, RowError)>) -> Vec<(u32,
     let mut all = first;
     all.extend(second);
     // The sort is stable, so the first reason stays first.
-    all.sort_by_key(|(row, _)| *row);
+    all.cold_sort_by_key(|(row, _)| *row);
     all.dedup_by_key(|(row, _)| *row);
     all
 }

@@ -11,7 +11,6 @@ use conveyor_model::batch::BATCH_ROWS;
 use conveyor_model::{Error, credit};
 use datafusion::catalog::streaming::StreamingTable;
 use datafusion::common::DataFusionError;
-use datafusion::execution::context::SQLOptions;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
@@ -43,7 +42,7 @@ pub fn query(
     tables: Vec<(String, SchemaRef, Rows)>,
     memory_limit_bytes: usize,
 ) -> BoxFuture<'_, Result<(SchemaRef, Rows), ExprError>> {
-    // Boxed, or each crate that awaits it would compile the SQL planner again.
+    // Boxed, or each crate that awaits it would compile it again.
     Box::pin(async move {
         let columns: Vec<_> =
             tables.iter().flat_map(|(_, schema, _)| schema.fields().iter().cloned()).collect();
@@ -52,9 +51,7 @@ pub fn query(
 
         let runtime = RuntimeEnvBuilder::new().with_memory_limit(memory_limit_bytes, 1.0);
         let context = session(tables, runtime, BATCH_ROWS).await.map_err(planning)?;
-        let read_only =
-            SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
-        let frame = context.sql_with_options(sql, read_only).await.map_err(|error| {
+        let frame = conveyor_sql::session::plan_read_only(&context, sql).await.map_err(|error| {
             let made = planning(error);
             if made.message.contains("not supported: ") || made.message.contains("not allowed") {
                 return ExprError::new(codes::READ_ONLY, made.message)
@@ -62,7 +59,7 @@ pub fn query(
             }
             made
         })?;
-        let stream = frame.execute_stream().await.map_err(planning)?;
+        let stream = conveyor_sql::session::execute(frame).await.map_err(planning)?;
         let schema = stream.schema();
         Ok((schema, stream.map(move |rows| rows.map_err(|e| running(e, memory_limit_bytes))).boxed()))
     })

@@ -9,6 +9,7 @@ use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt32Array};
 use arrow::compute::{filter_record_batch, take};
 use arrow_schema::{DataType, Field, FieldRef, Schema, SchemaRef};
 use conveyor_model::batch::record_batch;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::credit::column_cost;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::types::type_name;
@@ -210,7 +211,7 @@ impl State {
         columns: &mut [ArrayRef],
     ) -> Result<(), conveyor_model::Error> {
         // The sort is stable, so the leftmost column's error stays first.
-        bad.sort_by_key(|(row, _)| *row);
+        bad.cold_sort_by_key(|(row, _)| *row);
         bad.dedup_by_key(|(row, _)| *row);
         let mut failed = bad.iter().map(|(row, _)| *row).peekable();
         let good: Vec<u32> = (0u32..)
@@ -222,7 +223,7 @@ impl State {
             *column = take(column, &places, None).map_err(internal)?;
         }
         self.failures.extend(bad.into_iter().map(|(row, error)| (self.from[row] as usize, error)));
-        self.failures.sort_by_key(|(row, _)| *row);
+        self.failures.cold_sort_by_key(|(row, _)| *row);
         self.from = places.values().iter().map(|row| self.from[*row as usize]).collect();
         Ok(())
     }

@@ -10,6 +10,9 @@ mod json_operators;
 pub mod parse;
 pub mod restricted;
 pub mod script;
+#[cfg(feature = "query")]
+#[doc(hidden)]
+pub mod session;
 pub mod tree;
 pub mod walk;
 

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::level::THIRD;
 use conveyor_model::{Error, PipelineId, Result};
 
@@ -88,7 +89,7 @@ async fn of_cluster(routers: &LeaderClient, query: &LogQuery) -> LogLines {
         page.items.extend(
             older.into_iter().flatten().filter(|line| query.picks(line) && seen.insert(line.clone())),
         );
-        page.items.sort_by_key(|line| line.at_us);
+        page.items.cold_sort_by_key(|line| line.at_us);
         page.items.drain(..page.items.len().saturating_sub(query.filter.limit));
     }
     page

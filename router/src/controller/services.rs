@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::PipelineId;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_proto::v1;
 use tokio::sync::oneshot;
 
@@ -63,7 +64,7 @@ impl Controller {
                 let mut hosts = Vec::from_iter(required.hosts(self.fleet.available().collect())?);
                 // Those that last ran the pipeline are known to have its files and secrets.
                 let last = entry.and_then(|entry| entry.assignment.as_ref());
-                hosts.sort_by_key(|host| last.and_then(|last| last.member_of(host)).is_none());
+                hosts.cold_sort_by_key(|host| last.and_then(|last| last.member_of(host)).is_none());
                 Ok(hosts)
             }
             RowHosts::Senders(link) => {

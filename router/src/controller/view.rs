@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use conveyor_api::windows::StepWindows;
 use conveyor_epoch::{Durations, EpochSnapshot};
 use conveyor_model::PipelineId;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::log::Phase;
 use conveyor_model::plan::Plan;
 use conveyor_proto::v1;
@@ -124,7 +125,7 @@ impl PipelineView {
         });
         *names = plan.nodes.iter().map(|node| node.name.clone()).collect();
         live.nodes = nodes(reports.values());
-        live.nodes.sort_by_key(|node| names.iter().position(|name| *name == node.name));
+        live.nodes.cold_sort_by_key(|node| names.iter().position(|name| *name == node.name));
         live.edges = edges(reports.values());
         for edge in &mut live.edges {
             edge.senders = senders(plan, &edge.name);

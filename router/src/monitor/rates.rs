@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use conveyor_api::activity::{Backlog, Figures, LinkActivity, NodeWait, StageActivity};
 use conveyor_model::Watermark;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::plan::{NodeInput, NodeOutput, PARTIAL, Plan};
 use conveyor_proto::v1;
 
@@ -33,7 +34,7 @@ pub(super) fn measure(plan: &Plan, reports: &Reports, earlier: &VecDeque<Reports
         nodes.iter().filter_map(|node| Some(NodeWait { node: node.name.clone(), wait: node.waits.clone()? }));
     let mut measured = Measured::default();
     measured.figures.waits = waits.collect();
-    measured.figures.waits.sort_by(|a, b| b.wait.seconds.total_cmp(&a.wait.seconds));
+    measured.figures.waits.cold_sort_by(|a, b| b.wait.seconds.total_cmp(&a.wait.seconds));
     // A sidecar of an earlier release reports no stages, and sums without it would be too low.
     if reports.values().any(|report| report.stages.is_empty()) {
         return measured;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use conveyor_api::objects::StoredObject;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::plan::Plan;
 use conveyor_model::step::Op;
 use conveyor_model::stored::ObjectKey;
@@ -44,7 +45,7 @@ pub(super) async fn objects(
     }
     // Names have no NUL, so the parts sort as a list does.
     let key = |object: &PlanObject| [&*object.namespace, &object.name, &object.type_name].join("\0");
-    all.sort_by_key(key);
+    all.cold_sort_by_key(key);
     page.of(all, key)
 }
 

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::retry::RetryPolicy;
 use tokio::time::Instant;
 
@@ -46,7 +47,7 @@ pub(super) struct Search {
 impl Search {
     /// Tries these routers in order, but the `lost` one last.
     pub(super) fn new(now: Instant, mut routers: Vec<String>, lost: Option<&str>, seed: Option<u64>) -> Self {
-        routers.sort_by_key(|address| Some(address.as_str()) == lost);
+        routers.cold_sort_by_key(|address| Some(address.as_str()) == lost);
         let turns = routers.into_iter().zip(0..).map(|(address, nth)| Turn::new(address, now + APART * nth));
         Self {
             turns: turns.collect(),

@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::retry::Retry;
 use conveyor_connector_sdk::tables::{self, Part};
 use conveyor_model::changes::TABLE;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::rebuild::Rebuild;
@@ -170,7 +171,7 @@ impl Writer {
             let own = self.add(&layout, &RecordBatch::try_from_iter(columns).map_err(broken)?).await?;
             refused.extend(own.into_iter().map(|(row, why)| (indices[row], why)));
         }
-        refused.sort_by_key(|(row, _)| *row);
+        refused.cold_sort_by_key(|(row, _)| *row);
         Ok(refused)
     }
 

@@ -21,6 +21,7 @@ use arrow::error::ArrowError;
 use bytes::Bytes;
 use conveyor_formats::columnar::ROW;
 use conveyor_model::batch::{BATCH_ROWS, only_true};
+use conveyor_model::cold_sort::ColdSort as _;
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::arrow::async_reader::AsyncFileReader;
 use parquet::errors::{ParquetError, Result};
@@ -76,6 +77,15 @@ struct Selection {
 }
 
 impl Selection {
+    /// The positions of the chosen rows in the file. The loop is outside the `async fn`, which its caller's crate compiles for size.
+    fn row_numbers(&self, group_start: i64) -> Int64Array {
+        let first = group_start + self.rows.start as i64;
+        match &self.chosen {
+            Some(chosen) => chosen.unary(|row| first + i64::from(row)),
+            None => Vec::from_iter(first..first + self.rows.len() as i64).into(),
+        }
+    }
+
     fn is_dense(&self) -> bool {
         self.chosen.as_ref().is_some_and(|chosen| 2 * chosen.len() > self.rows.len())
     }
@@ -190,7 +200,7 @@ impl<R: AsyncFileReader> FlatReader<R> {
     /// `None` if no row passes the tests. A column is not even fetched before a row passes those before it.
     async fn read(&mut self, rows: Range<usize>) -> Result<Option<RecordBatch>> {
         let mut selection = Selection { rows, chosen: None, columns: BTreeMap::new() };
-        self.tests.sort_by(|a, b| a.share.total_cmp(&b.share));
+        self.tests.cold_sort_by(|a, b| a.share.total_cmp(&b.share));
         for number in 0..self.tests.len() {
             let root = self.tests[number].column;
             self.decode(vec![root], &mut selection).await?;
@@ -210,11 +220,7 @@ impl<R: AsyncFileReader> FlatReader<R> {
             }
         }
         self.decode(self.scan.columns.clone(), &mut selection).await?;
-        let first = i64::try_from(self.group.1)? + selection.rows.start as i64;
-        let numbers: Int64Array = match &selection.chosen {
-            Some(chosen) => chosen.unary(|row| first + i64::from(row)),
-            None => Vec::from_iter(first..first + selection.rows.len() as i64).into(),
-        };
+        let numbers = selection.row_numbers(self.group.1.try_into()?);
         self.batch(&self.scan.columns, &selection, Some(Arc::new(numbers))).map(Some)
     }
 

@@ -3,6 +3,7 @@
 mod compaction;
 
 use conveyor_formats::TextFormat;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::SinkContext;
@@ -107,7 +108,7 @@ impl Whole {
                 };
                 let mut columns: Vec<_> = plan.file_schema.fields().iter().collect();
                 // Parts are merged by column name.
-                columns.sort_by_key(|field| field.name());
+                columns.cold_sort_by_key(|field| field.name());
                 let columns = columns.iter().map(|field| json!([field.name(), field.data_type()])).collect();
                 (json!({"name": name}), columns)
             }

@@ -6,6 +6,7 @@ mod replaced;
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::rebuild::{Claim, Rebuild};
 use conveyor_model::sink::{Committer, Holdings};
@@ -77,7 +78,7 @@ impl Replacer {
         if !self.is_replaced {
             self.verify(staged).await?;
             let mut ordered = staged.to_vec();
-            ordered.sort_by(|a, b| a.publish.cmp(&b.publish));
+            ordered.cold_sort_by(|a, b| a.publish.cmp(&b.publish));
             let parts = Vec::from_iter(ordered.into_iter().map(|part| part.staged));
             let (size, scratch) = (staged.iter().map(|part| part.bytes).sum(), self.names.staged("whole"));
             fail::fail_point!("file-join-before");

@@ -13,6 +13,7 @@ use conveyor_connector_sdk::settings::ConnectorSettings as _;
 use conveyor_formats::infer::JsonTypes;
 use conveyor_formats::sniff::Sniffed;
 use conveyor_formats::{TextFormat, columnar, infer};
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::{Error, Kind, Result};
@@ -88,7 +89,7 @@ pub(crate) async fn files(
         }
         files.extend(listed);
     }
-    files.sort_by(|a, b| a.url.cmp(&b.url));
+    files.cold_sort_by(|a, b| a.url.cmp(&b.url));
     files.dedup_by(|a, b| a.url == b.url);
     Ok(files.into_iter().map(Arc::new).collect())
 }
@@ -350,7 +351,7 @@ fn agreed<'a>(
             None => usual.filter(|_| shape.own.contains(&name)).map(Value::from),
         };
         let mut values: Vec<Value> = told.clone().filter_map(of).collect();
-        values.sort_by_key(Value::to_string);
+        values.cold_sort_by_key(Value::to_string);
         values.dedup();
         values
     };

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::{Error, Result};
@@ -157,7 +158,7 @@ impl Scanner {
         let related =
             ids.iter().filter_map(|id| Some((id.clone(), records.get(id).filter(is_related)?.clone())));
         let mut related: Vec<(Arc<str>, Record)> = related.collect();
-        related.sort_by_key(|(_, record)| {
+        related.cold_sort_by_key(|(_, record)| {
             (
                 record.presence == Presence::Here,
                 record.url != file.url,

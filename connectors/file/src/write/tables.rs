@@ -12,6 +12,7 @@ use arrow::error::ArrowError;
 use arrow::row::{RowConverter, SortField};
 use conveyor_connector_sdk::tables::{self, PLACEHOLDER, Part};
 use conveyor_formats::Encoder;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::sink::Refused;
 use conveyor_model::{Error, Result};
@@ -105,7 +106,7 @@ impl FileSink {
             let rows = RecordBatch::try_new(Tables::waiting_schema(), vec![Arc::new(packed.finish())]);
             self.waiting.add(rows.map_err(failed)?, &lengths).await?;
         }
-        refused.sort_by_key(|(row, _)| *row);
+        refused.cold_sort_by_key(|(row, _)| *row);
         Ok(refused)
     }
 

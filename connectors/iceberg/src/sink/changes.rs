@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::staged::PART_BYTES;
 use conveyor_connector_sdk::tables::{self, CREATE, DEFINITION, Phase};
 use conveyor_model::changes::{self, CHANGE, Effect, MISSING, Op, TABLE};
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::relational::is_keyed_result;
@@ -180,7 +181,7 @@ impl Stager {
             };
             refused.extend(self.add(&name, &part, &rows)?.into_iter().map(|(row, why)| (indices[row], why)));
         }
-        refused.sort_by_key(|(row, _)| *row);
+        refused.cold_sort_by_key(|(row, _)| *row);
         Ok(refused.into_iter().map(|(row, why)| (needed[row], why)).collect())
     }
 

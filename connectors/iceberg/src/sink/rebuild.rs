@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use async_trait::async_trait;
 use conveyor_connector_sdk::replace::{self, Existing};
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::rebuild::Clearable;
 use conveyor_model::sink::Committer;
@@ -99,7 +100,7 @@ fn evolved(target: &Target, table: &Table) -> Result<Table> {
     evolve::set_schema(&mut reduced, schema, table.metadata.last_column_id);
     let mut evolved = target.fitted(&reduced)?;
     let (mut schema, last_id) = (evolved.metadata.schema().clone(), evolved.metadata.last_column_id);
-    schema.fields.sort_by_key(|field| own.iter().position(|new| new.name == field.name));
+    schema.fields.cold_sort_by_key(|field| own.iter().position(|new| new.name == field.name));
     evolve::set_schema(&mut evolved, schema, last_id);
     Ok(evolved)
 }

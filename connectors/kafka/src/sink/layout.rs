@@ -6,6 +6,7 @@ use arrow::array::{Array, ArrayRef, AsArray, BinaryViewArray, Int32Array, Record
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Int64Type, SchemaRef, TimeUnit};
 use conveyor_connector_sdk::tables::CHANGE;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::sink::Refused;
 use conveyor_model::types::type_name;
@@ -221,7 +222,7 @@ impl Layout {
         let headers =
             self.headers.iter().map(|(name, at)| Ok((name.clone(), bytes(*at)?))).collect::<Result<_>>()?;
         let raw = self.writer.is_none().then(|| bytes(self.value[0])).transpose()?;
-        unfit.sort_by_key(|(row, _)| *row);
+        unfit.cold_sort_by_key(|(row, _)| *row);
         let partition = partition.map(|numbers| numbers.as_primitive::<Int64Type>().clone());
         Ok(Parts {
             key,

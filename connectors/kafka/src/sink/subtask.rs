@@ -10,6 +10,7 @@ use arrow::array::{RecordBatch, StringViewArray};
 use async_trait::async_trait;
 use conveyor_connector_sdk::staged::Gathered;
 use conveyor_connector_sdk::tables::{self, Definition};
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Delivery;
@@ -240,7 +241,7 @@ impl Subtask {
             }
             self.tables.insert(topic, table);
         }
-        refused.sort_by_key(|(row, _)| *row);
+        refused.cold_sort_by_key(|(row, _)| *row);
         Ok(refused)
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::{Error, Result};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -109,7 +110,7 @@ impl Fetcher {
         };
         for (leader, mut led) in by_leader {
             // The first partitions fill the response, so put those that have waited longest first.
-            led.sort_by_key(|(_, one)| one.served);
+            led.cold_sort_by_key(|(_, one)| one.served);
             let (mut splits, mut wanted, client) = (Vec::new(), Vec::new(), client.clone());
             for (split, one) in led {
                 one.fetching = true;

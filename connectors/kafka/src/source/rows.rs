@@ -10,6 +10,7 @@ use conveyor_formats::RejectedRecord;
 use conveyor_formats::read::Piece;
 use conveyor_model::Result;
 use conveyor_model::batch::record_batch;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::origin::RowIds;
 use conveyor_model::source::SourceContext;
 
@@ -132,7 +133,7 @@ impl Rows {
             columns.push(column);
         }
         let mut rows = record_batch(self.schema.clone(), columns, kept.len()).map_err(internal)?;
-        bad.sort_by_key(|(at, _)| *at);
+        bad.cold_sort_by_key(|(at, _)| *at);
         // An event can have two rows, and is rejected as a whole.
         let are_events = matches!(self.values, Values::Events(_));
         if are_events {

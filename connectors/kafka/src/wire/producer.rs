@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::{Error, Result};
 use futures::future::join_all;
 use krafka::__private::protocol::{
@@ -242,7 +243,7 @@ impl Producer {
             .iter()
             .flat_map(|t| t.partitions.iter().map(|p| (&t.name, p.partition, p.error_code)))
             .collect();
-        all.sort_by_key(|(.., answer)| *answer == ErrorCode::OperationNotAttempted);
+        all.cold_sort_by_key(|(.., answer)| *answer == ErrorCode::OperationNotAttempted);
         all.into_iter().try_for_each(|(topic, partition, answer)| {
             self.client.check_routed(answer, format_args!("write to `{topic}/{partition}`"))
         })

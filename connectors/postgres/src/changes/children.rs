@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 
@@ -286,6 +287,6 @@ async fn find(connection: &Connection, tables: &[Table]) -> Result<Vec<Found>> {
         any_of(tables.iter().map(|table| table.oid))
     );
     let mut found: Vec<Found> = connection.records(&query).await?;
-    found.sort_by_key(|found| found.root);
+    found.cold_sort_by_key(|found| found.root);
     Ok(found)
 }

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::replace;
 use conveyor_connector_sdk::staged::Entry;
 use conveyor_model::batch::BATCH_ROWS;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
@@ -293,7 +294,7 @@ async fn merge(connection: &Connection, target: &Target, rows: &RecordBatch, use
     let mut refused = load(connection, target, rows).await?;
     let by_table = apply(connection, 0..rows.num_rows(), |part| target.merge(BATCH, part)).await?;
     refused.extend(by_table.into_iter().map(|(row, refusal)| (row, refusal.row_error())));
-    refused.sort_by_key(|(row, _)| *row);
+    refused.cold_sort_by_key(|(row, _)| *row);
     Ok(refused)
 }
 

@@ -8,6 +8,7 @@ use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use async_trait::async_trait;
 use conveyor_connector_sdk::staged::{Gathered, PART_BYTES};
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::rebuild::Rebuild;
 use conveyor_model::relational::is_keyed_result;
@@ -226,14 +227,14 @@ impl Writer {
                 replay_order::overtaken(&connection, &self.settings, &self.context, rows, &changes).await?,
             );
         }
-        refused.sort_by_key(|(row, _)| *row);
+        refused.cold_sort_by_key(|(row, _)| *row);
         refused.dedup_by_key(|(row, _)| *row);
         self.session = Some((connection, trial));
         let is_kept = |row: &usize| refused.binary_search_by_key(row, |(row, _)| *row).is_err();
         let kept: Vec<usize> = (0..rows.num_rows()).filter(is_kept).collect();
         let others = without(rows, &refused)?;
         refused.extend(self.refused(&others).await?.into_iter().map(|(row, error)| (kept[row], error)));
-        refused.sort_by_key(|(row, _)| *row);
+        refused.cold_sort_by_key(|(row, _)| *row);
         Ok(refused)
     }
 
@@ -267,7 +268,7 @@ impl Writer {
             }
         }
         self.session = Some((connection, trial));
-        refused.sort_by_key(|(row, _)| *row);
+        refused.cold_sort_by_key(|(row, _)| *row);
         Ok(refused)
     }
 }

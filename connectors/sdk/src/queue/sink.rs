@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use conveyor_model::batch::BATCH_ROWS;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::{Refused, Sink, SinkContext};
 use conveyor_model::waits::Waiting;
@@ -116,7 +117,7 @@ impl<D: Destination> Sink for Writer<D> {
                 }
             }
         }
-        refused.sort_by_key(|(row, _)| *row);
+        refused.cold_sort_by_key(|(row, _)| *row);
         Ok(refused)
     }
 

@@ -7,6 +7,7 @@ use arrow::datatypes::{Schema, SchemaRef};
 use arrow_flight::flight_service_client::FlightServiceClient;
 use arrow_flight::{Action, FlightData};
 use bytes::Bytes;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::{Error, Result};
 use futures::Stream;
@@ -78,7 +79,7 @@ pub(super) struct Response {
 impl Response {
     /// The rows that failed, ascending, of a call with this many.
     pub(super) fn failed(&mut self, rows: usize) -> Result<Vec<(u32, RowError)>, Failure> {
-        self.errors.sort_by_key(|failed| failed.row);
+        self.errors.cold_sort_by_key(|failed| failed.row);
         self.errors.dedup_by_key(|failed| failed.row);
         if let Some(last) = self.errors.last().filter(|last| last.row as usize >= rows) {
             return Err(Failure::invalid(format!(

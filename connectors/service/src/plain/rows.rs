@@ -10,6 +10,7 @@ use arrow::error::ArrowError;
 use bytes::Bytes;
 use conveyor_formats::convert::pick;
 use conveyor_formats::{DecodeOptions, TextDecoder, TextFormat};
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::dropped::Unplanned;
 use conveyor_model::origin::RowIds;
@@ -171,7 +172,7 @@ pub(super) fn decode_payloads(records: &[Record], full: &SchemaRef, wanted: &Sch
         unplanned.add(&decoded.unplanned);
         parts.push(decoded.rows);
     }
-    rejected.sort_by_key(|(at, _)| *at);
+    rejected.cold_sort_by_key(|(at, _)| *at);
     Ok(Incoming { rows: concat_batches(wanted, &parts).map_err(unconvertible)?, from, rejected, unplanned })
 }
 

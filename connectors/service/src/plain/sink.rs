@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use conveyor_connector_sdk::retry;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Retry;
@@ -178,7 +179,7 @@ impl Sink for Writer {
                 }
             }
         }
-        refused.sort_by_key(|(row, _)| *row);
+        refused.cold_sort_by_key(|(row, _)| *row);
         Ok(refused)
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::connector::{ConnectorSpec, Registry};
 use conveyor_model::source::{
     DiscoverRequest, Discovered, FirstEventTime, Read, Source, SourceConnector, SourceContext, SourceRows,
@@ -107,7 +108,7 @@ impl Reader {
     fn cut(&mut self, mut read: SourceRows) -> SourceRows {
         let (room, parsed) = (self.of.limit - self.records, read.batch.num_rows());
         if parsed + read.rejected.len() > room {
-            read.rejected.sort_by_key(|record| record.row.position);
+            read.rejected.cold_sort_by_key(|record| record.row.position);
             let mut rows = 0;
             for taken in 0..room {
                 let rejected = read.rejected.get(taken - rows).map_or(u64::MAX, |record| record.row.position);

@@ -1,7 +1,5 @@
 //! Runs a query in [the restricted part of SQL](crate::restricted), with the sizes of computed values checked.
 
-use std::convert::Infallible;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use arrow_schema::SchemaRef;
@@ -39,7 +37,7 @@ pub fn restricted_query(
     memory_limit_bytes: usize,
     max_rows: usize,
 ) -> BoxFuture<'_, Result<(SchemaRef, Rows), ExprError>> {
-    // Boxed, or each crate that awaits it would compile the SQL planner again.
+    // Boxed, or each crate that awaits it would compile it again.
     Box::pin(async move {
         let (name, columns) = (table.0.clone(), table.1.clone());
         let planning = |e: DataFusionError| ExprError::planning(&e, sql, &columns);
@@ -48,13 +46,7 @@ pub fn restricted_query(
             _ => error,
         })?;
         // The caller has resolved the table's catalog and schema.
-        let ControlFlow::<Infallible>::Continue(()) =
-            ast::visit_relations_mut(&mut tree, |ast::ObjectName(parts)| {
-                if parts.last().and_then(|last| last.as_ident()).is_some_and(|last| last.value == name) {
-                    parts.drain(..parts.len() - 1);
-                }
-                ControlFlow::Continue(())
-            });
+        conveyor_sql::session::remove_qualifiers(&mut tree, &name);
         let runtime = RuntimeEnvBuilder::new()
             .with_memory_limit(memory_limit_bytes, 1.0)
             .with_disk_manager_builder(DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled));
@@ -67,7 +59,7 @@ pub fn restricted_query(
             return Err(ExprError::new(codes::UNKNOWN_TABLE, format!("there is no table `{other}`")));
         }
         let started = async {
-            let plan = state.statement_to_plan(statement).await?;
+            let plan = conveyor_sql::session::plan(&state, statement).await?;
             let plan = LogicalPlanBuilder::from(plan)
                 .limit(0, Some(max_rows).filter(|rows| *rows < usize::MAX))?
                 .build()?;

@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::{Error, Result};
 
@@ -59,7 +60,7 @@ impl LogSource {
                 .collect()
         };
         // The more was read of a file, the more reliable its match.
-        missing.sort_by_key(|(_, record)| {
+        missing.cold_sort_by_key(|(_, record)| {
             (Reverse(record.parts[0].next), record.presence != Presence::Here, record.log().copy)
         });
         let taken: HashSet<Arc<str>> = unknown.iter().map(|new| new.file.url.clone()).collect();
@@ -162,7 +163,7 @@ impl LogSource {
         mut found: HashSet<Id>,
         unknown: &mut Vec<Unknown>,
     ) -> Result<HashSet<Id>> {
-        changed.sort_by_key(|(_, record, _)| record.at().next > 0 && !record.log().copy);
+        changed.cold_sort_by_key(|(_, record, _)| record.at().next > 0 && !record.log().copy);
         for (id, record, mut new) in changed {
             let is_same = record.metadata.same_version(&Metadata::of(&new.file));
             if !is_same && self.end_lost_record(&id).await {
@@ -198,7 +199,7 @@ impl LogSource {
             }
         }
         // A log comes before its rotations.
-        unknown.sort_by_key(|new| (new.file.url.len(), new.file.url.clone()));
+        unknown.cold_sort_by_key(|new| (new.file.url.len(), new.file.url.clone()));
         Ok(found)
     }
 

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use conveyor_model::Result;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::hash::fnv1a;
 
 use super::names::{is_shifted, origins};
@@ -255,7 +256,7 @@ impl LogSource {
             .filter(|(_, record)| record.presence == Presence::Here)
             .filter_map(original)
             .collect();
-        all.sort_by_key(|(_, is_related)| !is_related);
+        all.cold_sort_by_key(|(_, is_related)| !is_related);
         all
     }
 

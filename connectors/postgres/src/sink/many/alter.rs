@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::{Error, Result};
 
 use super::create::{self, checked_types, is_contained, optional, required};
@@ -235,7 +236,7 @@ impl<'a> Alteration<'a> {
                 self.renewed.insert(&column.name);
             }
         }
-        dropped.sort_by_key(|old| old.expression.is_none());
+        dropped.cold_sort_by_key(|old| old.expression.is_none());
         for old in dropped {
             dependents::drop_references(self.connection, &self.ours, &old.name).await?;
             self.may(&format!("DROP IF EXISTS {}", quoted(&old.name))).await?;

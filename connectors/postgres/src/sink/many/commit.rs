@@ -6,6 +6,7 @@ use arrow::array::{Array, RecordBatch, StringViewArray};
 use arrow::compute::concat_batches;
 use conveyor_connector_sdk::tables::{self, CHANGE, Part, ROW};
 use conveyor_model::changes::Op;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::{Refused, SinkContext, Staging};
@@ -129,7 +130,7 @@ impl<'a> Commit<'a> {
     }
 
     async fn set_aside(&mut self, rows: &RecordBatch, mut refused: Refused) -> Result<()> {
-        refused.sort_by_key(|(row, _)| *row);
+        refused.cold_sort_by_key(|(row, _)| *row);
         for some in refused.chunks(REFUSED_ROWS) {
             let ledger = Ledger::new(self.settings, &self.context.pipeline, &self.context.name);
             ledger.set_aside(self.connection, self.epoch, rows, some).await?;

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::staged::Gathered;
 use conveyor_connector_sdk::tables::CHANGE;
 use conveyor_model::changes::Op;
+use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::{Refused, Sink, SinkContext, Staging};
@@ -255,7 +256,7 @@ impl Sink for Writer {
         };
         self.outage.end(&self.settings.server);
         refused.extend(rejected);
-        refused.sort_by_key(|(row, _)| *row);
+        refused.cold_sort_by_key(|(row, _)| *row);
         refused.dedup_by_key(|(row, _)| *row);
         let mut kept = vec![true; batch.num_rows()];
         refused.iter().map(|(row, _)| row).chain(&markers).for_each(|row| kept[*row] = false);

@@ -32,6 +32,15 @@ def today(*rows):
     Path("today.csv").write_text("day,shop,v\n" + "".join(f"2026-01-0{day},{shop},{v}\n" for day, shop, v in rows))
 
 
+def duckdb_copies(folder, kind, option):
+    sql = DAILY.format(folder, kind, option)
+    if kind == "json" and duckdb.__version__.startswith("1."):
+        # The DuckDB for Python 3.10 cannot partition JSON, so its CSV writer writes the lines.
+        sql = DAILY.format(folder, "csv, HEADER false, QUOTE '', ESCAPE '', FILE_EXTENSION 'json'", option)
+        sql = sql.replace("FROM", "SELECT day, shop, json_object('v', v) FROM")
+    duckdb.sql(sql)
+
+
 def rows(folder, kind):
     return sorted(duckdb.sql(f"SELECT day, shop, v FROM read_{kind}('{folder}/day=*/*/*', hive_partitioning = true)").fetchall())
 
@@ -42,10 +51,10 @@ def test_nightly_copies_leave_the_rows_that_duckdb_leaves(seed):
     for night in range(8):
         today(*[(dice.randint(1, 3), dice.choice(["a", "b+é c"]), 10 * night + n) for n in range(dice.randint(1, 4))])
         option = dice.choice([", OVERWRITE", *[", OVERWRITE_OR_IGNORE"] * 3])
-        duckdb.sql(DAILY.format("theirs", kind, option))
+        duckdb_copies("theirs", kind, option)
         script = DAILY.format("ours", kind, option), dice.choice(["daily.sql", "daily.sql", "backfill.sql"])
         if night == 0:
-            duckdb.sql(script[0])
+            duckdb_copies("ours", kind, option)
             continue
         if dice.random() < 0.3:
             run(*script, CONVEYOR_CRASH_AT=dice.choice(["file-publish-after-rename", "file-clean-after-delete", "file-ledger-before-write"]))

@@ -179,7 +179,8 @@ fn all_ways_to_build_a_release_have_the_same_features() {
 fn the_tests_reuse_the_dependencies_of_the_first_build() {
     // These two select the connectors that the first build leaves out.
     let crates = |selection: &[&str]| built_crates(selection, &["conveyor-cli", "conveyor-connectors"]);
-    let first = crates(&["--no-default-features", "--features", "dev", "--edges", "normal,build"]);
+    let mut first = crates(&["--no-default-features", "--features", "dev", "--edges", "normal,build"]);
+    first.extend(crates(&["--features", "dev", "--edges", "normal,build"]));
     let all = crates(&["--workspace"]);
     let again: Vec<_> = first.difference(&all).collect();
     assert!(again.is_empty(), "compiled twice; add the features of the tests to tests/unify: {again:#?}");

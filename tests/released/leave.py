@@ -1,4 +1,4 @@
-"""Makes the archives in `tests/released/0.2.0`, `level-3` and `level-4`: what a release leaves when it is killed halfway.
+"""Makes the archives in `tests/released/0.2.0` and `level-N`: what a release leaves when it is killed halfway.
 
 Arguments: that release's conveyorctl; `cluster`, which includes a backup, or `run`; and the archive's path without `.tar.xz`.
 `tests/released/cluster` has the same pipelines and rows in fewer files, left by 0.1.0.
@@ -11,6 +11,7 @@ import sys
 import time
 from collections.abc import Iterable
 
+import fifth
 import fourth
 import third
 from small import PLACE, Cluster, Embedded, kill
@@ -55,7 +56,12 @@ PARTS = "out/_conveyor/*.one.out/parts/*"
 
 def streams(archive: str) -> dict[str, tuple[str, str, int]]:
     """The streams that the archives of level 3 and later have too."""
-    return (third.STREAMS if "level-" in archive else {}) | (fourth.STREAMS if "level-4" in archive else {})
+    level = re.search(r"level-(\d+)", archive)
+    found: dict[str, tuple[str, str, int]] = {}
+    for since, added in (3, third.STREAMS), (4, fourth.STREAMS), (5, fifth.STREAMS):
+        if level and int(level[1]) >= since:
+            found |= added
+    return found
 
 
 def add_streams(archive: str) -> None:
@@ -104,7 +110,11 @@ def main() -> None:
         if isinstance(cluster, Embedded):
             cluster.run_all()
         else:
-            cluster.run("apply", *(f"{name}.yaml" for name in PIPELINES))
+            cluster.run("apply", *(f"{name}.yaml" for name in PIPELINES if name != "one"))
+            # On a busy machine, the job would end before the streams have started.
+            for name in PIPELINES.keys() - {"one"}:
+                cluster.until(f"a checkpoint of {name}", lambda: any(PLACE.glob(f"store/pipelines/default/{name}/manifests/*.json")))
+            cluster.run("apply", "one.yaml")
         come = [range(first, first + 10) for first in range(EARLY, 2 * ROWS, 10)]
         # The job is slow, and tests wait for the rest of it.
         cluster.until("a part of the single file", lambda: lines(PARTS) > (ROWS // 2 if has_streams else ROWS * 5 // 4))

@@ -105,7 +105,7 @@ class Proxy:
 Answer = tuple[int, dict[str, str], bytes] | None
 
 
-def serve(answer: Callable[[BaseHTTPRequestHandler, bytes], Answer], certs: Path | None = None) -> int:
+def serve(answer: Callable[[BaseHTTPRequestHandler, bytes], Answer], certs: Path | None = None, port: int = 0) -> int:
     """Starts an HTTP server and returns its port. Without an answer, it closes the connection."""
 
     class Handler(BaseHTTPRequestHandler):
@@ -121,7 +121,7 @@ def serve(answer: Callable[[BaseHTTPRequestHandler, bytes], Answer], certs: Path
         do_DELETE = do_GET = do_HEAD = do_PUT = do_POST
 
     ThreadingHTTPServer.request_queue_size = 256
-    server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+    server = ThreadingHTTPServer(("127.0.0.1", port), Handler)
     if certs:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(certs / "router-1.crt", certs / "router-1.key")

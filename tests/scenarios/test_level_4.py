@@ -1,60 +1,20 @@
-"""Continues what 0.3.0 has stored, in its data directory and in servers: the archives `tests/released/level-4/CASE.tar.xz`.
+"""Continues what 0.3.0 has stored, in its data directory and in servers. `archives.py` says how the data is made."""
 
-Each case handles the rows 0 to 9 with that release, and the rows 10 to 19 with this program.
-To make the archives, run this file with LEAVE=1 and with that release as CONVEYORCTL.
-"""
-
-import contextlib
-import fcntl
-import os
 import shutil
-import uuid
-from pathlib import Path
-from unittest import mock
 
 import pytest
+from archives import ALL, END, LEAVES, NEW, REPLACE, Archives, with_fixed_name
 from brokers import Nats, RabbitMq, Sqs
 from conftest import ClickHouse
-from rigs import ROOT, Pipeline, Server, numbered
 
-# Positions name files by their whole paths, and plans name servers by their addresses.
-FOLDER, PORT = Path("/tmp/conveyor-level-4"), 27440
-LEAVES = "LEAVE" in os.environ
-END = 10 if LEAVES else 20
-NEW, ALL = numbered(END - 10, END), list(range(END))
-REPLACE = {"file": {"path": "out/", "format": "ndjson", "existing": "replace"}}
+LEVEL = Archives(4, port=27440)
+pipeline = LEVEL.pipeline
 
 
 @pytest.fixture(autouse=True)
 def start(request):
-    """Unpacks the archive of a case, and returns a function that starts a server with the data in it."""
-
-    def server(name, is_stored=True):
-        (FOLDER / name).mkdir(exist_ok=True)
-        return servers.enter_context(contextlib.closing(Server(name, port=PORT, data=FOLDER / name if is_stored else None)))
-
-    archive = ROOT / "tests/released/level-4" / request.node.name.removeprefix("test_")
-    with open(__file__) as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        shutil.rmtree(FOLDER, ignore_errors=True)
-        FOLDER.mkdir() if LEAVES else shutil.unpack_archive(f"{archive}.tar.xz", FOLDER)
-        with contextlib.ExitStack() as servers:
-            yield server
-        if LEAVES:
-            shutil.make_archive(archive, "xztar", FOLDER)
-        shutil.rmtree(FOLDER)
-
-
-def with_fixed_name(kind, *arguments):
-    with mock.patch("uuid.uuid4", lambda: uuid.UUID(int=4)):
-        return kind(*arguments)
-
-
-def pipeline(name, rows=()):
-    job = Pipeline(FOLDER / name)
-    if rows:
-        job.add(rows)
-    return job
+    with LEVEL.opened(request.node.name):
+        yield LEVEL.server
 
 
 def test_jobs():

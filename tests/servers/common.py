@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import pwd
 import shutil
 import signal
 import socket
@@ -77,3 +78,11 @@ def install_maven(folder: Path, *artifacts: str) -> None:
     )
     libraries = f"-DoutputDirectory={folder / 'libs'}"
     call("mvn", "-q", "-B", "-f", folder / "pom.xml", "dependency:copy-dependencies", "-DincludeScope=runtime", libraries)
+
+
+def unprivileged() -> str | None:
+    """For root: the user as whom PostgreSQL runs."""
+    if os.geteuid():
+        return None
+    names = [entry.pw_name for entry in pwd.getpwall()]
+    return "postgres" if "postgres" in names else "nobody"

@@ -1,0 +1,74 @@
+"""The archives of what a release has stored, `tests/released/level-N/CASE.tar.xz`, for the files `test_level_N.py`.
+
+Each case handles the rows 0 to 9 with that release, and the rows 10 to 19 with this program.
+To make the archives, run such a file with LEAVE=1 and with its release as CONVEYORCTL.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import shutil
+import uuid
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+from rigs import ROOT, Json, Pipeline, Server, numbered
+
+LEAVES = "LEAVE" in os.environ
+END = 10 if LEAVES else 20
+NEW = numbered(END - 10, END)
+ALL = list(range(END))
+REPLACE = {"file": {"path": "out/", "format": "ndjson", "existing": "replace"}}
+
+
+class Archives:
+    """The cases of one format level. Their folder and port are fixed, because positions hold whole paths, and plans hold addresses."""
+
+    def __init__(self, level: int, port: int) -> None:
+        self.archives = ROOT / f"tests/released/level-{level}"
+        self.folder = Path(f"/tmp/conveyor-level-{level}")
+        self.lock = Path(__file__).with_name(f"test_level_{level}.py")
+        self.port = port
+        self.running = contextlib.ExitStack()
+
+    @contextlib.contextmanager
+    def opened(self, test: str) -> Iterator[None]:
+        """Unpacks the archive of a test, or with LEAVE packs what the test has left."""
+        archive = self.archives / test.removeprefix("test_")
+        with self.lock.open() as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            shutil.rmtree(self.folder, ignore_errors=True)
+            self.folder.mkdir()
+            if not LEAVES:
+                shutil.unpack_archive(f"{archive}.tar.xz", self.folder)
+            with self.running:
+                yield
+            if LEAVES:
+                for stale in self.folder.glob("*/pid"):
+                    stale.unlink()
+                shutil.make_archive(str(archive), "xztar", self.folder)
+            shutil.rmtree(self.folder)
+
+    def server(self, name: str, is_stored: bool = True) -> Server:
+        """Starts a server, by default with the data that the archive has for it."""
+        data = self.folder / name
+        data.mkdir(exist_ok=True)
+        server = Server(name, port=self.port, data=data if is_stored else None)
+        self.running.callback(server.close)
+        return server
+
+    def pipeline(self, name: str, rows: Sequence[Json] = ()) -> Pipeline:
+        job = Pipeline(self.folder / name)
+        self.running.callback(job.kill)
+        if rows:
+            job.add(rows)
+        return job
+
+
+def with_fixed_name(kind: Callable[..., Any], *arguments: Any) -> Any:
+    with mock.patch("uuid.uuid4", lambda: uuid.UUID(int=4)):
+        return kind(*arguments)

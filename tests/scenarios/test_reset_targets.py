@@ -113,15 +113,14 @@ def test_a_reset_of_a_trial_that_committed_nothing(job, monkeypatch):
 
 def test_a_cluster_has_the_same_rules(job, start_cluster):
     cluster = start_cluster()
-    wait = "--wait", "60s"
     deliver(job, 1)
     deliver(job, 2)
-    cluster.apply(incremental(job, folder("out")).spec, *wait)
+    cluster.apply(incremental(job, folder("out")).spec)
     remove(job, 1)
     assert "name-of-job" in cluster.apply(job.define(sink=DEBUG, edition=2).spec, fails=True)
-    cluster.apply(incremental(job, folder("trial")).spec, "--reset", *wait)
+    cluster.apply(incremental(job, folder("trial")).spec, "--reset")
     deliver(job, 3)
-    cluster.apply(incremental(job, folder("out")).spec, "--accept-state-loss", *wait)
+    cluster.apply(incremental(job, folder("out")).spec, "--accept-state-loss")
     assert job.numbers() == [1, 2, 3]
 
 

@@ -195,4 +195,4 @@ def test_the_advice_for_a_random_order_gives_a_sample(job, db):
     assert refused.returncode != 0 and "not-deterministic" in refused.stderr
     order = re.search("`(ORDER BY .*?)`", refused.stderr)[1]
     compare(job, db, "", [(f"FROM 'people.csv' {order} LIMIT 10", True)])
-    assert db.sql("SELECT max(id) - min(id) FROM 'out/0.parquet'").fetchone()[0] > 500
+    assert db.sql("SELECT max(id) - min(id) FROM 'out/0.parquet'").fetchall()[0][0] > 500

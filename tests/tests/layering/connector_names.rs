@@ -179,6 +179,7 @@ const OTHER_MEANINGS: &[(&str, &str, &str)] = &[
     ("planner/src/types.rs", "key", "the member of a map's entries"),
     ("planner/expr/src/codes.rs", "query", "a cargo feature"),
     ("planner/expr/src/lib.rs", "query", "a cargo feature"),
+    ("planner/sql/src/lib.rs", "query", "a cargo feature"),
     ("planner/sql/src/error.rs", "decimal", "a type"),
     ("planner/sql/src/error.rs", "signature", "of a function"),
     ("planner/sql/src/script.rs", "trim", "a keyword of SQL"),

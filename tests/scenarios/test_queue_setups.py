@@ -86,6 +86,21 @@ def test_failed_starts_release_their_messages_and_use_up_no_deliveries(kind, sta
     assert sorted(api.numbers) == list(range(50))
 
 
+def test_a_failed_start_releases_the_messages_that_are_still_on_their_way(server, job):
+    queue = Nats(server("nats"), "workqueue")
+    config = {"durable_name": "c", "ack_policy": "explicit", "ack_wait": 600 * 10**9}
+    queue.api("CONSUMER.CREATE", {"stream_name": queue.name, "config": config}, ".c")
+    queue.publish([{"n": n, "padding": "x" * 60_000} for n in range(16)])
+    proxy = queue.proxied()
+    proxy.delay = 0.04
+    api = Api(401)
+    job.define(queue.source(), api.sink).fails("401")
+    proxy.delay = 0
+    api.status = 200
+    job.run()
+    assert sorted(api.numbers) == list(range(16))
+
+
 def test_a_reconnect_repeats_no_message_without_an_id(server, job):
     queue, api = RabbitMq(server("rabbitmq")), Api(200)
     proxy = queue.proxied()

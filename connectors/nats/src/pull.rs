@@ -38,6 +38,15 @@ impl Pulls {
         Ok(())
     }
 
+    /// Waits for the end of the open request, and returns the messages that it still brings.
+    pub(crate) async fn finish(&mut self, connection: &Connection) -> Result<Vec<Message>> {
+        let mut rest = Vec::new();
+        while self.owed > 0 {
+            rest.extend(self.next(connection, usize::MAX).await?);
+        }
+        Ok(rest)
+    }
+
     fn reply_subject(&self) -> String {
         format!("{}.{}", self.inbox, self.requests)
     }

@@ -199,7 +199,12 @@ impl Consumer for Receiver {
     }
 
     async fn release(&self, handles: &[Subject]) -> Result<()> {
-        self.answer(handles, "-NAK").await
+        // The server would deliver released messages to an open request, which hides them for another lease.
+        let pulls = &mut self.state.lock().await.pulls;
+        let unread = self.connection.guard(pulls.finish(&self.connection)).await?;
+        let mut all = handles.to_vec();
+        all.extend(unread.into_iter().filter_map(|message| message.reply));
+        self.answer(&all, "-NAK").await
     }
 
     async fn close(&self) -> Result<()> {

@@ -1,7 +1,10 @@
 //! Connector metadata: used to validate a manifest with line and column, to generate the JSON Schema, and to
 //! open a connector by name.
 
+mod abilities;
+mod descriptor;
 pub mod fields;
+pub mod files;
 pub(crate) mod released;
 mod store;
 
@@ -9,6 +12,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+pub use self::abilities::Abilities;
+pub use self::descriptor::{Descriptor, EditionDefault, Purpose, SettingInfo, Syntax};
 pub use self::store::{STORE_FIELDS, StoreOptions};
 use crate::lookup::LookupConnector;
 use crate::plan::SinkPlan;

@@ -7,7 +7,7 @@ use arrow_schema::{FieldRef, SchemaRef};
 use async_trait::async_trait;
 
 use crate::Result;
-use crate::connector::{ConnectorSpec, Probe};
+use crate::connector::{ConnectorSpec, Descriptor, Probe};
 use crate::service::ServiceRef;
 use crate::transform::{CallError, TransformConnector};
 
@@ -57,6 +57,11 @@ pub trait KeyedTable: Send + Sync {
 pub trait LookupConnector: Send + Sync {
     /// Name and settings.
     fn spec(&self) -> &'static ConnectorSpec;
+
+    /// What its settings mean, and what it can do. A connector that wraps another one forwards this.
+    fn descriptor(&self) -> Descriptor {
+        Descriptor::from_spec(self.spec())
+    }
 
     /// The user's service that these settings name, if the connector talks to one.
     fn service(&self, _config: &serde_json::Value) -> Option<ServiceRef> {

@@ -36,6 +36,11 @@
 //! | `name = "client.id"` | another name; also for variants. Two fields may share a name if exactly one of them is a mapping |
 //! | `operational` | says where or how fast rows move: changing it does not change the rows. `alters_rows` is the opposite |
 //! | `inferred` | the source's `discover` may add it to the settings |
+//! | `since = 5` | the [level](crate::level) that added it; also for variants |
+//! | `formerly = "word"` | releases before `since` behave as this value says, so they may run a plan that has it |
+//! | `edition2(default = true)` | its default from edition 2 on. `when`, `note` and `note_when` may follow: see [`EditionDefault`] |
+//! | `purpose = Address` | its [`Purpose`](crate::connector::Purpose) |
+//! | `syntax = Url` | the [`Syntax`](crate::connector::Syntax) of its text |
 //! | `flatten` | the fields of this struct appear in its place. In an `Option` it is `None` unless its required fields are given |
 //! | `only = Source` | manifests may use it in this [`Role`] only |
 //! | `hidden` | parsed from plans, not accepted in manifests |
@@ -44,11 +49,13 @@
 //! | `#[setting(…)]` on a struct | meaning |
 //! |---|---|
 //! | `connector = "name"` | these are all settings of that connector: implements [`ConnectorSettings`] |
+//! | `since = 4` | the level that added a built-in connector. Without it, the `since` of its fields has no effect |
 //! | `validate = Self::check` | called after parsing, as `fn(&mut Self, written: &Value) -> Result<()>` |
 //! | `operational` | all fields are, except those marked `alters_rows` |
 //! | `default` | implements `Default` from the defaults of the fields |
 //!
 //! [`ConnectorSpec`]: crate::connector::ConnectorSpec
+//! [`EditionDefault`]: crate::connector::EditionDefault
 
 mod reader;
 mod table;
@@ -68,7 +75,7 @@ pub use self::reader::Reader;
 #[doc(hidden)]
 pub use self::table::{Field, bounded};
 pub use self::table::{Role, Table};
-use crate::connector::FieldKind;
+use crate::connector::{FieldKind, SettingInfo};
 use crate::secret::SecretRef;
 use crate::{Error, Result, codes};
 
@@ -76,6 +83,8 @@ use crate::{Error, Result, codes};
 pub trait ConnectorSettings: Setting + Send + Sync {
     /// The connector's key in manifests.
     const NAME: &'static str;
+    /// See [`Descriptor::since`](crate::connector::Descriptor::since).
+    const SINCE: Option<u32> = None;
 
     /// The settings that the connector has in this role.
     fn table(role: Role) -> &'static Table;
@@ -113,6 +122,13 @@ pub trait Setting: Sized {
     /// The fields, if it is or contains a struct.
     #[doc(hidden)]
     const FIELDS: &'static [Field] = &[];
+    /// The words that have a `since`, if it is or contains an enum.
+    #[doc(hidden)]
+    const ADDED_WORDS: &'static [(&'static str, u32)] = &[];
+
+    /// Adds what the attributes of [`Self::FIELDS`] declare to the descriptions of those fields.
+    #[doc(hidden)]
+    fn declare_fields(_settings: &mut Vec<SettingInfo>) {}
 
     /// Parses a value as a plan holds it.
     ///
@@ -160,10 +176,22 @@ impl Setting for Duration {
     }
 }
 
+/// A container has the fields and words of its items.
+macro_rules! described_by {
+    ($item:ident) => {
+        const FIELDS: &'static [Field] = $item::FIELDS;
+        const ADDED_WORDS: &'static [(&'static str, u32)] = $item::ADDED_WORDS;
+
+        fn declare_fields(settings: &mut Vec<SettingInfo>) {
+            $item::declare_fields(settings);
+        }
+    };
+}
+
 impl<T: Setting> Setting for Option<T> {
     const KIND: FieldKind = T::KIND;
     const REQUIRED: bool = false;
-    const FIELDS: &'static [Field] = T::FIELDS;
+    described_by!(T);
 
     fn parse(value: &Value) -> Result<Self, String> {
         if value.is_null() { Ok(None) } else { T::parse(value).map(Some) }
@@ -172,7 +200,7 @@ impl<T: Setting> Setting for Option<T> {
 
 impl<T: Setting> Setting for Vec<T> {
     const KIND: FieldKind = FieldKind::List(&T::KIND);
-    const FIELDS: &'static [Field] = T::FIELDS;
+    described_by!(T);
 
     fn parse(value: &Value) -> Result<Self, String> {
         value.as_array().ok_or("expected a list")?.iter().map(T::parse).collect()
@@ -181,7 +209,7 @@ impl<T: Setting> Setting for Vec<T> {
 
 impl<T: Setting + Ord> Setting for BTreeSet<T> {
     const KIND: FieldKind = Vec::<T>::KIND;
-    const FIELDS: &'static [Field] = T::FIELDS;
+    described_by!(T);
 
     fn parse(value: &Value) -> Result<Self, String> {
         Vec::parse(value).map(Self::from_iter)
@@ -190,7 +218,7 @@ impl<T: Setting + Ord> Setting for BTreeSet<T> {
 
 impl<T: Setting> Setting for BTreeMap<String, T> {
     const KIND: FieldKind = FieldKind::Map(&T::KIND);
-    const FIELDS: &'static [Field] = T::FIELDS;
+    described_by!(T);
 
     fn parse(value: &Value) -> Result<Self, String> {
         let entries = value.as_object().ok_or("expected a mapping")?;

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 
 pub use self::committer::{Committer, Holdings};
 pub use self::staging::{NoStaging, Staging};
-use crate::connector::{ConnectorSpec, Probe, released};
+use crate::connector::{ConnectorSpec, Descriptor, Probe, released};
 use crate::dead_letter::RowError;
 use crate::manifest::StagedRef;
 use crate::plan::{Delivery, Mode, Retry};
@@ -142,6 +142,11 @@ pub struct SinkContext {
 pub trait SinkConnector: Send + Sync {
     /// Name and settings.
     fn spec(&self) -> &'static ConnectorSpec;
+
+    /// What its settings mean, and what it can do. A connector that wraps another one forwards this.
+    fn descriptor(&self) -> Descriptor {
+        Descriptor::from_spec(self.spec())
+    }
 
     /// Its support for copies, if it has any.
     fn replica(&self) -> Option<&dyn crate::replica::ReplicaSink> {

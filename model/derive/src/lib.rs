@@ -7,11 +7,11 @@ use quote::quote;
 use syn::ext::IdentExt as _;
 use syn::{Data, DataEnum, DataStruct, DeriveInput, Error, Field, Ident, Result, parse_macro_input};
 
-use self::options::Options;
+use self::options::{Edition, Options};
 
-const STRUCT_OPTIONS: &str = "connector validate default operational";
-const FIELD_OPTIONS: &str =
-    "name default shown_default kind min max flatten only operational alters_rows inferred hidden skip";
+const STRUCT_OPTIONS: &str = "connector validate default operational since";
+const FIELD_OPTIONS: &str = "name default shown_default kind min max flatten only operational alters_rows \
+    inferred hidden skip since formerly edition2 purpose syntax";
 
 /// Derives the table of settings, the parser and the defaults from a struct, or the allowed words from an enum.
 #[proc_macro_derive(Settings, attributes(setting))]
@@ -28,17 +28,22 @@ pub fn derive_settings(input: proc_macro::TokenStream) -> proc_macro::TokenStrea
 }
 
 fn derive_struct(input: &DeriveInput, data: &DataStruct) -> Result<TokenStream> {
-    let (ty, options) = (&input.ident, Options::read(&input.attrs, STRUCT_OPTIONS)?);
-    let (mut table, mut values) = (Vec::new(), Vec::new());
+    let ty = &input.ident;
+    let options = Options::read(&input.attrs, STRUCT_OPTIONS)?;
+    let mut table = Vec::new();
+    let mut declarations = Vec::new();
+    let mut values = Vec::new();
     for field in &data.fields {
         let ident =
             field.ident.as_ref().ok_or_else(|| Error::new_spanned(field, "expected a named field"))?;
-        let (own, index) = (Options::read(&field.attrs, FIELD_OPTIONS)?, table.len());
+        let own = Options::read(&field.attrs, FIELD_OPTIONS)?;
+        let index = table.len();
         if own.has("skip") {
             values.push(quote!(#ident: Default::default()));
             continue;
         }
         table.push(table_entry(field, ident, &own, options.has("operational"))?);
+        declarations.push(declaration(field, index, &own)?);
         values.push(match own.has("default") {
             true => quote!(#ident: reader.read::<Option<_>>(#index)?.unwrap_or_default()),
             false => quote!(#ident: reader.read(#index)?),
@@ -56,6 +61,10 @@ fn derive_struct(input: &DeriveInput, data: &DataStruct) -> Result<TokenStream> 
         impl __settings::Setting for #ty {
             const KIND: __connector::FieldKind = __connector::FieldKind::Object(&[]);
             const FIELDS: &'static [__settings::Field] = &[#(#table),*];
+
+            fn declare_fields(__described: &mut ::std::vec::Vec<__connector::SettingInfo>) {
+                #(#declarations)*
+            }
 
             fn parse(value: &__settings::Value) -> ::std::result::Result<Self, String> {
                 let reader = __settings::Reader::new(Self::FIELDS, value)?;
@@ -119,11 +128,57 @@ fn table_entry(
     }))
 }
 
+/// The statement that writes the attributes of a field into its `SettingInfo`.
+fn declaration(field: &Field, index: usize, options: &Options) -> Result<TokenStream> {
+    let ty = &field.ty;
+    let ty = quote!(<#ty as __settings::Setting>);
+    let entry = quote!(<Self as __settings::Setting>::FIELDS[#index]);
+    let since = options.since.iter();
+    let formerly = options.formerly.iter();
+    let purpose = options.purpose.iter();
+    let syntax = options.syntax.iter();
+    let edition = options.edition.iter().map(|edition| edition_default(&entry, edition));
+    let assignments = quote! {
+        #(setting.since = #since;)*
+        #(setting.formerly = Some(#formerly);)*
+        #(setting.purpose = Some(__connector::Purpose::#purpose);)*
+        #(setting.syntax = Some(__connector::Syntax::#syntax);)*
+        #(setting.edition_default = Some(#edition);)*
+    };
+    if options.has("flatten") {
+        if !assignments.is_empty() {
+            return Err(Error::new_spanned(field, "describe the fields of a flattened struct one by one"));
+        }
+        return Ok(quote!(#ty::declare_fields(__described);));
+    }
+    Ok(quote! {
+        if let Some(setting) = #entry.described_in(__described) {
+            #assignments
+            setting.added_words = #ty::ADDED_WORDS;
+            #ty::declare_fields(&mut setting.nested);
+        }
+    })
+}
+
+fn edition_default(entry: &TokenStream, edition: &Edition) -> TokenStream {
+    let Edition { number, default, .. } = edition;
+    let when = edition.when.iter();
+    let note = optional(edition.note.as_ref());
+    let note_when = optional(edition.note_when.as_ref());
+    quote!({
+        let mut edition = #entry.edition_default(#number, #default);
+        #(edition.when = #when;)*
+        edition.note = #note;
+        edition.note_when = #note_when;
+        edition
+    })
+}
+
 fn connector_impl(ty: &Ident, options: &Options) -> Result<TokenStream> {
-    let Options { connector, doc, validate, .. } = options;
+    let Options { connector, doc, validate, since, .. } = options;
     let Some(name) = connector else {
-        let misplaced = |hook| Err(Error::new_spanned(hook, "`validate` needs `connector`"));
-        return validate.as_ref().map_or_else(|| Ok(TokenStream::new()), misplaced);
+        let misplaced = |option| Err(Error::new_spanned(option, "this option needs `connector`"));
+        return validate.as_ref().or(since.as_ref()).map_or_else(|| Ok(TokenStream::new()), misplaced);
     };
     if doc.is_empty() {
         return Err(Error::new_spanned(ty, "a doc comment is needed: it describes the connector to users"));
@@ -133,8 +188,10 @@ fn connector_impl(ty: &Ident, options: &Options) -> Result<TokenStream> {
             #hook(self, written)
         })
     });
+    let since = optional(since.as_ref());
     Ok(quote!(impl __settings::ConnectorSettings for #ty {
         const NAME: &'static str = #name;
+        const SINCE: Option<u32> = #since;
 
         fn table(role: __settings::Role) -> &'static __settings::Table {
             static TABLES: [::std::sync::OnceLock<__settings::Table>; 3] = [const { ::std::sync::OnceLock::new() }; 3];
@@ -146,13 +203,17 @@ fn connector_impl(ty: &Ident, options: &Options) -> Result<TokenStream> {
 }
 
 fn derive_enum(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
-    let (ty, visibility) = (&input.ident, &input.vis);
+    let ty = &input.ident;
+    let visibility = &input.vis;
     let variants: Vec<_> = data.variants.iter().map(|variant| &variant.ident).collect();
-    let words = data.variants.iter().map(|variant| {
-        let name = Options::read(&variant.attrs, "name")?.name;
-        Ok(name.unwrap_or_else(|| kebab_case(&variant.ident.to_string())))
-    });
-    let words = words.collect::<Result<Vec<_>>>()?;
+    let mut words = Vec::new();
+    let mut added_words = Vec::new();
+    for variant in &data.variants {
+        let options = Options::read(&variant.attrs, "name since")?;
+        let word = options.name.unwrap_or_else(|| kebab_case(&variant.ident.to_string()));
+        added_words.extend(options.since.map(|since| quote!((#word, #since))));
+        words.push(word);
+    }
     Ok(quote! {
         impl #ty {
             /// The words that a manifest may use.
@@ -161,6 +222,7 @@ fn derive_enum(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
 
         impl __settings::Setting for #ty {
             const KIND: __connector::FieldKind = __connector::FieldKind::OneOf(Self::WORDS);
+            const ADDED_WORDS: &'static [(&'static str, u32)] = &[#(#added_words),*];
 
             fn parse(value: &__settings::Value) -> ::std::result::Result<Self, String> {
                 match value.as_str() {

@@ -1,5 +1,6 @@
 //! Reads `#[setting(…)]` attributes and doc comments.
 
+use syn::meta::ParseNestedMeta;
 use syn::{Attribute, Expr, ExprLit, Ident, Lit, LitStr, Meta, Result, Token};
 
 /// The attributes of a struct, a field or a variant.
@@ -16,6 +17,11 @@ pub(crate) struct Options {
     pub(crate) min: Option<Expr>,
     pub(crate) max: Option<Expr>,
     pub(crate) only: Option<Ident>,
+    pub(crate) since: Option<Expr>,
+    pub(crate) formerly: Option<String>,
+    pub(crate) edition: Option<Edition>,
+    pub(crate) purpose: Option<Ident>,
+    pub(crate) syntax: Option<Ident>,
     /// Options without a value.
     flags: Vec<Ident>,
 }
@@ -41,6 +47,11 @@ impl Options {
                     "max" => options.max = Some(meta.value()?.parse()?),
                     "only" => options.only = Some(meta.value()?.parse()?),
                     "kind" => options.kind = Some(meta.value()?.parse()?),
+                    "since" => options.since = Some(meta.value()?.parse()?),
+                    "formerly" => options.formerly = text()?,
+                    "edition2" => options.edition = Some(Edition::read(2, &meta)?),
+                    "purpose" => options.purpose = Some(meta.value()?.parse()?),
+                    "syntax" => options.syntax = Some(meta.value()?.parse()?),
                     _ => options.flags.push(option.clone()),
                 }
                 Ok(())
@@ -51,6 +62,35 @@ impl Options {
 
     pub(crate) fn has(&self, flag: &str) -> bool {
         self.flags.iter().any(|given| given == flag)
+    }
+}
+
+/// The contents of `edition2(…)`.
+#[derive(Default)]
+pub(crate) struct Edition {
+    pub(crate) number: i64,
+    pub(crate) default: String,
+    pub(crate) when: Option<Expr>,
+    pub(crate) note: Option<Expr>,
+    pub(crate) note_when: Option<Expr>,
+}
+
+impl Edition {
+    fn read(number: i64, list: &ParseNestedMeta<'_>) -> Result<Self> {
+        let mut edition = Self { number, ..Self::default() };
+        let mut default = None;
+        list.parse_nested_meta(|meta| {
+            match meta.path.require_ident()?.to_string().as_str() {
+                "default" => default = Some(literal_text(meta.value()?.parse()?)?),
+                "when" => edition.when = Some(meta.value()?.parse()?),
+                "note" => edition.note = Some(meta.value()?.parse()?),
+                "note_when" => edition.note_when = Some(meta.value()?.parse()?),
+                _ => return Err(meta.error("expected one of: default when note note_when")),
+            }
+            Ok(())
+        })?;
+        edition.default = default.ok_or_else(|| list.error("an edition needs `default = …`"))?;
+        Ok(edition)
     }
 }
 

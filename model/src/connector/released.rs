@@ -1,14 +1,36 @@
-//! Default implementations of the connector traits. The first release inferred this behaviour from setting
-//! names, and connectors written for it rely on that.
+//! Default implementations of the connector traits. Releases inferred this behaviour from setting names,
+//! `docs/connectors.md` promises it, and connectors written for them rely on it.
 
 use serde_json::Value;
 
+use super::{FieldKind, Purpose, Syntax};
 use crate::source::Survival;
 
 /// Settings that determine the unit of positions.
 const UNITS: [&str; 2] = ["format", "compression"];
 /// The setting that holds a sink's destination.
 const PLACE: &str = "path";
+
+/// The purpose of a setting that declares none.
+pub(super) fn purpose(name: &str) -> Option<Purpose> {
+    match name {
+        "url" | "brokers" => Some(Purpose::Address),
+        "follow" | "incremental" => Some(Purpose::Incremental),
+        _ => None,
+    }
+}
+
+/// The syntax of a setting that declares none.
+pub(super) fn syntax(name: &str, kind: &FieldKind) -> Option<Syntax> {
+    match (kind, name) {
+        (FieldKind::Path, PLACE | "paths") => Some(Syntax::Glob),
+        (FieldKind::Text, "query") => Some(Syntax::Query),
+        (FieldKind::Text, "body" | "envelope") => Some(Syntax::Body),
+        (FieldKind::Text, "table" | "tables" | "topic" | "topics") => Some(Syntax::Target),
+        (FieldKind::Text, _) if name == "url" || name.ends_with("Url") => Some(Syntax::Url),
+        _ => None,
+    }
+}
 
 /// Whether saved positions survive a change of settings.
 pub(crate) fn positions_after(before: &Value, after: &Value) -> Survival {

@@ -45,7 +45,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Converts a default from the form of a manifest to that of a plan.
-fn default_value(kind: &FieldKind, text: &str) -> Option<Value> {
+pub(super) fn default_value(kind: &FieldKind, text: &str) -> Option<Value> {
     match kind {
         FieldKind::Text | FieldKind::Path | FieldKind::OneOf(_) => Some(text.into()),
         FieldKind::Duration => duration_ms(text).map(Value::from),

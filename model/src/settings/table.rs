@@ -1,7 +1,8 @@
 //! Turns the fields of a settings struct into a connector's [`ConnectorSpec`].
 
 use super::ConnectorSettings;
-use crate::connector::{ConnectorSpec, FieldKind, FieldSpec};
+use super::reader::default_value;
+use crate::connector::{ConnectorSpec, EditionDefault, FieldKind, FieldSpec, SettingInfo};
 
 /// What a connector is used as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +29,22 @@ pub struct Field {
     pub hidden: bool,
     pub inferred: bool,
     pub operational: bool,
+}
+
+impl Field {
+    /// The description of this field, unless the role lacks it. A hidden field is in no spec, so its description is added here.
+    pub fn described_in<'s>(&self, settings: &'s mut Vec<SettingInfo>) -> Option<&'s mut SettingInfo> {
+        if self.hidden {
+            settings.push(SettingInfo { is_hidden: true, ..SettingInfo::from_spec(&self.spec) });
+        }
+        let form = |spec: &FieldSpec| (spec.name, spec.kind.is_mapping());
+        settings.iter_mut().find(|setting| form(&setting.spec) == form(&self.spec))
+    }
+
+    /// An edition's default, from its form in a manifest. An invalid one stays text, which the parser then reports.
+    pub fn edition_default(&self, edition: i64, text: &str) -> EditionDefault {
+        EditionDefault::new(edition, default_value(&self.spec.kind, text).unwrap_or_else(|| text.into()))
+    }
 }
 
 /// Narrows an integer kind.

@@ -7,7 +7,7 @@ use super::{
     DiscoverRequest, Discovered, EarlierInput, Examined, Rereader, SavedRecords, Source, SourceContext,
     Survival, no_dry_run, no_rereader,
 };
-use crate::connector::{ConnectorSpec, Probe, released};
+use crate::connector::{ConnectorSpec, Descriptor, Probe, released};
 use crate::plan::Mode;
 use crate::service::ServiceRef;
 use crate::{Positions, Result};
@@ -20,6 +20,11 @@ use crate::{Positions, Result};
 pub trait SourceConnector: Send + Sync {
     /// Name and settings.
     fn spec(&self) -> &'static ConnectorSpec;
+
+    /// What its settings mean, and what it can do. A connector that wraps another one forwards this.
+    fn descriptor(&self) -> Descriptor {
+        Descriptor::from_spec(self.spec())
+    }
 
     /// Its support for copies, if it has any.
     fn replica(&self) -> Option<&dyn crate::replica::ReplicaSource> {

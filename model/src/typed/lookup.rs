@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use serde_json::Value;
 
 use crate::Result;
-use crate::connector::{ConnectorSpec, Probe};
+use crate::connector::{Abilities, ConnectorSpec, Descriptor, Probe};
 use crate::lookup::{KeyedTable, LookupConnector, LookupRequest};
 use crate::settings::{ConnectorSettings, Role};
 
@@ -64,7 +64,10 @@ pub trait TypedLookup: Send + Sync {
         Ok(Probe::of([format!("{columns} columns")]))
     }
 
-    /// See [`SourceConnector::settings_needing_upgrade`](crate::source::SourceConnector::settings_needing_upgrade).
+    /// Changes the abilities in which it differs from the default.
+    fn declare_abilities(&self, _abilities: &mut Abilities) {}
+
+    /// Settings that the first release has, but would misread in this combination. `#[setting(since = …)]` covers all others.
     fn settings_needing_upgrade(&self, _config: &Value) -> Vec<String> {
         Vec::new()
     }
@@ -74,6 +77,12 @@ pub trait TypedLookup: Send + Sync {
 impl<T: TypedLookup> LookupConnector for T {
     fn spec(&self) -> &'static ConnectorSpec {
         &T::Settings::table(Role::Lookup).spec
+    }
+
+    fn descriptor(&self) -> Descriptor {
+        let mut descriptor = Descriptor::from_settings::<T::Settings>(Role::Lookup);
+        self.declare_abilities(&mut descriptor.abilities);
+        descriptor
     }
 
     async fn discover(&self, request: &LookupRequest) -> Result<SchemaRef> {
@@ -93,7 +102,8 @@ impl<T: TypedLookup> LookupConnector for T {
     }
 
     fn newer(&self, config: &Value) -> Vec<String> {
-        TypedLookup::settings_needing_upgrade(self, config)
+        let added = self.descriptor().added_settings(config).into_iter().map(|(setting, _)| setting);
+        added.chain(TypedLookup::settings_needing_upgrade(self, config)).collect()
     }
 
     async fn probe(&self, request: &LookupRequest) -> Result<Probe> {

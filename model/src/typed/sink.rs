@@ -6,7 +6,7 @@ use arrow_schema::{Field, SchemaRef};
 use async_trait::async_trait;
 use serde_json::Value;
 
-use crate::connector::{ConnectorSpec, Probe, released};
+use crate::connector::{Abilities, ConnectorSpec, Descriptor, Probe, released};
 use crate::plan::{Delivery, Mode};
 use crate::rebuild::Support;
 use crate::runs::WriteMode;
@@ -212,7 +212,10 @@ pub trait TypedSink: Send + Sync {
         Ok(Vec::new())
     }
 
-    /// See [`SourceConnector::settings_needing_upgrade`](crate::source::SourceConnector::settings_needing_upgrade).
+    /// Changes the abilities in which it differs from the default.
+    fn declare_abilities(&self, _abilities: &mut Abilities) {}
+
+    /// Settings that the first release has, but would misread in this combination. `#[setting(since = …)]` covers all others.
     fn settings_needing_upgrade(&self, _config: &Value) -> Vec<String> {
         Vec::new()
     }
@@ -222,6 +225,12 @@ pub trait TypedSink: Send + Sync {
 impl<T: TypedSink> SinkConnector for T {
     fn spec(&self) -> &'static ConnectorSpec {
         &T::Settings::table(Role::Sink).spec
+    }
+
+    fn descriptor(&self) -> Descriptor {
+        let mut descriptor = Descriptor::from_settings::<T::Settings>(Role::Sink);
+        self.declare_abilities(&mut descriptor.abilities);
+        descriptor
     }
 
     fn delivery(&self) -> Delivery {
@@ -351,7 +360,8 @@ impl<T: TypedSink> SinkConnector for T {
     }
 
     fn newer(&self, config: &Value) -> Vec<String> {
-        TypedSink::settings_needing_upgrade(self, config)
+        let added = self.descriptor().added_settings(config).into_iter().map(|(setting, _)| setting);
+        added.chain(TypedSink::settings_needing_upgrade(self, config)).collect()
     }
 
     async fn probe(&self, request: &SinkRequest) -> Result<Probe> {

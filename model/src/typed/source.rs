@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use serde_json::Value;
 
-use crate::connector::{ConnectorSpec, Probe, released};
+use crate::connector::{Abilities, ConnectorSpec, Descriptor, Probe, released};
 use crate::plan::Mode;
 use crate::settings::{ConnectorSettings, Role};
 use crate::source::{
@@ -200,7 +200,10 @@ pub trait TypedSource: Send + Sync {
         Err(no_rereader(Self::Settings::NAME, context))
     }
 
-    /// See [`SourceConnector::settings_needing_upgrade`].
+    /// Changes the abilities in which it differs from the default.
+    fn declare_abilities(&self, _abilities: &mut Abilities) {}
+
+    /// Settings that the first release has, but would misread in this combination. `#[setting(since = …)]` covers all others.
     fn settings_needing_upgrade(&self, _config: &Value) -> Vec<String> {
         Vec::new()
     }
@@ -210,6 +213,12 @@ pub trait TypedSource: Send + Sync {
 impl<T: TypedSource> SourceConnector for T {
     fn spec(&self) -> &'static ConnectorSpec {
         &T::Settings::table(Role::Source).spec
+    }
+
+    fn descriptor(&self) -> Descriptor {
+        let mut descriptor = Descriptor::from_settings::<T::Settings>(Role::Source);
+        self.declare_abilities(&mut descriptor.abilities);
+        descriptor
     }
 
     fn replica(&self) -> Option<&dyn crate::replica::ReplicaSource> {
@@ -313,7 +322,8 @@ impl<T: TypedSource> SourceConnector for T {
     }
 
     fn newer(&self, config: &Value) -> Vec<String> {
-        TypedSource::settings_needing_upgrade(self, config)
+        let added = self.descriptor().added_settings(config).into_iter().map(|(setting, _)| setting);
+        added.chain(TypedSource::settings_needing_upgrade(self, config)).collect()
     }
 
     async fn probe(&self, request: &DiscoverRequest) -> Result<Probe> {

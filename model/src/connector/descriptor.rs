@@ -1,0 +1,244 @@
+//! What a connector says about its settings and abilities, so that the planner and the engine know neither by name (ADR 54).
+
+use serde_json::Value;
+
+use super::{Abilities, ConnectorSpec, FieldKind, FieldSpec, released};
+use crate::level;
+use crate::plan::Mode;
+use crate::settings::{ConnectorSettings, Role};
+
+/// The description of a connector in one role.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Descriptor {
+    /// The [level] that added the connector. `None` if it is not released with Conveyor, so that levels say nothing about it.
+    pub since: Option<u32>,
+    /// Its settings. One that accepts either a scalar or a mapping is listed once per form.
+    pub settings: Vec<SettingInfo>,
+    /// What it can do.
+    pub abilities: Abilities,
+}
+
+/// The description of a setting.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct SettingInfo {
+    /// Its name and type.
+    pub spec: FieldSpec,
+    /// The [level] that added it. It is never older than the setting or connector that contains it, whatever this says.
+    pub since: u32,
+    /// The words that were added later than the setting, each with its level.
+    pub added_words: &'static [(&'static str, u32)],
+    /// The word for what releases without this setting do. They can run a plan that has it.
+    pub formerly: Option<&'static str>,
+    /// Its default in later editions.
+    pub edition_default: Option<EditionDefault>,
+    /// What it means to the planner or the engine.
+    pub purpose: Option<Purpose>,
+    /// The kind of its text, if that is not plain.
+    pub syntax: Option<Syntax>,
+    /// Only plans have it, and manifests cannot give it.
+    pub is_hidden: bool,
+    /// The settings of the mapping that it holds, directly or in a list or map.
+    pub nested: Vec<SettingInfo>,
+}
+
+/// What a setting at the top level of a connector means to the planner or the engine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Purpose {
+    /// The address of a server. A sink continues at a new address if it finds its ledger there.
+    Address,
+    /// Unless it is absent or `false`, a source reads only new input, and its job is no rebuild by default.
+    Incremental,
+    /// The planner fills in the columns that a source's `Schema` object marks as optional.
+    OptionalColumns,
+}
+
+/// The kind of a setting's text, which decides how a parameter is escaped in it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Syntax {
+    /// A path that has wildcards when it is read.
+    Glob,
+    /// SQL with the literals of PostgreSQL.
+    Query,
+    /// SQL with the literals of ClickHouse.
+    ClickHouseQuery,
+    /// The body of a request, which is JSON if it starts like that.
+    Body,
+    /// The name of a table or topic, which may have wildcards or `{column}`.
+    Target,
+    /// A URL.
+    Url,
+}
+
+/// A default that the planner writes into the settings of a source, sink or step, so that connectors need not know editions.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct EditionDefault {
+    /// The first edition that has this default.
+    pub edition: i64,
+    /// The default, as a plan holds it.
+    pub value: Value,
+    /// Whether it applies, given the connector's settings.
+    pub when: fn(&Value, Mode) -> bool,
+    /// What `plan` tells a pipeline of an earlier edition. Continues "with `edition: 2`, ".
+    pub note: Option<&'static str>,
+    /// Whether the note is shown, if that differs from `when`.
+    pub note_when: Option<fn(&Value, Mode) -> bool>,
+}
+
+impl EditionDefault {
+    /// A default that always applies, and has no note.
+    pub fn new(edition: i64, value: Value) -> Self {
+        Self { edition, value, when: |_, _| true, note: None, note_when: None }
+    }
+}
+
+impl Descriptor {
+    /// Describes a connector that declares nothing: the names of its settings say what they mean.
+    pub fn from_spec(spec: &ConnectorSpec) -> Self {
+        let settings = spec.fields.iter().map(SettingInfo::from_spec).collect();
+        Self { since: None, settings, abilities: Abilities::default() }
+    }
+
+    /// Describes a connector by the `#[setting(…)]` attributes of its settings, and by their names where those say nothing.
+    pub fn from_settings<T: ConnectorSettings>(role: Role) -> Self {
+        let mut descriptor = Self::from_spec(&T::table(role).spec);
+        descriptor.since = T::SINCE;
+        T::declare_fields(&mut descriptor.settings);
+        descriptor
+    }
+
+    /// The names of the settings with this purpose.
+    pub fn names_for(&self, purpose: Purpose) -> impl Iterator<Item = &'static str> {
+        let found = self.settings.iter().filter(move |setting| setting.purpose == Some(purpose));
+        found.map(|setting| setting.spec.name)
+    }
+
+    /// The kind of the text under these keys of the connector's mapping. Positions in lists are not part of a path.
+    pub fn syntax_at(&self, path: &[impl AsRef<str>]) -> Option<Syntax> {
+        syntax_at(&self.settings, path)
+    }
+
+    /// Adds the defaults of an edition for the settings that `config` does not give.
+    pub fn apply_edition(&self, edition: i64, mode: Mode, config: &mut Value) {
+        for (name, default) in self.edition_defaults() {
+            if default.edition <= edition && config[name].is_null() && (default.when)(config, mode) {
+                config[name] = default.value.clone();
+            }
+        }
+    }
+
+    /// What the editions after this one would do differently with `config`.
+    pub fn edition_notes(&self, edition: i64, mode: Mode, config: &Value) -> Vec<&'static str> {
+        self.edition_defaults()
+            .filter(|(name, default)| default.edition > edition && config[*name].is_null())
+            .filter(|(_, default)| default.note_when.unwrap_or(default.when)(config, mode))
+            .filter_map(|(_, default)| default.note)
+            .collect()
+    }
+
+    fn edition_defaults(&self) -> impl Iterator<Item = (&'static str, &EditionDefault)> {
+        self.settings
+            .iter()
+            .filter_map(|setting| Some((setting.spec.name, setting.edition_default.as_ref()?)))
+    }
+
+    /// The settings in `config` that are newer than the connector, each with its level: `catalog.path`, or `format: record` if only
+    /// the value is new. A cluster checks by name that its processes have the connector itself.
+    pub fn added_settings(&self, config: &Value) -> Vec<(String, u32)> {
+        let mut found = Vec::new();
+        if let Some(since) = self.since {
+            find_added(&self.settings, config, "", since, &mut found);
+        }
+        found
+    }
+}
+
+impl SettingInfo {
+    pub(crate) fn from_spec(spec: &FieldSpec) -> Self {
+        let item = item_kind(&spec.kind);
+        let nested = match item {
+            FieldKind::Object(fields) => fields.iter().map(Self::from_spec).collect(),
+            _ => Vec::new(),
+        };
+        Self {
+            spec: *spec,
+            since: level::FIRST,
+            added_words: &[],
+            formerly: None,
+            edition_default: None,
+            purpose: released::purpose(spec.name),
+            syntax: released::syntax(spec.name, item),
+            is_hidden: false,
+            nested,
+        }
+    }
+}
+
+/// The type inside any lists and maps.
+fn item_kind(kind: &FieldKind) -> &FieldKind {
+    match kind {
+        FieldKind::List(item) | FieldKind::Map(item) => item_kind(item),
+        _ => kind,
+    }
+}
+
+/// The values inside any lists and maps.
+fn items<'v>(kind: &FieldKind, value: &'v Value) -> Vec<&'v Value> {
+    match (kind, value) {
+        (FieldKind::List(item), Value::Array(list)) => list.iter().flat_map(|one| items(item, one)).collect(),
+        (FieldKind::Map(item), Value::Object(map)) => map.values().flat_map(|one| items(item, one)).collect(),
+        _ => vec![value],
+    }
+}
+
+fn syntax_at(settings: &[SettingInfo], path: &[impl AsRef<str>]) -> Option<Syntax> {
+    let (name, rest) = path.split_first()?;
+    let mut forms = settings.iter().filter(|setting| setting.spec.name == name.as_ref());
+    forms.find_map(|setting| match (setting.spec.kind, rest) {
+        (_, []) => setting.syntax,
+        // The naming rules also hold for the keys that a user chooses, as in a service's `config`.
+        (FieldKind::Map(item), [key]) => released::syntax(key.as_ref(), item_kind(item)).or(setting.syntax),
+        (FieldKind::Map(_), [_, inner @ ..]) => syntax_at(&setting.nested, inner),
+        _ => syntax_at(&setting.nested, rest),
+    })
+}
+
+/// Collects what is newer in a mapping than the mapping itself, which has the level `outer`.
+fn find_added(
+    settings: &[SettingInfo],
+    mapping: &Value,
+    prefix: &str,
+    outer: u32,
+    found: &mut Vec<(String, u32)>,
+) {
+    for setting in settings {
+        let value = &mapping[setting.spec.name];
+        let is_other_form = value.is_object() != setting.spec.kind.is_mapping();
+        let has_no_effect = match value {
+            Value::Null => true,
+            Value::Array(list) => list.is_empty(),
+            Value::String(word) => setting.formerly == Some(word.as_str()),
+            _ => false,
+        };
+        if is_other_form || has_no_effect {
+            continue;
+        }
+        let path = format!("{prefix}{}", setting.spec.name);
+        let since = setting.since.max(outer);
+        if since > outer {
+            found.push((path.clone(), since));
+        }
+        for item in items(&setting.spec.kind, value) {
+            for &(word, added) in setting.added_words {
+                if item == word && added > since {
+                    found.push((format!("{path}: {word}"), added));
+                }
+            }
+            find_added(&setting.nested, item, &format!("{path}."), since, found);
+        }
+    }
+}

@@ -58,20 +58,25 @@ pub(crate) fn text_with(plan: &Plan, summary: &Summary, error: Option<&Error>) -
 fn files_of(plan: &Plan, node: &NodeSummary) -> Option<String> {
     let node = plan.nodes.iter().find(|planned| planned.name == node.name).filter(|_| is_script(plan))?;
     let config = node.source().map(|source| &source.config).or(node.sink().map(|sink| &sink.config))?;
+    let (_, files) = conveyor_connectors::registry().file_source()?;
+    let path = files.path(config)?;
     // The query string of a URL may contain a token.
-    let path = config["path"].as_str()?;
     Some(path.split('?').next().filter(|_| path.contains("://")).unwrap_or(path).to_owned())
 }
 
-/// The number of a run's dead letters, with their codes.
+/// The number of a run's dead letters, with their codes and the command that lists them.
 pub(crate) fn dead_letters(pipeline: &PipelineId, summary: &Summary) -> String {
-    let codes = Vec::from_iter(summary.dead_letters_by_code.iter().map(|(code, n)| format!("{code} {n}")));
     match summary.dead_letters_by_code.values().sum::<u64>() {
         0 => "dead letters 0".to_owned(),
-        dead => {
-            format!("dead letters {dead} ({}): `{}` lists them", codes.join(", "), show_command(pipeline))
-        }
+        _ => format!("{}: `{}` lists them", dead_letter_counts(summary), show_command(pipeline)),
     }
+}
+
+/// The number of a run's dead letters, with their codes.
+pub(crate) fn dead_letter_counts(summary: &Summary) -> String {
+    let by_code = &summary.dead_letters_by_code;
+    let codes = Vec::from_iter(by_code.iter().map(|(code, count)| format!("{code} {count}")));
+    format!("dead letters {} ({})", by_code.values().sum::<u64>(), codes.join(", "))
 }
 
 /// The command that lists a pipeline's dead letters. Those of a replay belong to the pipeline that it replays.

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-pub use self::abilities::Abilities;
+pub use self::abilities::{Abilities, Surroundings};
 pub use self::descriptor::{Descriptor, EditionDefault, Purpose, SettingInfo, Syntax};
 pub use self::store::{STORE_FIELDS, StoreOptions};
 use crate::lookup::LookupConnector;

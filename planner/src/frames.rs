@@ -1,14 +1,14 @@
 //! Replaces inputs and outputs of a pipeline with Arrow IPC files, for a run whose progress is not kept.
 
+use conveyor_model::connector::Registry;
+use conveyor_model::connector::files::Files;
 use conveyor_model::plan::Mode;
 use conveyor_model::{Error, PipelineId, Result};
-use serde_json::json;
 
 use crate::codes;
 use crate::diagnostic::{Located, did_you_mean};
 use crate::graph::Graph;
 use crate::manifest::defs::{ConnectorDef, SourceDef};
-use crate::manifest::tables::GIVEN_CONNECTOR;
 use crate::objects::Objects;
 
 impl Objects {
@@ -28,7 +28,7 @@ impl Objects {
     /// and a stream whose sources are all replaced becomes a job.
     ///
     /// # Errors
-    /// If the pipeline has no such part.
+    /// If the pipeline has no such part, or the program has no connector for files.
     pub fn use_frames(
         &mut self,
         pipeline: &PipelineId,
@@ -45,41 +45,58 @@ impl Objects {
             (graph.dlq.path, graph.dlq.store) = (None, None);
         }
         graph.frame_sinks = outputs.iter().map(|(name, _)| name.clone()).collect();
-        rebuild_if_replacing(graph);
+        let registry = &self.shared.registry;
+        rebuild_if_replacing(graph, registry);
         let sources =
             graph.sources[..graph.first_effect].iter_mut().map(|def| (&def.name, &mut def.connector));
         let lookups = graph.lookups.values_mut().map(|def| (&def.name, &mut def.connector));
-        let read =
-            replace(sources.chain(lookups).collect(), inputs, codes::UNKNOWN_SOURCE, "source or lookup");
+        let read = replace(
+            sources.chain(lookups).collect(),
+            inputs,
+            registry.file_source(),
+            codes::UNKNOWN_SOURCE,
+            "source or lookup",
+        );
         let sinks = graph.sinks.iter_mut().map(|sink| (&sink.def.name, &mut sink.def.connector));
-        let written = replace(sinks.collect(), outputs, codes::UNKNOWN_SINK, "sink");
+        let written = replace(sinks.collect(), outputs, registry.file_sink(), codes::UNKNOWN_SINK, "sink");
         // A part may be missing because of a mistake that compiling reports.
         if graph.broken { Ok(()) } else { read.and(written) }
     }
 }
 
 /// A run with frames keeps no progress, so it can run again only as a rebuild.
-fn rebuild_if_replacing(graph: &mut Graph) {
-    const EXISTING: &str = "existing";
-    let own = graph.sinks.iter_mut().filter(|sink| !graph.frame_sinks.contains(&sink.def.name.value));
-    let own = Vec::from_iter(own.filter_map(|sink| sink.def.connector.as_mut()));
-    let replaces = !own.is_empty()
-        && own.iter().all(|sink| sink.name == GIVEN_CONNECTOR && sink.config[EXISTING] == "replace");
-    if replaces && graph.mode == Mode::Job && graph.later_runs.is_empty() && !graph.settings.prefers_rebuild {
+fn rebuild_if_replacing(graph: &mut Graph, registry: &Registry) {
+    if graph.mode != Mode::Job || !graph.later_runs.is_empty() || graph.settings.prefers_rebuild {
+        return;
+    }
+    let kept = graph.sinks.iter_mut().filter(|sink| !graph.frame_sinks.contains(&sink.def.name.value));
+    let mut edits = Vec::new();
+    for sink in kept.filter_map(|sink| sink.def.connector.as_mut()) {
+        let files = registry
+            .sinks
+            .get(sink.name.as_str())
+            .and_then(|connector| connector.descriptor().abilities.files);
+        // The user has not asked for a rebuild, so it must spare the files of others in a folder.
+        let Some(config) = files.and_then(|files| files.replacing_own_files(&sink.config)) else { return };
+        edits.push((sink, config));
+    }
+    if !edits.is_empty() {
         graph.later_runs = crate::rebuild::REBUILD.to_owned();
-        // The user has not asked for a rebuild, so the setting does not extend to the files of others in a folder.
-        own.into_iter().for_each(|sink| sink.config[EXISTING] = "error".into());
+    }
+    for (sink, config) in edits {
+        sink.config = config;
     }
 }
 
 fn replace(
     mut parts: Vec<(&Located<String>, &mut Option<ConnectorDef>)>,
-    files: &[(String, String)],
+    frames: &[(String, String)],
+    file_connector: Option<(&str, &dyn Files)>,
     code: &'static str,
     kind: &str,
 ) -> Result<()> {
     let mut end = Ok(());
-    for (wanted, path) in files {
+    for (wanted, path) in frames {
         let found: Vec<_> = (0..parts.len()).filter(|at| parts[*at].0.value == *wanted).collect();
         let [at] = found[..] else {
             let (count, help) = match found.len() {
@@ -90,9 +107,13 @@ fn replace(
                 .maybe_help(help));
             continue;
         };
-        let (name, connector) = &mut parts[at];
-        let config = json!({"path": path, "format": "ipc"});
-        **connector = Some(ConnectorDef { name: GIVEN_CONNECTOR.to_owned(), config, at: name.at.clone() });
+        let Some((connector, files)) = file_connector else {
+            let message = "this program has no connector for the files of frames";
+            return Err(Error::bad_input(code, message).help("register the file connector"));
+        };
+        let (name, part) = &mut parts[at];
+        **part =
+            Some(ConnectorDef { name: connector.to_owned(), config: files.frame(path), at: name.at.clone() });
     }
     end
 }

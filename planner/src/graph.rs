@@ -195,7 +195,7 @@ pub(crate) fn resolve(def: &PipelineDef, objects: &Shared, diags: &mut Diagnosti
         schemas: Bound::default(),
         broken: def.broken,
     };
-    bind(&mut graph, &objects.drafts, None);
+    bind(&mut graph, objects, None);
     tables::offer_to_databases(&mut graph);
     graph.order = order::order(&graph.steps, diags);
     order::unused(&graph, diags);

@@ -5,6 +5,7 @@ mod flow_pipe;
 mod keys;
 
 use conveyor_model::advice::yaml;
+use conveyor_model::connector::Registry;
 use serde_json::{Value as Json, json};
 
 use self::keys::Keys;
@@ -36,7 +37,7 @@ pub(crate) fn tool(root: &Node) -> Option<&'static str> {
 /// # Errors
 /// If it is malformed. The diagnostics do not quote it, because it may have passwords.
 pub fn import(file: &Document) -> Result<Imported, Vec<Diagnostic>> {
-    let (roots, diags) = read_roots(std::slice::from_ref(file));
+    let (roots, diags) = read_roots(std::slice::from_ref(file), &Registry::default());
     let is_yaml = diags.errors() == 0;
     let (mut keys, mut imported, mut texts) = (Keys::new(diags), Imported::default(), Vec::new());
     for root in roots.iter().filter(|root| is_yaml && root.kind() != "nothing") {

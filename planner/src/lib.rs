@@ -68,6 +68,7 @@ pub use place::{Allowed, Placement, Site, Unplaced, place, place_among, place_gr
 pub use plan_format::{Newer, newer, unsupported};
 pub use reference::{Page, reference};
 pub use settings::{Setting, settings};
+pub use yaml::script::ignores_errors;
 
 /// Parameters: `spec.params` declares them, `${params.NAME}` uses them, and `spec.values` or a document of the kind Values gives their values.
 pub mod params {

@@ -84,7 +84,7 @@ impl Objects {
 
     /// Resolves references against a cluster's versions, oldest first. Until then only the documents count.
     pub fn use_registered(&mut self, registered: &[Version]) {
-        self.graphs.values_mut().for_each(|graph| bind(graph, &self.shared.drafts, Some(registered)));
+        self.graphs.values_mut().for_each(|graph| bind(graph, &self.shared, Some(registered)));
     }
 
     /// The names of the schemas that pipelines refer to.
@@ -218,7 +218,7 @@ pub fn parse_partial(documents: &[Document], registry: &Registry) -> Parsed {
 }
 
 fn parse_as(documents: &[Document], registry: &Registry, partial: bool) -> Parsed {
-    let (roots, diags) = read_roots(documents);
+    let (roots, diags) = read_roots(documents, registry);
     read_objects(roots, None, diags, registry, partial)
 }
 
@@ -236,7 +236,8 @@ pub(crate) fn read_objects(
     roots.retain(|root| !matches!(root.value, crate::yaml::Value::Null));
     roots.retain(|root| for_kubectl.is_empty() || !resource::is_foreign(root));
     let (filled, bound) = parameters::expand(&roots, test, registry, &mut diags);
-    let objects = Objects { files: diags.files().clone(), bound, ..Objects::default() };
+    let shared = Shared { registry: registry.clone(), ..Shared::default() };
+    let objects = Objects { files: diags.files().clone(), shared, bound, ..Objects::default() };
     let mut reader = Reader { objects, pipelines: Vec::new(), registry, diags: &mut diags };
     filled.iter().for_each(|root| reader.document(root));
     let Reader { mut objects, pipelines, .. } = reader;

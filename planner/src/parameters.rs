@@ -135,7 +135,7 @@ pub(crate) fn expand(
             let text = script::references::filled(word(spec, script::TEXT), |name| {
                 params[name].value.as_deref().unwrap_or_default()
             });
-            *spec = script::spec(&spec.at, &text, diags).unwrap_or_else(|| spec.clone());
+            *spec = script::spec(&spec.at, &text, registry, diags).unwrap_or_else(|| spec.clone());
         }
         let uses = fill::fill(spec, &params, registry, diags);
         let named_by = document.and_then(|root| in_spec(root, NAMED_BY)?.scalar());

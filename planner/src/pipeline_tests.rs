@@ -13,9 +13,12 @@ use crate::codes;
 use crate::diagnostic::{At, Diagnostic, Diagnostics, Files, Located, did_you_mean};
 use crate::graph::resolve;
 use crate::manifest::defs::{ConnectorDef, Named, PipelineDef, SinkDef, TAP, Unchecked};
-pub use crate::manifest::tables::GIVEN_CONNECTOR;
 use crate::objects::Objects;
 use crate::yaml::shown;
+
+/// The name of the built-in [`Registry::file_source`].
+#[deprecated(note = "ask `Registry::file_source`")]
+pub const GIVEN_CONNECTOR: &str = "file";
 
 /// A Test whose names are checked. Its columns and values can only be checked against a plan.
 #[derive(Debug)]
@@ -48,7 +51,7 @@ pub struct Given {
     pub name: Written,
     /// The rows in the document.
     pub rows: Vec<Row>,
-    /// Instead of them, the settings of [`GIVEN_CONNECTOR`].
+    /// Instead of them, the settings of [`Registry::file_source`].
     pub file: Option<Json>,
 }
 
@@ -143,6 +146,7 @@ impl Objects {
         }
         let mut objects = Objects::default();
         objects.files = self.files.clone();
+        objects.shared.registry = self.shared.registry.clone();
         objects.graphs.insert(test.pipeline.clone(), graph);
         objects
     }

@@ -5,6 +5,7 @@ mod commas;
 mod fixes;
 pub(crate) mod script;
 
+use conveyor_model::connector::Registry;
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 use std::sync::Arc;
 
@@ -420,8 +421,8 @@ pub(crate) fn plain(text: &str) -> Value {
     }
 }
 
-/// The YAML documents of all files, and their syntax errors.
-pub(crate) fn read_roots(documents: &[Document]) -> (Vec<Node>, Diagnostics) {
+/// The YAML documents of all files, and their syntax errors. Only scripts need the registry.
+pub(crate) fn read_roots(documents: &[Document], registry: &Registry) -> (Vec<Node>, Diagnostics) {
     // Windows editors add a byte order mark.
     let bare = |d: &Document| Document {
         name: d.name.clone(),
@@ -437,11 +438,13 @@ pub(crate) fn read_roots(documents: &[Document]) -> (Vec<Node>, Diagnostics) {
     let (mut roots, mut diags) = (Vec::new(), Diagnostics::new(files));
     for (file, document) in documents.iter().enumerate() {
         match document.is_script() && document.text.len() <= MAX_BYTES {
-            true => roots.extend(script::job(file, 1, 1, &document.name, &document.text, &mut diags)),
+            true => {
+                roots.extend(script::job(file, 1, 1, &document.name, &document.text, registry, &mut diags))
+            }
             false => roots.extend(
                 parse(file, &document.text, &mut diags)
                     .into_iter()
-                    .filter_map(|root| script::unwrapped(root, &mut diags)),
+                    .filter_map(|root| script::unwrapped(root, registry, &mut diags)),
             ),
         }
     }

@@ -19,10 +19,16 @@ use crate::host::Host;
 impl ServicePolicy {
     /// Removes the connectors that would start a process that is not allowed, so that no plan can open them.
     pub(crate) fn restrict(self, registry: &mut Registry) {
-        let allowed = |name: &str| name != "command" && (name != "python" || self.allow_python);
-        registry.sources.retain(|name, _| allowed(name));
-        registry.sinks.retain(|name, _| allowed(name));
-        registry.lookups.retain(|name, _| allowed(name));
+        registry.sources.retain(|_, source| self.allows(source.descriptor().abilities.process.as_ref()));
+        registry.sinks.retain(|_, sink| self.allows(sink.descriptor().abilities.process.as_ref()));
+        registry.lookups.retain(|_, lookup| self.allows(lookup.descriptor().abilities.process.as_ref()));
+    }
+
+    fn allows(self, service: Option<&ServiceRef>) -> bool {
+        match service {
+            Some(ServiceRef::Process { arbitrary }) => self.allow_python && !arbitrary,
+            _ => true,
+        }
     }
 
     /// The connector, unless it is missing or its settings name a process that is not allowed.
@@ -32,10 +38,7 @@ impl ServicePolicy {
         connector: Option<C>,
         service: impl Fn(&C) -> Option<ServiceRef>,
     ) -> Result<C> {
-        let allowed = |connector: &C| match service(connector) {
-            Some(ServiceRef::Process { arbitrary }) => self.allow_python && !arbitrary,
-            _ => true,
-        };
+        let allowed = |connector: &C| self.allows(service(connector).as_ref());
         connector.filter(allowed).ok_or_else(|| {
             Error::bad_input(codes::CONNECTOR_NOT_ALLOWED, format!("the sidecar lacks the connector `{name}`, or may not use it"))
                 .help("`python` needs a sidecar with --allow-python, and `command` works only under `conveyorctl run`")

@@ -2,6 +2,7 @@
 //! each third-party crate, and the words reserved for connectors.
 
 mod connector_names;
+mod homonyms;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,11 +24,16 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("connector-sdk", &["model", "objects", "formats"]),
     ("codecs", &["model", "objects", "formats", "connector-sdk"]),
     ("data-files", &["model", "objects", "formats"]),
-    ("connector-*", &["model", "objects", "formats", "connector-sdk", "codecs", "data-files"]),
+    ("read-options", &[]),
+    (
+        "connector-*",
+        &["model", "objects", "formats", "connector-sdk", "codecs", "data-files", "read-options"],
+    ),
     ("connectors", &["model", "objects", "formats", "connector-sdk", "connector-*"]),
     ("epoch", &["model"]),
     ("net", &["model"]),
-    ("query", &["model", "sql", "expr"]),
+    // `read-options` is part of the file connector. Released functions of `query` need it, and get no registry.
+    ("query", &["model", "sql", "expr", "read-options"]),
     ("planner", &["model", "expr", "query"]),
     ("compile", &["model", "api", "planner", "epoch", "store"]),
     ("operators", &["model", "expr", "epoch", "formats"]),
@@ -113,7 +119,7 @@ const DOORS: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that never block, and so have no runtime.
-const WITHOUT_TOKIO: &[&str] = &["model", "formats", "sql", "expr", "query", "planner"];
+const WITHOUT_TOKIO: &[&str] = &["model", "formats", "sql", "expr", "read-options", "query", "planner"];
 
 /// Dependencies of all kinds, by crate, names without `conveyor-` for ours.
 fn dependencies() -> BTreeMap<String, Vec<(String, String)>> {

@@ -1,7 +1,10 @@
 //! How a Python function is called as a step. The SDK's `_functions.py` gets these settings with each request.
 
+use conveyor_model::connector::Surroundings;
+use conveyor_model::functions;
 use conveyor_model::settings::Settings;
 use serde::Serialize;
+use serde_json::Value;
 
 /// What separates a function's version from the hash of its code.
 pub(crate) const CODE_MARK: &str = "+code.";
@@ -31,16 +34,16 @@ enum Takes {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Function {
     /// What a Python step is called on. `auto` means batches, with a check that their size does not change the result. The default is `auto` in edition 2, and `indexed-batch` in edition 1.
-    #[setting(only = Lookup)]
+    #[setting(only = Lookup, since = 5, formerly = "indexed-batch")]
     pub(crate) per: Option<Per>,
     /// Calls a Python step once for each group of rows with the same values in these columns.
-    #[setting(default, only = Lookup)]
+    #[setting(default, only = Lookup, since = 5)]
     pub(crate) group_by: Vec<String>,
     /// The type of a Python step's argument. By default that of its annotation, or else an Arrow batch.
-    #[setting(only = Lookup)]
+    #[setting(only = Lookup, since = 5)]
     takes: Option<Takes>,
     /// The largest group or whole input that a Python step is called on.
-    #[setting(kind = Size, default = "512MiB", only = Lookup, operational)]
+    #[setting(kind = Size, default = "512MiB", only = Lookup, operational, since = 5)]
     pub(crate) max_input_bytes: usize,
     /// The frame whose rows the step gets unchanged.
     #[setting(hidden)]
@@ -54,4 +57,20 @@ pub(crate) struct Function {
     /// `maxInFlight` is given.
     #[setting(skip)]
     pub(crate) is_concurrent: bool,
+}
+
+/// Writes the hidden settings of [`Function`]. A service that gets batches with `_row` needs none of them.
+pub(crate) fn adapt_step(config: &mut Value, surroundings: &Surroundings) {
+    if functions::per(config).is_none() {
+        return;
+    }
+    if let Some(frame) = &surroundings.frame {
+        config["frame"] = frame.as_str().into();
+    }
+    if let Some(zone) = &surroundings.time_zone {
+        config["timeZone"] = zone.as_str().into();
+    }
+    if surroundings.needs_origins {
+        config["needsOrigins"] = true.into();
+    }
 }

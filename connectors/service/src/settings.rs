@@ -7,13 +7,14 @@ use std::time::Duration;
 use conveyor_connector_sdk::settings::ConfigValue;
 use conveyor_connector_sdk::settings::{ConnectorSettings, Settings};
 use conveyor_connector_sdk::tls::Tls;
+use conveyor_model::connector::Abilities;
 use conveyor_model::secret::SecretRef;
 use conveyor_model::service::ServiceRef;
 use conveyor_model::{Error, Result};
 use serde_json::Value;
 
 use crate::codes;
-use crate::function::{Function, Per};
+use crate::function::{Function, Per, adapt_step};
 
 /// The settings of any of the three connectors, checked.
 #[derive(Debug, Clone)]
@@ -73,6 +74,8 @@ impl std::fmt::Display for Target {
 
 /// The settings of one connector as manifests write them.
 pub(crate) trait Written: ConnectorSettings {
+    fn declare_abilities(abilities: &mut Abilities);
+
     fn checked(self) -> Result<Config>;
 }
 
@@ -96,6 +99,11 @@ impl Protocol {
     pub(crate) fn word(self) -> &'static str {
         Self::WORDS[self as usize]
     }
+}
+
+/// Whether the service may speak plain gRPC, in which each record has an id.
+fn may_be_plain(config: &Value) -> bool {
+    config["protocol"] != Protocol::Flight.word()
 }
 
 /// What is sent to a service, and the limits of a call.
@@ -140,7 +148,7 @@ pub(crate) struct Access {
 
 /// Calls a running service over Arrow Flight or plain gRPC.
 #[derive(Debug, Settings)]
-#[setting(connector = "grpc")]
+#[setting(connector = "grpc", since = 3)]
 pub(crate) struct Grpc {
     /// `host:port` of the service. Give one of `endpoint`, `endpoints` and `service`.
     #[setting(operational)]
@@ -170,6 +178,17 @@ pub(crate) struct Grpc {
 }
 
 impl Written for Grpc {
+    fn declare_abilities(abilities: &mut Abilities) {
+        abilities.sends_identities = may_be_plain;
+        abilities.adapt_step = adapt_step;
+        abilities.lookup_as_step = |config| {
+            // A step calls a transform unless `proto` names another service.
+            if let Some(settings) = config.as_object_mut() {
+                settings.entry("proto").or_insert_with(|| "LookupService".into());
+            }
+        };
+    }
+
     fn checked(self) -> Result<Config> {
         let Self { endpoint, endpoints, service, balance, key, proto, protocol, calls, access, step } = self;
         let target = match (endpoint, endpoints, service) {
@@ -207,7 +226,7 @@ impl Written for Grpc {
 
 /// Runs a Python function in a process that Conveyor starts and restarts. The interpreter needs `pyarrow`.
 #[derive(Debug, Settings)]
-#[setting(connector = "python")]
+#[setting(connector = "python", since = 3)]
 pub(crate) struct Python {
     /// The Python file.
     #[setting(kind = Path)]
@@ -224,6 +243,11 @@ pub(crate) struct Python {
 }
 
 impl Written for Python {
+    fn declare_abilities(abilities: &mut Abilities) {
+        abilities.process = Some(ServiceRef::Process { arbitrary: false });
+        abilities.adapt_step = adapt_step;
+    }
+
     fn checked(self) -> Result<Config> {
         let target = Target::Python { file: self.file, function: self.function, interpreter: self.python };
         Ok(Config { step: self.step, ..Config::new(target, Some(Protocol::Flight), self.calls) })
@@ -232,7 +256,7 @@ impl Written for Python {
 
 /// Runs any service in a process that Conveyor starts and restarts. Only `conveyorctl run` allows it.
 #[derive(Debug, Settings)]
-#[setting(connector = "command")]
+#[setting(connector = "command", since = 3)]
 pub(crate) struct Command {
     /// The program and its arguments; no shell is involved. It must listen on 127.0.0.1, on the port in `CONVEYOR_SERVICE_PORT`.
     run: Vec<String>,
@@ -247,6 +271,11 @@ pub(crate) struct Command {
 }
 
 impl Written for Command {
+    fn declare_abilities(abilities: &mut Abilities) {
+        abilities.sends_identities = may_be_plain;
+        abilities.process = Some(ServiceRef::Process { arbitrary: true });
+    }
+
     fn checked(self) -> Result<Config> {
         if self.run.is_empty() {
             return Err(invalid("`run` names no program").help("write it like `run: [go, run, ./service]`"));

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::files::Files;
+use crate::service::ServiceRef;
 
 /// A connector's abilities in one role. The functions get its settings as a plan holds them.
 #[derive(Debug, Clone)]
@@ -10,8 +11,9 @@ use super::files::Files;
 pub struct Abilities {
     /// Whether a sink sends the identity of each row, by which the receiver drops repeats. By default it does not.
     pub sends_identities: fn(&Value) -> bool,
-    /// Whether a sink that gets changes can delete a row by its key. By default it can.
-    pub deletes_by_key: fn(&Value) -> bool,
+    /// Whether a sink that gets changes can delete a row, given the columns by which its rows are routed. By default it
+    /// can, except with `mode: upsert`, or with `mode: changes` and no columns.
+    pub deletes_by_key: fn(&Value, &[String]) -> bool,
     /// The cluster itself serves the clients of this source.
     pub serves_clients: bool,
     /// The settings with which a source makes up exactly one row.
@@ -20,17 +22,42 @@ pub struct Abilities {
     pub prints: Option<Value>,
     /// It reads or writes files by their paths.
     pub files: Option<&'static dyn Files>,
+    /// Turns the settings of a Lookup into those of a step that calls the same service. By default they are the same.
+    pub lookup_as_step: fn(&mut Value),
+    /// Adds to the settings of a step what it has to know of its pipeline. By default that is nothing.
+    pub adapt_step: fn(&mut Value, &Surroundings),
+    /// A sink's target has to answer the checks before a start. Its committer would not notice that the target is an older copy,
+    /// or that a rebuild replaces the rows of another job.
+    pub needs_check_before_start: bool,
+    /// The kind of process that it starts, whatever its settings.
+    pub process: Option<ServiceRef>,
+}
+
+/// What the planner knows of the pipeline around a remote step.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Surroundings {
+    /// The frame whose rows the step gets unchanged.
+    pub frame: Option<String>,
+    /// The pipeline's time zone, if it names one.
+    pub time_zone: Option<String>,
+    /// A sink or a window depends on which input row each result comes from.
+    pub needs_origins: bool,
 }
 
 impl Default for Abilities {
     fn default() -> Self {
         Self {
             sends_identities: |_| false,
-            deletes_by_key: |_| true,
+            deletes_by_key: released::deletes_by_key,
             serves_clients: false,
             one_row: None,
             prints: None,
             files: None,
+            lookup_as_step: |_| {},
+            adapt_step: |_, _| {},
+            needs_check_before_start: false,
+            process: None,
         }
     }
 }

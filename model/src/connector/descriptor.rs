@@ -37,8 +37,6 @@ pub struct SettingInfo {
     pub purpose: Option<Purpose>,
     /// The kind of its text, if that is not plain.
     pub syntax: Option<Syntax>,
-    /// Only plans have it, and manifests cannot give it.
-    pub is_hidden: bool,
     /// The settings of the mapping that it holds, directly or in a list or map.
     pub nested: Vec<SettingInfo>,
 }
@@ -53,6 +51,8 @@ pub enum Purpose {
     Incremental,
     /// The planner fills in the columns that a source's `Schema` object marks as optional.
     OptionalColumns,
+    /// Since edition 2, its value names a step that has no name.
+    StepName,
 }
 
 /// The kind of a setting's text, which decides how a parameter is escaped in it.
@@ -71,6 +71,8 @@ pub enum Syntax {
     Target,
     /// A URL.
     Url,
+    /// A regular expression.
+    Regex,
 }
 
 /// A default that the planner writes into the settings of a source, sink or step, so that connectors need not know editions.
@@ -117,7 +119,7 @@ impl Descriptor {
         found.map(|setting| setting.spec.name)
     }
 
-    /// The kind of the text under these keys of the connector's mapping. Positions in lists are not part of a path.
+    /// The kind of the text under these keys of the connector's mapping. Positions in lists and keys of maps are not part of a path.
     pub fn syntax_at(&self, path: &[impl AsRef<str>]) -> Option<Syntax> {
         syntax_at(&self.settings, path)
     }
@@ -158,7 +160,7 @@ impl Descriptor {
 }
 
 impl SettingInfo {
-    pub(crate) fn from_spec(spec: &FieldSpec) -> Self {
+    fn from_spec(spec: &FieldSpec) -> Self {
         let item = item_kind(&spec.kind);
         let nested = match item {
             FieldKind::Object(fields) => fields.iter().map(Self::from_spec).collect(),
@@ -172,7 +174,6 @@ impl SettingInfo {
             edition_default: None,
             purpose: released::purpose(spec.name),
             syntax: released::syntax(spec.name, item),
-            is_hidden: false,
             nested,
         }
     }
@@ -198,11 +199,8 @@ fn items<'v>(kind: &FieldKind, value: &'v Value) -> Vec<&'v Value> {
 fn syntax_at(settings: &[SettingInfo], path: &[impl AsRef<str>]) -> Option<Syntax> {
     let (name, rest) = path.split_first()?;
     let mut forms = settings.iter().filter(|setting| setting.spec.name == name.as_ref());
-    forms.find_map(|setting| match (setting.spec.kind, rest) {
-        (_, []) => setting.syntax,
-        // The naming rules also hold for the keys that a user chooses, as in a service's `config`.
-        (FieldKind::Map(item), [key]) => released::syntax(key.as_ref(), item_kind(item)).or(setting.syntax),
-        (FieldKind::Map(_), [_, inner @ ..]) => syntax_at(&setting.nested, inner),
+    forms.find_map(|setting| match rest {
+        [] => setting.syntax,
         _ => syntax_at(&setting.nested, rest),
     })
 }

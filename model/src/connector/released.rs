@@ -16,6 +16,7 @@ pub(super) fn purpose(name: &str) -> Option<Purpose> {
     match name {
         "url" | "brokers" => Some(Purpose::Address),
         "follow" | "incremental" => Some(Purpose::Incremental),
+        "function" => Some(Purpose::StepName),
         _ => None,
     }
 }
@@ -28,7 +29,17 @@ pub(super) fn syntax(name: &str, kind: &FieldKind) -> Option<Syntax> {
         (FieldKind::Text, "body" | "envelope") => Some(Syntax::Body),
         (FieldKind::Text, "table" | "tables" | "topic" | "topics") => Some(Syntax::Target),
         (FieldKind::Text, _) if name == "url" || name.ends_with("Url") => Some(Syntax::Url),
+        (FieldKind::Text, _) if name == "pattern" || name.ends_with("Pattern") => Some(Syntax::Regex),
         _ => None,
+    }
+}
+
+/// Whether a sink can delete rows by these key columns.
+pub(super) fn deletes_by_key(config: &Value, key: &[String]) -> bool {
+    match config["mode"].as_str() {
+        Some("upsert") => false,
+        Some("changes") => !key.is_empty(),
+        _ => true,
     }
 }
 

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use arrow_schema::Schema;
+use conveyor_model::connector::Purpose;
 use conveyor_model::{Columns, Error, Result};
 
 use crate::codes;
 use crate::diagnostic::{Diagnostics, did_you_mean};
 use crate::graph::Graph;
-use crate::manifest::defs::{Drafts, Reference};
+use crate::manifest::defs::{Drafts, Reference, Shared};
 use crate::schemas::Version;
 use crate::types::type_name;
 
@@ -17,8 +18,8 @@ use crate::types::type_name;
 pub(crate) struct Bound(BTreeMap<(String, u64), Result<Version>>);
 
 /// Resolves a pipeline's references, and declares the columns of its sources and lookups.
-pub(crate) fn bind(graph: &mut Graph, drafts: &Drafts, registered: Option<&[Version]>) {
-    let found = references(graph).map(|r| ((r.name.clone(), r.version), find(r, drafts, registered)));
+pub(crate) fn bind(graph: &mut Graph, shared: &Shared, registered: Option<&[Version]>) {
+    let found = references(graph).map(|r| ((r.name.clone(), r.version), find(r, &shared.drafts, registered)));
     let bound = Bound(found.collect());
     let sources = graph.sources.iter_mut().map(|def| (&def.schema_ref, &mut def.declared));
     let lookups = graph.lookups.values_mut().map(|def| (&def.schema_ref, &mut def.declared));
@@ -32,11 +33,13 @@ pub(crate) fn bind(graph: &mut Graph, drafts: &Drafts, registered: Option<&[Vers
         let columns = version.into_iter().flat_map(|version| &version.columns);
         let optional: Vec<_> =
             columns.filter(|column| column.optional).map(|column| column.name.as_str()).collect();
-        // The only source that checks each batch for missing columns.
-        if let Some(flight) = def.connector.as_mut().filter(|c| c.name == "flight" && !optional.is_empty())
-            && (flight.config.is_object() || flight.config.is_null())
+        if !optional.is_empty()
+            && let Some(connector) = &mut def.connector
+            && let Some(source) = shared.registry.sources.get(connector.name.as_str())
+            && let Some(setting) = source.descriptor().names_for(Purpose::OptionalColumns).next()
+            && (connector.config.is_object() || connector.config.is_null())
         {
-            flight.config["optional"] = optional.into();
+            connector.config[setting] = optional.into();
         }
     }
     graph.schemas = bound;

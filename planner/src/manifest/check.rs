@@ -1,13 +1,12 @@
 //! Validates YAML nodes against the schema tables, reports all errors, and converts settings to JSON.
 
-use conveyor_model::connector::{ConnectorSpec, FieldKind, FieldSpec, Registry};
+use conveyor_model::connector::{ConnectorSpec, Descriptor, FieldKind, FieldSpec, Registry};
 use conveyor_model::units::{duration_ms, size_bytes};
 use serde_json::{Map, Value as Json};
 
 use super::other_tools::{suggest_connector, suggest_key};
 use super::service::{CONFIG, has_service};
 use super::shape::{Forms, Role, Shape, Table};
-use super::tables::GIVEN_CONNECTOR;
 use super::tables::STEP;
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics, did_you_mean};
@@ -458,13 +457,32 @@ impl Checker<'_> {
 pub(crate) fn specs(registry: &Registry, role: Role) -> Vec<&'static ConnectorSpec> {
     match role {
         Role::Source => registry.sources.values().map(|c| c.spec()).collect(),
-        Role::Given => registry.sources.get(GIVEN_CONNECTOR).map(|c| c.spec()).into_iter().collect(),
+        Role::Given => {
+            registry.file_source().map(|(name, _)| registry.sources[name].spec()).into_iter().collect()
+        }
         Role::Sink => registry.sinks.values().map(|c| c.spec()).collect(),
         Role::Lookup | Role::InlineLookup => {
             registry.lookups.values().filter(|c| !c.is_only_transform()).map(|c| c.spec()).collect()
         }
         Role::Transform => registry.lookups.values().filter_map(|c| Some(c.as_transform()?.spec())).collect(),
     }
+}
+
+/// The descriptor of one of the [`specs`] of a role.
+pub(crate) fn descriptor(registry: &Registry, role: Role, spec: &ConnectorSpec) -> Descriptor {
+    let declared = match role {
+        Role::Source | Role::Given => registry.sources.get(spec.name).map(|source| source.descriptor()),
+        Role::Sink => registry.sinks.get(spec.name).map(|sink| sink.descriptor()),
+        Role::Lookup | Role::InlineLookup => {
+            registry.lookups.get(spec.name).map(|lookup| lookup.descriptor())
+        }
+        // A transform is described by its lookup, unless it has other settings.
+        Role::Transform => {
+            let lookup = registry.lookups.get(spec.name).filter(|lookup| std::ptr::eq(lookup.spec(), spec));
+            lookup.map(|lookup| lookup.descriptor())
+        }
+    };
+    declared.unwrap_or_else(|| Descriptor::from_spec(spec))
 }
 
 fn known_connectors(known: &[&'static ConnectorSpec]) -> String {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_schema::FieldRef;
+use conveyor_model::connector::Registry;
 use conveyor_model::credit::Capacity;
 use conveyor_model::plan::{Delivery, DlqPlan, EventTime, Mode, Retry, Wishes};
 
@@ -176,4 +177,6 @@ pub(crate) struct Shared {
     pub(crate) lookups: ByName<LookupDef>,
     pub(crate) transforms: ByName<TransformDef>,
     pub(crate) drafts: Drafts,
+    /// The connectors with which the documents were read.
+    pub(crate) registry: Registry,
 }

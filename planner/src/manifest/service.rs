@@ -3,7 +3,7 @@
 use conveyor_model::connector::{ConnectorSpec, FieldKind, Registry};
 use serde_json::{Map, Value as Json};
 
-use super::check::{Checker, specs};
+use super::check::{Checker, descriptor, specs};
 use super::defs::ConnectorDef;
 use super::read::fields;
 use super::schemas::{SCHEMA_REF, reference};
@@ -129,9 +129,16 @@ impl Checker<'_> {
         let (spec, config) = (transform.spec(), &connector.config);
         let required: Vec<_> = spec.fields.iter().filter(|f| f.required).map(|f| &config[f.name]).collect();
         let service = serde_json::json!([transform.service(config), required]).to_string();
+        let descriptor = descriptor(self.registry, Role::Transform, spec);
         Some((
             spec.name,
-            Remote { connector, declared: fields(node.get(SCHEMA)), schema_ref: reference(node), service },
+            Remote {
+                connector,
+                descriptor,
+                declared: fields(node.get(SCHEMA)),
+                schema_ref: reference(node),
+                service,
+            },
         ))
     }
 }

@@ -56,12 +56,8 @@ pub(super) fn lookup_as_step(
     mut connector: ConnectorDef,
     node: &Node,
 ) -> Option<TransformDef> {
-    // A step calls a transform unless `proto` names another service.
-    if connector.name == "grpc"
-        && let Some(settings) = connector.config.as_object_mut()
-    {
-        settings.entry("proto").or_insert_with(|| "LookupService".into());
-    }
+    let abilities = cx.registry.lookups.get(connector.name.as_str())?.descriptor().abilities;
+    (abilities.lookup_as_step)(&mut connector.config);
     let def = unreadable(&connector.at);
     let (kind, body) = cx
         .remote_of(connector, node)

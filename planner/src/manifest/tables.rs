@@ -392,6 +392,3 @@ pub(crate) const LATER_RUNS: Key = key(
     Shape::OneOf(&["rebuild", "incremental", "combined", "lenient", "separate"]),
     "`rebuild` reads all input in each run of a job, and replaces the output. The others read each row once, and differ in how joins and reports cover earlier runs. `lenient` also lets updates leave outdated rows in a sink.",
 );
-
-/// The source connector that reads given rows which are not in the document.
-pub const GIVEN_CONNECTOR: &str = "file";

@@ -81,7 +81,7 @@ pub(crate) fn check_objects(roots: &[Node], objects: &Objects, diags: &mut Diagn
 /// Like [`parse`](crate::parse), for running Tests. The first result has all that does not depend on parameters; each further one has
 /// one Test, and its pipeline with that Test's values.
 pub fn parse_tests(documents: &[Document], registry: &Registry) -> Vec<Parsed> {
-    let (roots, mut diags) = read_roots(documents);
+    let (roots, mut diags) = read_roots(documents, registry);
     let with_params: BTreeSet<PipelineId> = roots.iter().filter(|root| has_params(root)).map(id_of).collect();
     let (own, common): (Vec<_>, Vec<_>) = roots.into_iter().partition(|root| {
         has_params(root) || (is_test(root) || is_values(root)) && with_params.contains(&id_of(root))

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use conveyor_model::connector::{FieldKind, Registry};
+use conveyor_model::connector::{self, Descriptor, FieldKind, Registry};
 use conveyor_model::instance::TUNING;
 
 use super::quote::{Syntax, Use};
 use super::{Params, unknown};
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics};
-use crate::manifest::check::specs;
+use crate::manifest::check::{descriptor, specs};
 use crate::manifest::shape::Shape;
 use crate::manifest::tables::PIPELINE;
 use crate::yaml::{self, Entry, Node, Value};
@@ -27,7 +27,15 @@ pub(super) struct Uses {
 }
 
 pub(super) fn fill(spec: &mut Node, params: &Params, registry: &Registry, diags: &mut Diagnostics) -> Uses {
-    let mut filler = Filler { params, registry, diags, keys: Vec::new(), uses: Uses::default(), bytes: 0 };
+    let mut filler = Filler {
+        params,
+        registry,
+        diags,
+        keys: Vec::new(),
+        connector: None,
+        uses: Uses::default(),
+        bytes: 0,
+    };
     filler.node(spec, Shape::Object(&PIPELINE));
     filler.uses
 }
@@ -38,6 +46,8 @@ struct Filler<'a> {
     diags: &'a mut Diagnostics,
     /// The settings that contain the current node.
     keys: Vec<String>,
+    /// The connector that contains the current node, and where the keys of its settings start in `keys`.
+    connector: Option<(Descriptor, usize)>,
     uses: Uses,
     /// Of all values that were filled in.
     bytes: usize,
@@ -79,8 +89,9 @@ impl Filler<'_> {
         let shape = match parent {
             Shape::Object(table) => {
                 table.fields.iter().find(|f| f.name == *key).map(|f| f.shape).or_else(|| {
-                    let spec =
-                        specs(self.registry, table.connector?).into_iter().find(|spec| spec.name == *key)?;
+                    let role = table.connector?;
+                    let spec = specs(self.registry, role).into_iter().find(|spec| spec.name == *key)?;
+                    self.connector = Some((descriptor(self.registry, role, spec), self.keys.len() + 1));
                     Some(Shape::Setting(FieldKind::Object(spec.fields)))
                 })
             }
@@ -96,6 +107,7 @@ impl Filler<'_> {
         self.keys.push(key.clone());
         self.node(node, shape.unwrap_or(Shape::Text));
         self.keys.pop();
+        self.connector.take_if(|(_, start)| *start > self.keys.len());
     }
 
     fn is_below(&self, any: &[&str]) -> bool {
@@ -103,7 +115,10 @@ impl Filler<'_> {
     }
 
     fn syntax(&self, shape: Shape) -> Syntax {
-        use FieldKind::{Bool, Integer, Number, Path, Text};
+        use FieldKind::{Bool, Integer, Number, Path};
+        if let Some(declared) = self.declared_syntax() {
+            return declared;
+        }
         match (shape, self.keys.last().map_or("", String::as_str)) {
             (Shape::Sql, _) | (Shape::Text, "orderBy") => Syntax::Sql,
             (
@@ -113,15 +128,24 @@ impl Filler<'_> {
                 | Shape::Setting(Bool | Integer { .. } | Number),
                 _,
             ) => Syntax::Scalar,
-            (Shape::Setting(Path), "path" | "paths") if !self.is_below(&["sink", "sinks"]) => Syntax::Glob,
             (Shape::Setting(Path), _) | (Shape::Text, "path") => Syntax::Path,
-            (Shape::Setting(Text), "query") if self.is_below(&["clickhouse"]) => Syntax::ClickHouse,
-            (Shape::Setting(Text), "query") => Syntax::Query,
-            (Shape::Setting(Text), "body" | "envelope") => Syntax::Body,
-            (Shape::Setting(Text), "table" | "tables" | "topic" | "topics") => Syntax::Target,
-            (Shape::Setting(Text), key) if key == "url" || key.ends_with("Url") => Syntax::Url,
-            (_, key) if key == "pattern" || key.ends_with("Pattern") => Syntax::Regex,
+            (Shape::Text, "pattern") => Syntax::Regex,
             _ => Syntax::Text,
+        }
+    }
+
+    /// What the connector says about the text of the current setting.
+    fn declared_syntax(&self) -> Option<Syntax> {
+        let (descriptor, start) = self.connector.as_ref()?;
+        match descriptor.syntax_at(&self.keys[*start..])? {
+            connector::Syntax::Glob if !self.is_below(&["sink", "sinks"]) => Some(Syntax::Glob),
+            connector::Syntax::Query => Some(Syntax::Query),
+            connector::Syntax::ClickHouseQuery => Some(Syntax::ClickHouse),
+            connector::Syntax::Body => Some(Syntax::Body),
+            connector::Syntax::Target => Some(Syntax::Target),
+            connector::Syntax::Url => Some(Syntax::Url),
+            connector::Syntax::Regex => Some(Syntax::Regex),
+            _ => None,
         }
     }
 

@@ -33,7 +33,7 @@ pub fn bind(
     if given.is_empty() {
         return Ok(());
     }
-    let (roots, mut diags) = read_roots(&[&documents[..], given].concat());
+    let (roots, mut diags) = read_roots(&[&documents[..], given].concat(), registry);
     if diags.errors() > 0 {
         return Err(diags.finish());
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conveyor_model::connector::Registry;
 use conveyor_model::{PipelineId, instance};
 
 use super::given::{earlier_values, values_text};
@@ -51,7 +52,7 @@ impl Instance {
 
     /// Adds a document with which the manifests name the instance after these parameters.
     pub fn rename(&self, named_by: &BTreeSet<String>, documents: &mut Vec<Document>) {
-        let mut values = earlier_values(&read_roots(documents).0, &self.job);
+        let mut values = earlier_values(&read_roots(documents, &Registry::default()).0, &self.job);
         values.insert(NAMED_BY.to_owned(), Vec::from_iter(named_by.iter().cloned()).join(" ").into());
         documents
             .push(Document { name: "the instance's name".to_owned(), text: values_text(&self.job, &values) });

@@ -1,5 +1,6 @@
 //! A remote transform: a step whose key is a connector, and whose rows a user's service computes.
 
+use conveyor_model::connector::{Descriptor, Purpose};
 use conveyor_model::transform::RemoteStep;
 use serde_json::Value as Json;
 
@@ -11,11 +12,21 @@ use crate::manifest::defs::Reference;
 #[derive(Debug)]
 pub(crate) struct Remote {
     pub(crate) connector: ConnectorDef,
+    pub(crate) descriptor: Descriptor,
     /// The output columns that the manifest declares.
     pub(crate) declared: Vec<FieldRef>,
     pub(crate) schema_ref: Option<Reference>,
     /// The settings that say which service it is. Others may change during a repair, after which dead letters must find the step.
     pub(crate) service: String,
+}
+
+impl Remote {
+    /// The name that its settings suggest for the step, such as that of a function.
+    pub(crate) fn suggested_name(&self) -> Option<&str> {
+        self.descriptor
+            .names_for(Purpose::StepName)
+            .find_map(|setting| self.connector.config[setting].as_str())
+    }
 }
 
 impl Definition for Remote {

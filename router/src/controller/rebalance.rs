@@ -90,8 +90,12 @@ impl Controller {
         let (sites, current) = (self.sites(id), run.deployment.as_ref()?.assignment.placement());
         // By default, a pipeline stays where its clients expect it, and where it has its sidecars to itself.
         let is_alone = sites.iter().all(|site| site.tasks == 0 || !run.load.contains_key(&site.id));
+        let serves_clients = |connector: &str| {
+            let source = self.world.registry.sources.get(connector);
+            source.is_some_and(|source| source.descriptor().abilities.serves_clients)
+        };
         let has_clients = !self.entries[id].ports.is_empty()
-            || run.plan.sources().any(|(_, source)| source.connector == "flight");
+            || run.plan.sources().any(|(_, source)| serves_clients(&source.connector));
         if self.world.rebalance_after.is_none() && (is_alone || has_clients) {
             return None;
         }

@@ -64,22 +64,22 @@ pub(crate) async fn run(args: &ExportArgs, registry: &Registry) -> Result<()> {
 
 /// Reads dead letters that a user has edited. The file connector reads CSV, however a spreadsheet has saved it.
 pub(super) async fn read_edited(file: &Path, registry: &Registry) -> Result<Corrections> {
-    let (place, format) =
-        (file.display().to_string(), file.extension().unwrap_or_default().to_string_lossy().to_lowercase());
-    let (Some(files), "csv" | "parquet") = (registry.lookups.get("file"), format.as_str()) else {
+    let place = file.display().to_string();
+    let format = file.extension().unwrap_or_default().to_string_lossy().to_lowercase();
+    let reader = registry.file_source().and_then(|(name, files)| Some((registry.lookups.get(name)?, files)));
+    let (Some((lookup, files)), "csv" | "parquet") = (reader, format.as_str()) else {
         return Corrections::read(file);
     };
-    let config = serde_json::json!({"path": place, "format": format});
+    let config = files.export(&place, &format);
     let mut request =
         LookupRequest { name: "corrections".into(), config, declared: Vec::new(), projection: Vec::new() };
     if format == "csv" {
-        (request.config["header"], request.config["nullValues"]) = (true.into(), serde_json::json!([""]));
-        let columns = files.discover(&request).await?;
+        let columns = lookup.discover(&request).await?;
         request.declared = columns
             .fields()
             .iter()
             .map(|field| Field::new(field.name(), DataType::Utf8View, true).into())
             .collect();
     }
-    Corrections::of_export(&files.load(&request).await?, &place)
+    Corrections::of_export(&lookup.load(&request).await?, &place)
 }

@@ -11,7 +11,6 @@ use conveyor_model::plan::{Node, NodeInput};
 use conveyor_model::text::hex;
 use conveyor_model::{Error, Result};
 use conveyor_planner::Objects;
-use conveyor_planner::pipeline_tests::GIVEN_CONNECTOR;
 use conveyor_sandbox::dry_run::with_read_only_sources;
 use serde_json::json;
 
@@ -77,11 +76,11 @@ pub(super) fn connectors(frames: &FrameArgs, loaded: &Loaded, registry: &Registr
     };
     let reads = |node: &&Node| matches!(&node.input, NodeInput::Source(source) if source.name == *name);
     let nodes = loaded.compiled.iter().flat_map(|compiled| &compiled.plan.nodes);
-    if nodes.filter(reads).map(|node| node.parallelism).eq([1]) {
-        let files = connectors.sources[GIVEN_CONNECTOR].clone();
-        connectors
-            .sources
-            .insert(GIVEN_CONNECTOR, Arc::new(stream::Streamed { files, name: name.clone(), rows }));
+    if nodes.filter(reads).map(|node| node.parallelism).eq([1])
+        && let Some((connector, _)) = registry.file_source()
+    {
+        let files = connectors.sources[connector].clone();
+        connectors.sources.insert(connector, Arc::new(stream::Streamed { files, name: name.clone(), rows }));
     } else {
         stream::save(rows, path)?;
     }

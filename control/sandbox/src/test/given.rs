@@ -13,7 +13,7 @@ use conveyor_model::plan::Mode;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::source::{DiscoverRequest, Read, SourceConnector, SourceContext};
 use conveyor_model::{Error, PipelineId, Positions, Result};
-use conveyor_planner::pipeline_tests::{GIVEN_CONNECTOR, Given, Row, Test, Written};
+use conveyor_planner::pipeline_tests::{Given, Row, Test, Written};
 use conveyor_planner::{Diagnostic, Discoveries};
 
 use crate::input::Inputs;
@@ -45,7 +45,8 @@ pub(super) async fn read(
                     declared: declared.clone(),
                     mode: Mode::Job,
                 };
-                from_files(registry.sources[GIVEN_CONNECTOR].as_ref(), request, &test.pipeline).await
+                let (connector, _) = registry.file_source().expect("the test was read with this connector");
+                from_files(registry.sources[connector].as_ref(), request, &test.pipeline).await
             }
             None => from_document(given, declared),
         };

@@ -1,6 +1,7 @@
 //! Infers which rows can be retracted, and turns those into updates and deletes before each sink.
 
 use conveyor_model::changes::CHANGE;
+use conveyor_model::connector::Abilities;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::relational::Incremental;
 use conveyor_model::runs::WriteMode;
@@ -11,6 +12,7 @@ use super::Typing;
 use crate::codes;
 use crate::compile::flow::{Kind, Port, upstream};
 use crate::compile::{order, unique_key};
+use crate::manifest::defs::ConnectorDef;
 use crate::steps::context::output::output;
 use crate::steps::context::rows::Rows;
 use crate::steps::context::timeline::Timeline;
@@ -85,7 +87,7 @@ impl Typing<'_> {
         let found = self.catalog.registry.sinks.get(connector.name.as_str());
         let by_whole_row = self.deletes_equal_rows(sink);
         if let Some((code, why, help)) =
-            self.misfit(&connector.config, Some(&key[..]).filter(|_| !by_whole_row), &rows, ports)
+            self.misfit(connector, Some(&key[..]).filter(|_| !by_whole_row), &rows, ports)
         {
             self.diags.error_help(
                 code,
@@ -137,10 +139,15 @@ impl Typing<'_> {
         rows
     }
 
+    pub(super) fn sink_abilities(&self, sink: &ConnectorDef) -> Abilities {
+        let connector = self.catalog.registry.sinks.get(sink.name.as_str());
+        connector.map(|connector| connector.descriptor().abilities).unwrap_or_default()
+    }
+
     /// Why a sink cannot take changes: a code, the reason and help. `key` is `None` if the sink needs none.
     fn misfit(
         &self,
-        config: &serde_json::Value,
+        sink: &ConnectorDef,
         key: Option<&[String]>,
         rows: &Rows,
         ports: &[Port],
@@ -153,7 +160,7 @@ impl Typing<'_> {
             ));
         }
         let key = key?;
-        if config["mode"] == "upsert" || config["mode"] == "changes" && key.is_empty() {
+        if !(self.sink_abilities(sink).deletes_by_key)(&sink.config, key) {
             return Some((
                 codes::NOT_ON_CHANGES,
                 "it cannot delete rows by key".into(),

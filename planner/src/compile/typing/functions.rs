@@ -1,7 +1,8 @@
 //! Plans what a Python step is called on (ADR 51).
 
 use conveyor_expr::dialect::Zone;
-use conveyor_model::functions::{self, PER, SORTED};
+use conveyor_model::connector::Surroundings;
+use conveyor_model::functions::{self, SORTED};
 use conveyor_model::plan::Mode;
 use conveyor_model::relational::SORT;
 use serde_json::Value as Json;
@@ -15,13 +16,12 @@ use crate::steps::{Part, ordered};
 
 /// The end of the id of the `sort` that collects the rows of a function.
 const COLLECT: &str = "collect";
-/// Sinks that send the identity of each row, by which the receiver drops repeats.
-const SEND_IDENTITIES: [&str; 4] = ["http", "kafka", "grpc", "command"];
 
 impl Typing<'_> {
     /// The step that holds the rows until the input ends, for a function that needs whole groups.
     pub(super) fn collector(&mut self, step: &Remote, input: &Union) -> Option<Part> {
-        let (key, at) = (functions::group_key(&step.connector.config)?, &step.connector.at);
+        let key = functions::group_key(&step.connector.config)?;
+        let at = &step.connector.at;
         if self.graph.mode != Mode::Job {
             let why = "a stream does not end, so a function cannot get a whole group or all its rows";
             let help = "set `mode: job`, or collect each window's values with `aggregate` and use `per: row`";
@@ -42,17 +42,8 @@ impl Typing<'_> {
 
     /// The step's settings, with what the function has to know of its pipeline.
     pub(super) fn function_settings(&self, id: &str, step: &Remote, ports: &[Port]) -> Json {
-        let (graph, mut config) = (self.graph, step.connector.config.clone());
-        if graph.settings.checks_functions
-            && step.connector.name == "python"
-            && config[PER].is_null()
-            && functions::per(&config).is_none()
-        {
-            config[PER] = "auto".into();
-        }
-        if functions::per(&config).is_none() {
-            return config;
-        }
+        let mut config = step.connector.config.clone();
+        step.descriptor.apply_edition(self.graph.settings.edition, self.graph.mode, &mut config);
         let collector = ports
             .first()
             .map(|port| &self.flow[port.from])
@@ -60,23 +51,30 @@ impl Typing<'_> {
         if collector.is_some() {
             config[SORTED] = true.into();
         }
-        if let [Port { from, when: None, .. }] = collector.map_or(ports, |sort| &sort.inputs)
-            && let Kind::Source(at) = self.flow[*from].kind
-            && graph.sources[at].connector.as_ref().is_some_and(|of| of.config["format"] == "ipc")
-        {
-            config["frame"] = graph.sources[at].name.value.clone().into();
-        }
+        let mut surroundings = Surroundings::default();
+        surroundings.frame = self.frame_at(collector.map_or(ports, |sort| &sort.inputs));
+        surroundings.needs_origins = self.needs_origins();
         if let Zone::Named(name) = &self.dialect.zone {
-            config["timeZone"] = name.to_string().into();
+            surroundings.time_zone = Some(name.to_string());
         }
-        let mut sinks = graph.sinks.iter().filter_map(|sink| sink.def.connector.as_ref());
-        if graph.sources.iter().any(|source| source.event_time.is_some())
-            || sinks.any(|sink| {
-                SEND_IDENTITIES.contains(&sink.name.as_str()) && sink.config["protocol"] != "flight"
-            })
-        {
-            config["needsOrigins"] = true.into();
-        }
+        (step.descriptor.abilities.adapt_step)(&mut config, &surroundings);
         config
+    }
+
+    /// The name of the frame whose rows these ports carry unchanged.
+    fn frame_at(&self, ports: &[Port]) -> Option<String> {
+        let [Port { from, when: None, .. }] = ports else { return None };
+        let Kind::Source(index) = self.flow[*from].kind else { return None };
+        let source = &self.graph.sources[index];
+        let connector = source.connector.as_ref()?;
+        let files =
+            self.catalog.registry.sources.get(connector.name.as_str())?.descriptor().abilities.files?;
+        files.is_frame(&connector.config).then(|| source.name.value.clone())
+    }
+
+    fn needs_origins(&self) -> bool {
+        let has_event_time = self.graph.sources.iter().any(|source| source.event_time.is_some());
+        let mut sinks = self.graph.sinks.iter().filter_map(|sink| sink.def.connector.as_ref());
+        has_event_time || sinks.any(|sink| (self.sink_abilities(sink).sends_identities)(&sink.config))
     }
 }

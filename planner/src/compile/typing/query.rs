@@ -7,7 +7,7 @@ use conveyor_model::plan::Mode;
 use conveyor_model::relational::TABLE;
 use conveyor_model::statistics::Statistics;
 use conveyor_model::windows::TimeColumn;
-use conveyor_query::{REPORTED, Step, Steps, Table, TableName};
+use conveyor_query::{Step, Steps, Table, TableName};
 use std::ops::ControlFlow;
 
 use super::steps::Part;
@@ -31,6 +31,8 @@ struct Planning<'t, 'a> {
     id: String,
     /// The table `input`, if its inputs are united already.
     input: Option<&'t Union>,
+    /// The last step could not be added, and reports its own mistake.
+    has_refused_step: bool,
 }
 
 impl Typing<'_> {
@@ -84,10 +86,10 @@ impl Typing<'_> {
             || self.unique(format!("{}sql", step.scope)),
             |name| format!("{}{name}", step.scope),
         );
-        let mut planning = Planning { typing: self, step, query, id, input };
+        let mut planning = Planning { typing: self, step, query, id, input, has_refused_step: false };
         match conveyor_query::plan(&query.sql.value, &mut planning) {
             Ok(last) => return Some(planning.typed(last).clone()),
-            Err(error) if error.message == REPORTED && planning.typing.diags.errors() > 0 => {}
+            Err(_) if planning.has_refused_step && planning.typing.diags.errors() > 0 => {}
             Err(error) => {
                 let at = planning.at(error.offset);
                 self.diags.error_help(error.code, &at, error.message, error.help);
@@ -108,6 +110,46 @@ impl Planning<'_, '_> {
 
     fn typed(&self, step: usize) -> &Typed {
         &self.typing.at[&From::Step(step)]
+    }
+
+    /// Reads and types a step, and returns its number. `None` after a mistake.
+    fn typed_step(
+        &mut self,
+        Step { scope, keyword, settings, inputs, right, offset }: Step,
+    ) -> Option<usize> {
+        let at = self.at(offset);
+        let errors = self.typing.diags.errors();
+        let own = [SELECT, head::KIND];
+        let kind =
+            own.iter().chain(KINDS).find(|kind| kind.key.name == keyword).expect("a query adds known steps");
+        let node = Node::of(&settings, &at);
+        let mut checker = Checker {
+            registry: &self.typing.catalog.registry,
+            diags: self.typing.diags,
+            accesses: &mut Default::default(),
+        };
+        checker.check(&node, &kind.key.shape);
+        let body = (kind.read)(&mut checker, &node)?;
+        let scope = scope.map(|scope| name_of_path(&scope) + ".").unwrap_or_default();
+        let id = self.typing.unique(format!("{}.{scope}{keyword}-{}", self.id, short_hash(&body.identity())));
+        let mut unite = |steps: Vec<usize>| {
+            self.typing.unite(
+                &Vec::from_iter(steps.into_iter().map(|step| Input { from: From::Step(step), when: None })),
+                &at,
+                &id,
+            )
+        };
+        let input = unite(inputs);
+        let right = right.map(|right| unite(vec![right]));
+        let table = settings["table"].as_str().filter(|_| keyword == "lookup");
+        let output = self.typing.part(
+            id,
+            Part { step: self.step, body: &*body, at: &at, table, is_query: true },
+            input,
+            right.as_ref(),
+        );
+        (self.typing.diags.errors() == errors && output.rows.is_complete())
+            .then(|| self.number(output.typed()))
     }
 
     /// Numbers it after the steps of the manifest.
@@ -158,38 +200,10 @@ impl Steps for Planning<'_, '_> {
         Ok(Table::Rows(self.number(rows.typed())))
     }
 
-    fn add(&mut self, Step { scope, keyword, settings, inputs, right, offset }: Step) -> Option<usize> {
-        let (at, errors, own) = (self.at(offset), self.typing.diags.errors(), [SELECT, head::KIND]);
-        let (kind, node) = (
-            own.iter().chain(KINDS).find(|kind| kind.key.name == keyword).expect("a query adds known steps"),
-            Node::of(&settings, &at),
-        );
-        let mut checker = Checker {
-            registry: &self.typing.catalog.registry,
-            diags: self.typing.diags,
-            accesses: &mut Default::default(),
-        };
-        checker.check(&node, &kind.key.shape);
-        let body = (kind.read)(&mut checker, &node)?;
-        let scope = scope.map(|scope| name_of_path(&scope) + ".").unwrap_or_default();
-        let id = self.typing.unique(format!("{}.{scope}{keyword}-{}", self.id, short_hash(&body.identity())));
-        let mut unite = |steps: Vec<usize>| {
-            self.typing.unite(
-                &Vec::from_iter(steps.into_iter().map(|step| Input { from: From::Step(step), when: None })),
-                &at,
-                &id,
-            )
-        };
-        let (input, right) = (unite(inputs), right.map(|right| unite(vec![right])));
-        let table = settings["table"].as_str().filter(|_| keyword == "lookup");
-        let output = self.typing.part(
-            id,
-            Part { step: self.step, body: &*body, at: &at, table, is_query: true },
-            input,
-            right.as_ref(),
-        );
-        (self.typing.diags.errors() == errors && output.rows.is_complete())
-            .then(|| self.number(output.typed()))
+    fn add(&mut self, step: Step) -> Option<usize> {
+        let added = self.typed_step(step);
+        self.has_refused_step = added.is_none();
+        added
     }
 
     fn schema(&self, step: usize) -> SchemaRef {

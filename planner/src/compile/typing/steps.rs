@@ -57,8 +57,7 @@ impl Typing<'_> {
             (None, Some(object)) => self.unique(format!("{}{object}", step.scope)),
             (None, None)
                 if self.graph.settings.checks_functions
-                    && let Some(function) =
-                        body.remote().and_then(|of| of.connector.config["function"].as_str()) =>
+                    && let Some(function) = body.remote().and_then(|remote| remote.suggested_name()) =>
             {
                 self.unique(format!("{}{function}", step.scope))
             }

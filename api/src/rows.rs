@@ -1,5 +1,6 @@
 //! Requests and responses that carry rows: dead letters, queries over them, replays and taps.
 
+use conveyor_model::facts::message::Remark;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -82,7 +83,7 @@ pub struct ReplayBody {
 }
 
 /// The notice of a replay after which the router resumes the job.
-pub const RUNS_AGAIN: &str = "the job had finished, so it is resumed to update its result";
+pub const RUNS_AGAIN: &str = Remark::JobRunsAgain.text();
 
 /// A replay, or what a dry run of it has found.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_epoch::{Crew, Driver, End, Handle, Settings, Start, read};
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Log, Phase};
 use conveyor_model::plan::Plan;
 use conveyor_model::{Kind, Result, RowCounters};
@@ -94,7 +95,7 @@ impl Run {
         driver.close_windows_if(self.close.clone());
         if paused {
             // A start by itself does not end a pause.
-            driver.set_phase(Phase::Running, "").await;
+            driver.record_phase(Phase::Running, &StopCause::Unstated).await;
         }
         let compute = Compute::start(self.config.worker_threads)?;
         let stop = CancellationToken::new();
@@ -131,14 +132,15 @@ impl Run {
         match end {
             None => Ok(summary(false, false)),
             Some(Ok(End::Finished)) => {
-                driver.set_phase(Phase::Finished, conveyor_epoch::FINISHED).await;
+                driver.record_phase(Phase::Finished, &StopCause::Finished).await;
                 Ok(summary(true, false))
             }
             Some(Ok(End::Drained)) => {
                 // A drain that was requested through the log names who requested it.
                 let state = read(self.log.as_ref(), &self.plan.pipeline).await.ok();
                 let requested = state.as_ref().filter(|state| state.phase == Phase::Draining);
-                driver.set_phase(Phase::Paused, requested.map_or("drained", |state| &state.reason)).await;
+                let cause = requested.map_or(StopCause::Drained, StopCause::of);
+                driver.record_phase(Phase::Paused, &cause).await;
                 Ok(summary(false, true))
             }
             Some(Ok(End::Paused(error))) => {
@@ -147,7 +149,7 @@ impl Run {
             }
             Some(Err(error)) => {
                 if error.kind() != Kind::Fenced {
-                    driver.set_phase(Phase::Failed, &error.to_string()).await;
+                    driver.record_phase(Phase::Failed, &StopCause::from(&error)).await;
                 }
                 Err(error)
             }

@@ -8,6 +8,7 @@ use arrow_flight::decode::{DecodedPayload, FlightDataDecoder};
 use arrow_flight::error::FlightError;
 use arrow_flight::flight_service_client::FlightServiceClient;
 use arrow_flight::{FlightDescriptor, Ticket};
+use conveyor_model::facts::message::ErrorText;
 use conveyor_model::{Error, Kind, PipelineId, Result};
 use futures::{StreamExt, TryStreamExt};
 use serde::Serialize;
@@ -118,7 +119,7 @@ impl Passing {
     }
 }
 
-/// Converts a server's error. Its code, if any, is in brackets at the end of the message.
+/// Converts a server's error.
 fn error_of(status: Status) -> Error {
     let kind = match status.code() {
         Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied => Kind::BadInput,
@@ -126,14 +127,10 @@ fn error_of(status: Status) -> Error {
         Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown => Kind::Unavailable,
         _ => Kind::Runtime,
     };
-    let text = status.message();
-    let (message, help) = text.split_once("; ").map_or((text, None), |(a, b)| (a, Some(b)));
-    let coded = message.strip_suffix(']').and_then(|m| m.rsplit_once(" ["));
-    let error = match (coded, status.code()) {
-        (Some((message, code)), _) => Error::reported(kind, code, message),
-        (None, Code::Unauthenticated) => Error::reported(kind, codes::UNAUTHENTICATED, message),
-        (None, Code::PermissionDenied) => Error::reported(kind, codes::PERMISSION_DENIED, message),
-        (None, _) => Error::reported(kind, codes::PROCESS_REFUSED, message),
+    let default_code = match status.code() {
+        Code::Unauthenticated => codes::UNAUTHENTICATED,
+        Code::PermissionDenied => codes::PERMISSION_DENIED,
+        _ => codes::PROCESS_REFUSED,
     };
-    error.maybe_help(help)
+    ErrorText(status.message()).to_error(kind, default_code)
 }

@@ -198,6 +198,30 @@ impl Error {
         self.cause_text().into_iter().fold(copy, Self::because)
     }
 
+    /// The cause of type `T`, also behind other errors of ours. A copy, or an error from another process, has none.
+    pub fn find_cause<T: StdError + 'static>(&self) -> Option<&T> {
+        let cause = self.0.cause.as_ref()?;
+        cause.downcast_ref::<T>().or_else(|| cause.downcast_ref::<Self>()?.find_cause())
+    }
+
+    /// The message with its location and causes, for reports that show the code and the help separately.
+    pub fn description(&self) -> String {
+        let causes = match self.find_cause::<Self>() {
+            Some(cause) if cause.code() == self.code() => Some(cause.description()),
+            _ => self.cause_text(),
+        };
+        let located = self.located_message();
+        match causes {
+            Some(causes) => format!("{located}: {causes}"),
+            None => located,
+        }
+    }
+
+    fn located_message(&self) -> String {
+        let place = self.untold_place().to_string();
+        if place.is_empty() { self.0.message.clone() } else { format!("{} ({place})", self.0.message) }
+    }
+
     /// The error that caused this one, with its own causes, as text.
     pub fn cause_text(&self) -> Option<String> {
         let mut text = String::new();
@@ -251,11 +275,7 @@ impl Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0.message)?;
-        let place = self.untold_place().to_string();
-        if !place.is_empty() {
-            write!(f, " ({place})")?;
-        }
+        f.write_str(&self.located_message())?;
         self.write_causes(f)?;
         write!(f, " [{}]", self.0.code)?;
         if let Some(help) = &self.0.help {
@@ -326,6 +346,15 @@ mod tests {
         );
         assert_eq!(error.kind().exit_code(), 2);
         assert_eq!(error.cause_text().as_deref(), Some("no such file"));
+    }
+
+    #[test]
+    fn a_wrapped_cause_keeps_its_type_and_does_not_repeat_the_code() {
+        let inner = Error::runtime("x", "no answer").because(std::io::Error::other("reset")).help("wait");
+        let outer = Error::runtime("x", "gave up").at("out").because(inner);
+        assert_eq!(outer.description(), "gave up (at out): no answer: reset");
+        assert!(outer.find_cause::<std::io::Error>().is_some());
+        assert!(outer.find_cause::<fmt::Error>().is_none());
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use conveyor_model::connector::Registry;
+use conveyor_model::facts::message::Remark;
 use conveyor_model::plan::Plan;
 use conveyor_model::secret::{FOLDER_VARIABLE, SecretRef, parts_of};
 use conveyor_model::{Error, Result};
@@ -65,8 +66,10 @@ impl Isolation {
                         format!("use the URL of an object store, or an absolute path in {folders}")
                     }
                     None => {
-                        "use the URL of an object store, or allow a folder with the routers' --allow-folder"
-                            .to_owned()
+                        format!(
+                            "use the URL of an object store, or allow a folder with {}",
+                            Remark::FolderFlag
+                        )
                     }
                 };
                 let message = format!("the namespace `{namespace}` may not use this path: {why}");

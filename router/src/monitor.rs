@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use conveyor_api::activity::{Backlog, Figures, LinkActivity, Sample, StageActivity};
+use conveyor_model::facts::message::Remark;
 use conveyor_model::plan::Plan;
 use conveyor_proto::v1;
 use serde::{Deserialize, Serialize};
@@ -84,7 +85,7 @@ impl Monitor {
         if let Some(bottleneck) = &mut self.newest.figures.bottleneck
             && is_growing(&self.backlogs)
         {
-            bottleneck.reason.push_str("; the backlog keeps growing [falling-behind]");
+            bottleneck.reason.push_str(&format!("; {}", Remark::FallingBehind));
         }
         let Figures { rows_in_per_second, rows_out_per_second, errors_per_second, latency_seconds, .. } =
             self.newest.figures;

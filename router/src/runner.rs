@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_compile::targets::Targets;
-use conveyor_epoch::{Driver, End, EpochMetrics, FINISHED, Start};
+use conveyor_epoch::{Driver, End, EpochMetrics, Start};
 use conveyor_model::connector::Registry;
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::Phase;
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::{NodeInput, Plan};
@@ -183,11 +184,14 @@ impl Job {
         Ok(())
     }
 
-    /// The reason for the pause that a user has requested. Any other drain is a handover, possibly an earlier leader's.
-    async fn pause_reason(&self) -> Option<String> {
+    /// The cause of the pause that a user has requested. Any other drain is a handover, possibly an earlier leader's.
+    async fn pause_cause(&self) -> Option<StopCause> {
         let state = self.components.log.read(&self.plan.pipeline).await.ok()??;
-        let reason = if state.reason.is_empty() { "drained".to_owned() } else { state.reason };
-        matches!(state.phase, Phase::Draining | Phase::Paused).then_some(reason)
+        let cause = match StopCause::of(&state) {
+            StopCause::Unstated => StopCause::Drained,
+            cause => cause,
+        };
+        matches!(state.phase, Phase::Draining | Phase::Paused).then_some(cause)
     }
 
     /// Records the end in the log. If that fails, the pipeline is still marked to run and is retried.
@@ -207,12 +211,12 @@ impl Job {
                 };
                 match failure.or_else(|| conveyor_epoch::step_ratio::failure(&self.plan, driver.totals())) {
                     Some(error) => driver.set_failed_at_end(&error).await,
-                    None => driver.set_phase(Phase::Finished, FINISHED).await,
+                    None => driver.record_phase(Phase::Finished, &StopCause::Finished).await,
                 }
             }
             _ => {
-                if let Some(reason) = self.pause_reason().await {
-                    driver.set_phase(Phase::Paused, &reason).await;
+                if let Some(cause) = self.pause_cause().await {
+                    driver.record_phase(Phase::Paused, &cause).await;
                 }
             }
         }

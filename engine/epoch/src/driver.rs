@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_model::epoch::{Action, Coordinator, Event};
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Command, Committed, Outcome, Phase, Refusal};
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::Plan;
@@ -398,7 +399,7 @@ impl Driver {
             Action::Publish(_) => Ok(None),
             Action::Degrade(why) => {
                 // The log itself goes back to `Running` with the next commit.
-                self.set_phase(Phase::Degraded, &why).await;
+                self.record_phase(Phase::Degraded, &StopCause::Described(why)).await;
                 Ok(None)
             }
         }

@@ -53,7 +53,7 @@ pub use metrics::{CommittedEpoch, Durations, EpochMetrics, EpochSnapshot, LastCo
 pub use start::{Start, read};
 
 /// The reason recorded for a finished pipeline.
-pub const FINISHED: &str = "all rows are committed and published";
+pub const FINISHED: &str = conveyor_model::facts::stop::StopCause::FINISHED_REASON;
 
 /// The error code of a task or member that lost its neighbour: a symptom of the neighbour's failure.
 pub const GONE: &str = codes::EDGE_CLOSED;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use conveyor_model::connector::Registry;
+use conveyor_model::facts::message::Remark;
 use conveyor_model::plan::{Node, NodeInput, Plan};
 use conveyor_model::{Error, Result};
 
@@ -50,5 +51,5 @@ pub fn loses_rows(source: &str, what: &str) -> Error {
 pub fn ledger_ahead(start_over: &str) -> Error {
     Error::fenced(codes::LEDGER_AHEAD, "the output has rows from a run that this pipeline has no record of")
         .because("its data directory was deleted, is an older copy, or is not the one that wrote them")
-        .help(format!("use that data directory. To write all rows again, {start_over}"))
+        .help(format!("use that data directory. {}, {start_over}", Remark::StartOver))
 }

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use conveyor_model::facts::message::Remark;
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Kind, Result};
 
 /// Begins the reason of such a wait.
-pub const REASON: &str = "the store for checkpoints does not answer";
+pub const REASON: &str = Remark::StoreUnanswered.text();
 const SLOW: Duration = Duration::from_secs(10);
 
 /// Awaits a call to the store. A wait that it begins lasts until a call succeeds.

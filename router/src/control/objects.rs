@@ -9,6 +9,7 @@ mod waiting;
 mod work;
 
 use conveyor_api::objects::{AppliedObject, Waiting};
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Command, Outcome, PLANS, Phase, Refusal};
 use conveyor_model::stored::{ObjectKey, ObjectWrite, StoredObjects};
 use conveyor_model::{Error, Kind, PipelineId, Result};
@@ -16,7 +17,7 @@ use conveyor_planner::{Diagnostic, Objects};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use self::record::Record;
-pub(super) use self::waiting::{DISABLED, show as show_waiting};
+pub(super) use self::waiting::show as show_waiting;
 pub(crate) use self::work::Scope;
 use self::work::{Role, Target, Work};
 use super::phases::TRIES;
@@ -350,7 +351,7 @@ impl Control {
         if is_disabled && target.role != Role::Waiting && self.plan_version(&target.id).await? > 0 {
             self.change_phase(&target.id, None, |state| {
                 let runs = matches!(state.phase, Phase::Pending | Phase::Running | Phase::Degraded);
-                Ok(runs.then(|| (Phase::Draining, DISABLED.to_owned())))
+                Ok(runs.then(|| (Phase::Draining, StopCause::Disabled)))
             })
             .await?;
         }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use conveyor_api::managed::{KUBERNETES, MAX_IDS};
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Outcome, Phase, PipelineState, Refusal};
 use conveyor_model::stored::{ObjectKey, ObjectWrite, StoredObjects};
 use conveyor_model::{Error, PipelineId, Result};
@@ -17,9 +18,6 @@ use crate::codes;
 
 /// The kind of the stored object that holds a pipeline's [`Owner`].
 pub(super) const OF_PIPELINE: &str = "PipelineOwner";
-
-/// The reason of a pipeline that [`Control::release`] has stopped.
-pub(super) const RELEASED: &str = "deleted with its state kept: applying it again resumes it";
 
 /// Stored as JSON, unless it is empty.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -111,7 +109,7 @@ impl Control {
         };
         self.change_phase_with(id, expect, writes, |state| {
             let runs = matches!(state.phase, Phase::Pending | Phase::Running | Phase::Degraded);
-            Ok(runs.then(|| (Phase::Draining, RELEASED.to_owned())))
+            Ok(runs.then(|| (Phase::Draining, StopCause::Released)))
         })
         .await
     }
@@ -154,7 +152,7 @@ impl Control {
         id: &PipelineId,
         expect: Option<u64>,
         writes: impl Fn(&StoredObjects) -> Result<Vec<ObjectWrite>> + Send,
-        decide: impl Fn(&PipelineState) -> Result<Option<(Phase, String)>> + Send,
+        decide: impl Fn(&PipelineState) -> Result<Option<(Phase, StopCause)>> + Send,
     ) -> Result<()> {
         for _ in 0..CONFLICT_TRIES {
             let (stored, state) = (self.stored().await?, self.state(id).await?);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use conveyor_epoch::reset::one_time_source;
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Command, Expected, Outcome, Phase, PipelineState, Refusal};
 use conveyor_model::plan::Plan;
 use conveyor_model::{Error, PipelineId, Result};
@@ -19,11 +20,6 @@ const PUBLISHED_WITHIN: Duration = Duration::from_secs(20);
 /// Polling interval during [`PUBLISHED_WITHIN`].
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// The reason of a pipeline that starts again after its reset.
-pub(super) const RESETTING: &str = "drained to be reset";
-/// The same for an edit of a sink.
-pub(super) const CLOSING_FILES: &str = "drained to publish its open files before an edit";
-
 impl Control {
     /// Pauses a pipeline: its sources stop, what they have read is committed and published, then nothing runs.
     ///
@@ -31,18 +27,18 @@ impl Control {
     /// `unknown-pipeline`; `stale-plan` if another version than `expect` is current then; `not-running` if it has failed or
     /// finished; those of the log.
     pub async fn pause(&self, id: &PipelineId, by: &str, expect: Option<u64>) -> Result<()> {
-        self.request_stop(id, &format!("paused by {by}"), expect).await
+        self.request_stop(id, &StopCause::PausedBy(by.to_owned()), expect).await
     }
 
     /// Like `pause`, for a temporary stop such as before an upgrade.
     pub async fn drain(&self, id: &PipelineId, by: &str, expect: Option<u64>) -> Result<()> {
-        self.request_stop(id, &format!("drained by {by}"), expect).await
+        self.request_stop(id, &StopCause::DrainedBy(by.to_owned()), expect).await
     }
 
-    async fn request_stop(&self, id: &PipelineId, reason: &str, expect: Option<u64>) -> Result<()> {
+    async fn request_stop(&self, id: &PipelineId, cause: &StopCause, expect: Option<u64>) -> Result<()> {
         self.check_manager(id).await?;
         self.change_phase(id, expect, |state| {
-            Ok(can_stop(id, state)?.then(|| (Phase::Draining, reason.to_owned())))
+            Ok(can_stop(id, state)?.then(|| (Phase::Draining, cause.clone())))
         })
         .await
     }
@@ -83,7 +79,7 @@ impl Control {
     /// about to pause; `output-gone` if a target is an older copy; or the log's error.
     pub async fn resume(&self, id: &PipelineId, by: &str, expect: Option<u64>) -> Result<()> {
         let decide = |state: &PipelineState| {
-            Ok(can_resume(id, state)?.then(|| (Phase::Pending, format!("resumed by {by}"))))
+            Ok(can_resume(id, state)?.then(|| (Phase::Pending, StopCause::ResumedBy(by.to_owned()))))
         };
         self.check_targets(id).await?;
         if self.requester().once.is_empty() {
@@ -112,7 +108,7 @@ impl Control {
         if !force {
             // Before the drain, so that a refusal leaves it running, and after it, since its last rows may open one.
             self.check_windows_closed(id).await?;
-            self.publish_all(id, "drained to be deleted", expect).await?;
+            self.publish_all(id, &StopCause::Deleting, expect).await?;
             self.check_windows_closed(id).await?;
         }
         let state = self.state(id).await?;
@@ -137,8 +133,11 @@ impl Control {
         {
             return Ok(state);
         }
-        self.publish_all(id, RESETTING, Some(state.version)).await.map_err(|error| {
-            error.help("nothing was reset, as its source cannot be read again: fix the cause and repeat it, or add --accept-state-loss")
+        self.publish_all(id, &StopCause::Resetting, Some(state.version)).await.map_err(|error| {
+            error.help(
+                "nothing was reset, as its source cannot be read again: \
+                 fix the cause and repeat it, or add --accept-state-loss",
+            )
         })?;
         let drained = self.state(id).await?;
         crate::migration::check_reset(&self.0.store, registry, &drained, plan).await?;
@@ -160,16 +159,20 @@ impl Control {
         {
             return Ok(state);
         }
-        if let Err(error) = self.publish_all(&old.pipeline, CLOSING_FILES, Some(state.version)).await
+        if let Err(error) =
+            self.publish_all(&old.pipeline, &StopCause::ClosingFiles, Some(state.version)).await
             && !accept.state_loss
         {
-            return Err(error.help("the edit was not applied: fix the cause and repeat it; --accept-state-loss discards the rows of the open files"));
+            return Err(error.help(
+                "the edit was not applied: fix the cause and repeat it; \
+                 --accept-state-loss discards the rows of the open files",
+            ));
         }
         self.state(&old.pipeline).await
     }
 
     /// Drains a pipeline until all that it has committed is published.
-    async fn publish_all(&self, id: &PipelineId, reason: &str, expect: Option<u64>) -> Result<()> {
+    async fn publish_all(&self, id: &PipelineId, cause: &StopCause, expect: Option<u64>) -> Result<()> {
         let clock = &self.0.clock;
         let until_us = clock.monotonic_us() + PUBLISHED_WITHIN.as_micros() as u64;
         loop {
@@ -181,7 +184,7 @@ impl Control {
             if stands || clock.monotonic_us() >= until_us {
                 return Err(not_published(id, state));
             }
-            match self.request_stop(id, reason, expect).await {
+            match self.request_stop(id, cause, expect).await {
                 // It has ended meanwhile; check again.
                 Err(error) if error.code() == codes::NOT_RUNNING => {}
                 done => done?,
@@ -205,7 +208,7 @@ impl Control {
         &self,
         id: &PipelineId,
         expect: Option<u64>,
-        decide: impl Fn(&PipelineState) -> Result<Option<(Phase, String)>> + Send,
+        decide: impl Fn(&PipelineState) -> Result<Option<(Phase, StopCause)>> + Send,
     ) -> Result<()> {
         self.change_state(id, expect, move |state| {
             Ok(decide(state)?.map(|next| self.phase_command(id, state, expect, next)))
@@ -242,13 +245,13 @@ impl Control {
         id: &PipelineId,
         state: &PipelineState,
         expect: Option<u64>,
-        (phase, reason): (Phase, String),
+        (phase, cause): (Phase, StopCause),
     ) -> Command {
         Command::SetPhase {
             pipeline: id.clone(),
             incarnation: state.incarnation,
             phase,
-            reason,
+            reason: cause.to_string(),
             published: false,
             by_engine: false,
             expect: Expected { version: expect, phase: Some(state.phase) },
@@ -264,7 +267,10 @@ fn not_published(id: &PipelineId, state: PipelineState) -> Error {
     let error = Error::unavailable(codes::NOT_PUBLISHED, why).in_pipeline(id).help(
         "fix the cause, resume it, and delete it again; or force the deletion, which discards what the targets do not have yet",
     );
-    if state.reason.is_empty() { error } else { error.because(state.reason) }
+    match StopCause::of(&state) {
+        StopCause::Unstated => error,
+        cause => error.because(cause.to_string()),
+    }
 }
 
 /// Whether there is something to stop.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use conveyor_compile::start::Admitted;
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Command, Outcome, Phase, PipelineState, Refusal};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::Plan;
@@ -18,9 +19,7 @@ use tokio::time::timeout;
 
 use self::warnings::{foreign_ledger_warning, reused_name_warning, stdio_warnings};
 
-use super::objects::DISABLED;
-use super::owners::RELEASED;
-use super::phases::{CLOSING_FILES, RESETTING, TRIES};
+use super::phases::TRIES;
 use super::schemas::Known;
 use super::{Backend, Control, refused, stale, unknown};
 use crate::manifests::{self, Failure, Selection};
@@ -100,6 +99,15 @@ pub(super) enum Applied {
     SamePlan,
     /// The same plan, with consent to rows that a target has lost. A `resume` cannot give that consent.
     AcceptedLoss,
+}
+
+/// Whether a pipeline was stopped only until its manifest is applied.
+fn awaits_apply(phase: Phase, cause: &StopCause) -> bool {
+    match cause {
+        StopCause::ClosingFiles => matches!(phase, Phase::Draining | Phase::Paused),
+        StopCause::Disabled | StopCause::Released | StopCause::Resetting => phase == Phase::Paused,
+        _ => false,
+    }
 }
 
 impl Control {
@@ -385,12 +393,10 @@ impl Control {
                 || applied == Applied::SamePlan
                     && s.version == version
                     && (s.phase == Phase::Failed || s.paused_itself())
-                || s.phase == Phase::Draining && s.reason == CLOSING_FILES
-                || s.phase == Phase::Paused
-                    && [DISABLED, RELEASED, RESETTING, CLOSING_FILES].contains(&s.reason.as_str())
+                || awaits_apply(s.phase, &StopCause::of(s))
         };
-        let why = format!("version {version} was applied");
-        self.change_phase(id, None, |s| Ok(again(s).then(|| (Phase::Pending, why.clone())))).await
+        self.change_phase(id, None, |s| Ok(again(s).then(|| (Phase::Pending, StopCause::Applied(version)))))
+            .await
     }
 
     /// The committed epoch that determines what a new plan inherits: none, or one from an earlier version.

@@ -1,7 +1,8 @@
 //! Dead letters and taps: tells the process that does the work what the log knows, and returns its answer unread.
 
 use conveyor_api::row_request::{RowOperation, RowRequest};
-use conveyor_api::rows::{RUNS_AGAIN, ReplayStatus};
+use conveyor_api::rows::ReplayStatus;
+use conveyor_model::facts::message::Remark;
 use conveyor_model::log::{Phase, PipelineState};
 use conveyor_model::mask::unmasked_edges;
 use conveyor_model::plan::{DEAD_LETTERS, Plan};
@@ -24,7 +25,7 @@ impl Control {
                 tokio::time::sleep(std::time::Duration::from_secs(1)).await;
                 status = parse(&control.rows(&id, RowOperation::ReplayStatus).await?);
             }
-            if status.notices.iter().any(|notice| notice == RUNS_AGAIN)
+            if status.notices.iter().any(|notice| Remark::JobRunsAgain.is_in(notice))
                 && control.state(&id).await?.visible_phase() == Phase::Finished
             {
                 control.resume(&id, &format!("{by}, after a replay"), None).await?;

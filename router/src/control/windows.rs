@@ -1,6 +1,7 @@
 //! Open windows: what the last commit says about them, the final drain that closes them, and the check before a deletion.
 
 use conveyor_api::windows::StepWindows;
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Command, Expected, Phase, PipelineState};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::{Error, Kind, PipelineId, Result};
@@ -21,7 +22,7 @@ impl Control {
             Ok((state.closing.is_none() && state.phase != Phase::Finished).then(|| Command::DrainFinal {
                 pipeline: id.clone(),
                 incarnation: state.incarnation,
-                reason: format!("drained by {by} to close all windows"),
+                reason: StopCause::FinalDrainBy(by.to_owned()).to_string(),
                 expect: Expected { version: expect, phase: Some(state.phase) },
                 at_us: self.0.clock.wall_us(),
             }))

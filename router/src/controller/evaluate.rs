@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::level::THIRD;
 use conveyor_model::listen::PortClaim;
 use conveyor_model::log::{Command, Expected, Log as _, Outcome, Phase};
@@ -50,9 +51,9 @@ impl Controller {
                     run.drain.cancel();
                 }
             }
-            Decision::Pause => self.note(id, Phase::Paused, "paused before it had started"),
+            Decision::Pause => self.note(id, Phase::Paused, &StopCause::PausedBeforeStart),
             Decision::Try(version) => {
-                self.note(id, Phase::Pending, &format!("version {version} was applied"));
+                self.note(id, Phase::Pending, &StopCause::Applied(version));
             }
         }
     }
@@ -164,8 +165,9 @@ impl Controller {
         }
         // A pipeline that has run keeps its phase, as its tasks may still be running on sidecars that have
         // not attached yet. The leader reports the wait separately.
-        if entry.state.phase == Phase::Pending && entry.state.reason != why {
-            self.note(id, Phase::Pending, &why);
+        let cause = StopCause::Described(why);
+        if entry.state.phase == Phase::Pending && StopCause::of(&entry.state) != cause {
+            self.note(id, Phase::Pending, &cause);
         }
     }
 
@@ -176,7 +178,7 @@ impl Controller {
         if self.entries.get(id).is_some_and(|entry| entry.state.closing.is_some()) {
             paused.push_str("; repeat the final drain to close its windows");
         }
-        self.note(id, Phase::Paused, &paused);
+        self.note(id, Phase::Paused, &StopCause::Described(paused));
     }
 
     fn adopt(&mut self, id: &PipelineId) {
@@ -283,13 +285,13 @@ impl Controller {
 
     /// Proposes a phase, conditional on the state known here, since the decision may be wrong for any other.
     /// The pipeline is not evaluated again until the log responds.
-    pub(super) fn note(&mut self, id: &PipelineId, phase: Phase, reason: &str) {
+    pub(super) fn note(&mut self, id: &PipelineId, phase: Phase, cause: &StopCause) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         entry.noting = true;
         let incarnation = entry.state.incarnation;
         let expect = Expected { version: Some(entry.state.version), phase: Some(entry.state.phase) };
         let at_us = self.world.clock.wall_us();
-        let reason = reason.to_owned();
+        let reason = cause.to_string();
         let command = Command::SetPhase {
             pipeline: id.clone(),
             incarnation,

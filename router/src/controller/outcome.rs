@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use conveyor_model::facts::message::Remark;
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::Phase;
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::Plan;
@@ -114,7 +116,11 @@ impl Controller {
         if let Some(entry) = self.entries.get_mut(id).filter(|_| wanted) {
             entry.restarts.lost(now_us, progressed, why.clone(), pauses);
             if entry.restarts.failures >= DEGRADED_AFTER && entry.state.phase == Phase::Running {
-                self.note(id, Phase::Degraded, &format!("{why}, and earlier starts have not reached a checkpoint either; see whether the sidecars run out of memory"));
+                let why = format!(
+                    "{why}, and earlier starts have not reached a checkpoint either; \
+                     see whether the sidecars run out of memory"
+                );
+                self.note(id, Phase::Degraded, &StopCause::Described(why));
             }
         }
     }
@@ -126,11 +132,11 @@ impl Controller {
         entry.ended = Some(error.to_string());
         entry.restarts.has_worked = entry.has_worked();
         match entry.restarts.failed(now_us, progressed, error, pauses) {
-            Verdict::Failed => self.note(id, Phase::Failed, &error.to_string()),
+            Verdict::Failed => self.note(id, Phase::Failed, &StopCause::from(error)),
             Verdict::Degraded if entry.state.phase == Phase::Running => {
                 let failures = entry.restarts.failures;
                 let why = format!("it has failed {failures} times in a row, the last time with: {error}");
-                self.note(id, Phase::Degraded, &why);
+                self.note(id, Phase::Degraded, &StopCause::Described(why));
             }
             Verdict::Degraded if entry.state.phase == Phase::Draining => {
                 self.abandon_drain(id, &error.to_string())
@@ -147,7 +153,10 @@ fn with_cluster_help(error: Error) -> Error {
     }
     // The last sentence comes from the sink, and holds here too.
     let help = error.help_text().unwrap_or_default();
-    let start_over = help.find(". To write all rows again").map_or("", |at| &help[at..]).to_owned();
+    let start_over = match Remark::StartOver.around(help) {
+        Some((_, advice)) => format!(". {}{advice}", Remark::StartOver),
+        None => String::new(),
+    };
     error.help(format!(
         "a `run` or another cluster has written this target, or this one before it was restored from a backup: use the right \
          cluster{start_over}"

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use conveyor_epoch::store_wait;
 use conveyor_model::PipelineId;
+use conveyor_model::facts::message::Remark;
 use conveyor_model::manifest::Manifests as _;
 use conveyor_proto::v1;
 
@@ -18,7 +18,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 fn waits_for_store(member: &v1::MemberMetrics) -> bool {
     let mut waits = member.nodes.iter().filter_map(|node| node.waits.as_ref());
-    waits.any(|wait| wait.why.starts_with(store_wait::REASON) && wait.seconds >= WAIT_SECONDS)
+    waits.any(|wait| Remark::StoreUnanswered.is_in(&wait.why) && wait.seconds >= WAIT_SECONDS)
 }
 
 impl Controller {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use conveyor_compile::start::savepoint;
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Phase, PipelineState};
 use conveyor_model::plan::{NodeInput, Plan};
 use conveyor_model::{Error, PipelineId, Result};
@@ -149,10 +150,8 @@ impl Control {
         let runs =
             |state: &PipelineState| matches!(state.phase, Phase::Pending | Phase::Running | Phase::Degraded);
         let ran = runs(&self.known_of(id).await?);
-        self.change_phase(id, None, |state| {
-            Ok(runs(state).then(|| (Phase::Draining, "drained for an edit".to_owned())))
-        })
-        .await?;
+        self.change_phase(id, None, |state| Ok(runs(state).then(|| (Phase::Draining, StopCause::Editing))))
+            .await?;
         let _turn = loop {
             match tokio::time::timeout(DRAIN_WITHIN, slot.turn.lock()).await {
                 Ok(turn) => break turn,
@@ -169,7 +168,7 @@ impl Control {
         let due = |state: &PipelineState| {
             state.closing.is_none() && savepoint::check_complete(id, state).is_ok() && due(state)
         };
-        self.change_phase(id, None, |state| Ok(due(state).then(|| (Phase::Pending, "restarting".to_owned()))))
+        self.change_phase(id, None, |state| Ok(due(state).then(|| (Phase::Pending, StopCause::Restarting))))
             .await
     }
 
@@ -186,7 +185,7 @@ impl Control {
     pub async fn record_failure(&self, id: &PipelineId, error: &Error) {
         let failed = |state: &PipelineState| {
             Ok((wants_run(state) || state.phase == Phase::Finished)
-                .then(|| (Phase::Failed, error.to_string())))
+                .then(|| (Phase::Failed, StopCause::from(error))))
         };
         if let Err(cause) = self.change_phase(id, None, failed).await {
             tracing::warn!(pipeline = %id, %cause, "the failure could not be recorded");

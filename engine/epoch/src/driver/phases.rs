@@ -1,5 +1,6 @@
 //! Records the pipeline's phase in the log.
 
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Command, Expected, Outcome, Phase, Refusal};
 use conveyor_model::{Error, Result};
 
@@ -11,13 +12,18 @@ const TRIES: usize = 8;
 
 impl Driver {
     /// Records the phase. Best effort: an unavailable log does not stop the pipeline.
+    pub async fn record_phase(&self, phase: Phase, cause: &StopCause) {
+        self.note_phase(phase, cause, false).await;
+    }
+
+    /// As [`Driver::record_phase`], with the cause as text.
     pub async fn set_phase(&self, phase: Phase, reason: &str) {
-        self.note_phase(phase, reason, false).await;
+        self.record_phase(phase, &StopCause::from_reason(reason)).await;
     }
 
     /// Records that the pipeline is paused because of an error, rather than by a user.
     pub async fn set_paused(&self, error: &Error) {
-        self.note_phase(Phase::Paused, &error.to_string(), true).await;
+        self.note_phase(Phase::Paused, &StopCause::from(error), true).await;
     }
 
     /// The error of a finished rebuild that has not replaced its output.
@@ -27,12 +33,12 @@ impl Driver {
 
     /// Records that a job failed although all its rows are committed and published.
     pub async fn set_failed_at_end(&self, error: &Error) {
-        self.note_phase(Phase::Failed, &error.to_string(), true).await;
+        self.note_phase(Phase::Failed, &StopCause::from(error), true).await;
     }
 
-    async fn note_phase(&self, phase: Phase, reason: &str, by_engine: bool) {
+    async fn note_phase(&self, phase: Phase, cause: &StopCause, by_engine: bool) {
         for _ in 0..TRIES {
-            match self.try_note(phase, reason, by_engine).await {
+            match self.try_note(phase, cause, by_engine).await {
                 Ok(Outcome::Done) => return,
                 // The phase changed concurrently; read it again.
                 Ok(Outcome::Refused(Refusal::OtherPhase { .. })) => {}
@@ -45,7 +51,7 @@ impl Driver {
 
     /// Proposes the phase only for the run that happened here. By now a newer plan version that has not run
     /// may be current, or the pipeline may have been reset.
-    async fn try_note(&self, phase: Phase, reason: &str, by_engine: bool) -> Result<Outcome> {
+    async fn try_note(&self, phase: Phase, cause: &StopCause, by_engine: bool) -> Result<Outcome> {
         let state = start::read(self.components.log.as_ref(), &self.plan.pipeline).await?;
         if state.incarnation == self.incarnation && state.phase == Phase::Pending {
             tracing::debug!(?phase, "the pipeline is due to restart, so its phase is unchanged");
@@ -59,7 +65,7 @@ impl Driver {
             pipeline: self.plan.pipeline.clone(),
             incarnation: self.incarnation,
             phase,
-            reason: reason.to_owned(),
+            reason: cause.to_string(),
             // These endings happen only after everything is published.
             published: phase == Phase::Paused || by_engine,
             by_engine,

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use conveyor_api::objects::{KINDS, Waiting};
+use conveyor_model::facts::message::Remark;
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::Phase;
 use conveyor_model::stored::{ObjectKey, StoredObjects};
 use conveyor_model::{Error, Kind, PipelineId};
@@ -16,9 +18,6 @@ use crate::codes;
 use crate::control::types::PipelineSummary;
 use crate::control::{Apply, Control, unknown};
 use crate::manifests::Failure;
-
-/// The reason of a pipeline that is not started, or was paused, because of its manifest.
-pub(in crate::control) const DISABLED: &str = "its manifest has `enabled: false`";
 
 /// Pause between the leader's attempts to reach services.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
@@ -39,7 +38,7 @@ fn waiting(cause: &str, reason: String) -> Waiting {
 }
 
 pub(super) fn disabled() -> Waiting {
-    waiting(Waiting::DISABLED, DISABLED.to_owned())
+    waiting(Waiting::DISABLED, StopCause::Disabled.to_string())
 }
 
 pub(super) fn for_objects(missing: &[ObjectId], stored: &StoredObjects) -> Waiting {
@@ -102,7 +101,7 @@ pub(super) fn after(failure: &Failure, was_waiting: bool) -> Option<Waiting> {
     match errors.iter().find(|one| !SERVICE_AWAY.contains(&one.code)) {
         None => Some(waiting(
             Waiting::SERVICE,
-            format!("it waits for a service: {} ({})", first.message, first.file),
+            format!("{}: {} ({})", Remark::WaitsForService, first.message, first.file),
         )),
         Some(Diagnostic { message, file, code, help, .. }) => was_waiting.then(|| {
             let help = help.as_ref().map_or(String::new(), |help| format!("; {help}"));
@@ -146,7 +145,7 @@ impl Control {
     async fn is_outdated(&self, id: &PipelineId) -> bool {
         let state = self.backend().applied(id).await.ok().flatten();
         state.is_some_and(|state| {
-            state.phase == conveyor_model::log::Phase::Failed && state.reason.contains(codes::PLAN_OUTDATED)
+            state.phase == Phase::Failed && StopCause::of(&state).has_code(codes::PLAN_OUTDATED)
         })
     }
 

@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use conveyor_api::views::Finding;
+use conveyor_model::facts::message::Remark;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::secret::{file_name, parts_of};
 use serde_json::{Value, json};
 
 use super::cache::{Cache, Resource};
 use super::secrets::bound_to_servers;
-use super::status::Problem;
+use super::status::{NO_INPUT, Problem};
 use crate::cluster::SECRETS_FOLDER;
 use crate::kubernetes::{Kind, items, name, namespace, text};
 use crate::yaml;
@@ -109,16 +110,36 @@ impl Bundle {
 
     /// A finding about the [text](Self::text_with) that was `sent`, with its resource and field in place of its line.
     pub(super) fn describe(&self, sent: &str, finding: &Finding) -> String {
-        let Finding { path, message, code, line, .. } = finding;
-        let nth = sent.lines().take(*line as usize).filter(|line| *line == "---").count();
-        let object = nth.checked_sub(2).and_then(|nth| self.objects.values().nth(nth));
-        let place = object.map_or(String::new(), |one| format!("{}: ", title(&one.object)));
-        let help = finding.help.as_ref().map_or(String::new(), |help| format!("; {help}"));
-        let help = help.replace(
-            "the routers' --allow-folder",
-            "`volumes` and `volumeMounts` of the EtlRouterCluster, and its `allowedFolders` if it has them",
-        );
+        let Finding { path, message, code, .. } = finding;
+        let place =
+            self.object_of(sent, finding).map_or(String::new(), |object| format!("{}: ", title(object)));
+        let mut help = finding.help.as_ref().map_or(String::new(), |help| format!("; {help}"));
+        if let Some((before, after)) = Remark::FolderFlag.around(&help) {
+            help = format!(
+                "{before}`volumes` and `volumeMounts` of the EtlRouterCluster, \
+                 and its `allowedFolders` if it has them{after}"
+            );
+        }
         format!("{place}{path}: {message} [{code}]{help}")
+    }
+
+    /// Counts the errors about missing files, except those of lookups.
+    pub(super) fn sources_without_files(&self, sent: &str, findings: &[Finding]) -> usize {
+        let is_of_lookup = |finding: &Finding| {
+            finding.path.split('.').any(|field| field == "lookup")
+                || self.object_of(sent, finding).is_some_and(|object| object["kind"] == Kind::LOOKUP.name)
+        };
+        findings
+            .iter()
+            .filter(|finding| finding.severity == "error" && NO_INPUT.contains(&finding.code.as_str()))
+            .filter(|finding| !is_of_lookup(finding))
+            .count()
+    }
+
+    /// The resource that a finding is about, unless that is the pipeline itself.
+    fn object_of(&self, sent: &str, finding: &Finding) -> Option<&Value> {
+        let document = sent.lines().take(finding.line as usize).filter(|line| *line == "---").count();
+        Some(&self.objects.values().nth(document.checked_sub(2)?)?.object)
     }
 }
 

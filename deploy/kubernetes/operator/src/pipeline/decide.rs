@@ -8,6 +8,7 @@ use std::sync::Arc;
 use conveyor_api::open::{Open, PipelineSummary};
 use conveyor_model::PipelineId;
 use conveyor_model::codes::DLQ_RATIO;
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::log::Phase;
 use serde_json::{Value, json};
@@ -77,8 +78,8 @@ pub(super) fn is_managed(seen: &PipelineSummary) -> bool {
 
 /// Whether it was stopped from outside. Only an edit or a restart ends a pause for too many dead letters.
 pub(super) fn is_interrupted(seen: &PipelineSummary) -> bool {
-    seen.phase == Phase::Paused
-        && !seen.reason.as_deref().unwrap_or_default().contains(&format!("[{DLQ_RATIO}]"))
+    let cause = StopCause::from_reason(seen.reason.as_deref().unwrap_or_default());
+    seen.phase == Phase::Paused && !cause.has_code(DLQ_RATIO)
 }
 
 pub(super) fn is_active(seen: &PipelineSummary) -> bool {

@@ -8,6 +8,7 @@ use conveyor_api::client::{Action, ChangeOptions, Rejection};
 use conveyor_api::open::PipelineSummary;
 use conveyor_api::views::ApplyBody;
 use conveyor_model::codes::{ALREADY_DONE, PIPELINE_WAITS, STATE_WOULD_BE_LOST, WINDOWS_OPEN};
+use conveyor_model::facts::message::Remark;
 use conveyor_model::log::Phase;
 use conveyor_model::retry::RetryPolicy;
 use conveyor_model::units::duration_ms;
@@ -19,7 +20,7 @@ use super::decide::{Apply, Ids, Step, Wanted, is_active, is_managed};
 use super::round::{Routers, View};
 use super::runs::Missed;
 use super::services;
-use super::status::{Problem, Report};
+use super::status::{NO_INPUT, Problem, Report};
 use crate::context::Context;
 use crate::finalizer;
 use crate::kubernetes::{Kind, name, text};
@@ -278,14 +279,20 @@ impl Reconciler<'_> {
                 Problem::new(Problem::REJECTED, format!("{} [{}]; {help}", error.message(), error.code()))
             }
             // An edit with ids is not stored for later, and only the message says what it lacks.
-            _ if error.code() == PIPELINE_WAITS => match error.message().contains("for a service") {
+            _ if error.code() == PIPELINE_WAITS => match Remark::WaitsForService.is_in(error.message()) {
                 true => Problem::new(Problem::SERVICE, error.message()),
                 false => Problem::new(Problem::SECRETS, error.message()),
             },
             (ErrorKind::Unavailable, true) => Problem::new(Problem::UNAVAILABLE, error),
             (ErrorKind::Unavailable, false) => Problem::new("WaitingForSystem", lines.join("\n")),
-            (_, true) => Problem::new(Problem::REJECTED, error),
-            (_, false) => Problem::new(Problem::REJECTED, lines.join("\n")),
+            (_, true) => Problem {
+                sources_without_files: usize::from(NO_INPUT.contains(&error.code())),
+                ..Problem::new(Problem::REJECTED, error)
+            },
+            (_, false) => Problem {
+                sources_without_files: self.wanted.bundle.sources_without_files(sent, findings),
+                ..Problem::new(Problem::REJECTED, lines.join("\n"))
+            },
         }
     }
 

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use conveyor_api::open::PipelineSummary;
-use conveyor_model::codes::{FILE_NOT_FOUND, NO_FILES};
 use conveyor_model::log::Phase;
 use serde_json::{Value, json};
 
@@ -140,13 +139,9 @@ impl Wanted {
     pub(super) fn note_rejection(&self, missed: &mut Missed, problem: &Problem, now: i64) {
         let is_missed = problem.reason == Problem::REJECTED && !self.is_suspended() && !self.has_started();
         let Some(time) = self.run.filter(|run| is_missed && *run <= now) else { return };
-        let lacks_files =
-            |line: &str| [NO_FILES, FILE_NOT_FOUND].iter().any(|code| line.contains(&format!("[{code}]")));
         // With several sources, the rows of the others are missing from the output.
-        let no_input =
-            problem.message.lines().filter(|line| lacks_files(line) && !line.contains("ookup")).count()
-                == self.bundle.sources.len()
-                && !self.history.started.contains_key(&time);
+        let no_input = problem.sources_without_files == self.bundle.sources.len()
+            && !self.history.started.contains_key(&time);
         let message: String = problem.message.chars().take(MESSAGE_CHARS).collect();
         let restart = &self.spec()[RESTART];
         missed.insert(

@@ -4,6 +4,8 @@ use conveyor_api::objects::Waiting;
 use conveyor_api::open::{Open, PipelineSummary};
 use conveyor_api::views::Finding;
 use conveyor_model::Error;
+use conveyor_model::codes::{FILE_NOT_FOUND, NO_FILES};
+use conveyor_model::facts::message::{ErrorText, Remark};
 use conveyor_model::log::Phase;
 use serde_json::{Value, json};
 
@@ -12,11 +14,16 @@ use crate::codes;
 use crate::conditions::{self, Condition, timestamp};
 use crate::kubernetes::{items, text};
 
+/// The codes for input files that do not exist.
+pub(super) const NO_INPUT: [&str; 2] = [NO_FILES, FILE_NOT_FOUND];
+
 /// Why a condition is false.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Problem {
     pub(super) reason: String,
     pub(super) message: String,
+    /// How many sources the routers could not plan because their files do not exist.
+    pub(super) sources_without_files: usize,
 }
 
 impl Problem {
@@ -29,12 +36,12 @@ impl Problem {
     pub(super) const UNAVAILABLE: &str = "ClusterUnavailable";
 
     pub(super) fn new(reason: &str, message: impl ToString) -> Self {
-        Self { reason: reason.to_owned(), message: message.to_string() }
+        Self { reason: reason.to_owned(), message: message.to_string(), sources_without_files: 0 }
     }
 
     pub(super) fn of_error(error: &Error) -> Self {
         let Condition { reason, message, .. } = Condition::of_error("", false, error);
-        Self { reason, message }
+        Self::new(&reason, message)
     }
 
     pub(super) fn of_waiting(waiting: &Waiting) -> Self {
@@ -43,7 +50,9 @@ impl Problem {
             Waiting::SERVICE => Self::SERVICE,
             _ => Self::REJECTED,
         };
-        Self::new(reason, &waiting.reason)
+        let lacks_files = Remark::SourceUnreadable.is_in(&waiting.reason)
+            && NO_INPUT.iter().any(|code| ErrorText(&waiting.reason).has_code(code));
+        Self { sources_without_files: usize::from(lacks_files), ..Self::new(reason, &waiting.reason) }
     }
 
     /// Why the new pipeline `name` is not started, if the planner warns that it repeats rows.

@@ -199,6 +199,22 @@ fn only_its_own_name_lets_a_new_pipeline_repeat_rows() {
 }
 
 #[test]
+fn missing_input_is_told_by_code_and_field() {
+    let count = |code: &str, path: &str| {
+        let found = Finding {
+            severity: "error".to_owned(),
+            path: path.to_owned(),
+            message: "in/lookups/[no-files].csv".to_owned(),
+            ..finding(code, "")
+        };
+        Bundle::default().sources_without_files("", &[found])
+    };
+    assert_eq!(count("no-files", "spec.source.file"), 1);
+    assert_eq!(count("no-files", "spec.steps[0].lookup.file"), 0);
+    assert_eq!(count("path-not-allowed", "spec.source.file"), 0);
+}
+
+#[test]
 fn advice_names_the_fields_of_the_cluster() {
     let refused = finding("path-not-allowed", "allow a folder with the routers' --allow-folder");
     assert!(Bundle::default().describe("", &refused).contains("with `volumes` and `volumeMounts`"));

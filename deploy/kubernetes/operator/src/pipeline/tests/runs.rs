@@ -53,7 +53,9 @@ impl Daily {
         let mut found = self.instances.get(&name).cloned();
         match job.apply(found.as_ref(), now).filter(|apply| !apply.deferred) {
             Some(_) if self.empty.contains(&day) => {
-                job.note_rejection(&mut missed, &Problem::new(Problem::REJECTED, "[no-files]"), now)
+                let problem =
+                    Problem { sources_without_files: 1, ..Problem::new(Problem::REJECTED, "[no-files]") };
+                job.note_rejection(&mut missed, &problem, now);
             }
             Some(apply) => {
                 assert!(!apply.must_not_repeat || day <= 1, "a later run is taken for a renamed pipeline");

@@ -16,7 +16,7 @@ use conveyor_model::predicate::Predicate;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 
-use crate::convert::{self, Meaning, canonical_field, convert_checked};
+use crate::convert::{self, Meaning, canonical_field, convert_checked_in};
 use crate::predicate::evaluate;
 use crate::read::{Piece, ReadRequest};
 use crate::unplanned::{self, UnplannedWarner};
@@ -62,6 +62,8 @@ pub struct Columns {
     names: HashSet<String>,
     /// How many of the file's columns are not decoded because they are not among those.
     undecoded: OnceLock<usize>,
+    /// What errors call the data: a file or a record.
+    container: &'static str,
 }
 
 impl Columns {
@@ -88,7 +90,13 @@ impl Columns {
             compared: Once::new(),
             names: unplanned::names(&wanted.full_schema).map(str::to_owned).collect(),
             undecoded: OnceLock::new(),
+            container: "file",
         }
+    }
+
+    /// As [`Columns::new`], for the records of a topic or a queue.
+    pub fn of_records(wanted: &ReadRequest, predicate: Predicate) -> Self {
+        Self { container: "record", ..Self::new(wanted, predicate) }
     }
 
     fn compare(&self, file: &Schema) {
@@ -167,14 +175,14 @@ impl Columns {
                 continue;
             };
             next = at + 1;
-            let (column, lost) = convert_checked(decoded.column(at), &found[at], field)?;
+            let (column, lost) = convert_checked_in(self.container, decoded.column(at), &found[at], field)?;
             bad.extend(lost.into_iter().map(|row| (row, index)));
             columns.push(column);
         }
         let schema = Arc::new(Schema::new(self.needed.clone()));
         let unfit = |e| {
-            Error::bad_input(codes::FILE_SCHEMA, "the file's columns do not fit the planned schema")
-                .because(e)
+            let message = format!("the {}'s columns do not fit the planned schema", self.container);
+            Error::bad_input(codes::FILE_SCHEMA, message).because(e)
         };
         let all = record_batch(schema, columns, rows).map_err(unfit)?;
         let wanted = self.select(&all, decoded, ids, bad)?;

@@ -42,9 +42,19 @@ use crate::{codes, ndjson};
 
 /// [`convert`], and the rows in which a value was lost at any depth. A row may be listed twice.
 pub fn convert_checked(before: &ArrayRef, found: &Field, field: &Field) -> Result<(ArrayRef, Vec<usize>)> {
+    convert_checked_in("file", before, found, field)
+}
+
+/// As [`convert_checked`]. Errors name `container` as what holds the column.
+pub(crate) fn convert_checked_in(
+    container: &str,
+    before: &ArrayRef,
+    found: &Field,
+    field: &Field,
+) -> Result<(ArrayRef, Vec<usize>)> {
     let column = match changes_meaning(before.data_type(), field.data_type()) {
         true => new_null_array(field.data_type(), before.len()),
-        false => convert(before, found, field)?,
+        false => convert_in(container, before, found, field)?,
     };
     let mut lost = Vec::new();
     if column.null_count() > before.logical_null_count() {
@@ -62,13 +72,18 @@ pub fn convert_checked(before: &ArrayRef, found: &Field, field: &Field) -> Resul
 /// # Errors
 /// If the file's type cannot be converted to the requested type at all.
 pub fn convert(column: &ArrayRef, found: &Field, field: &Field) -> Result<ArrayRef> {
-    let (from, to) = (found.data_type(), field.data_type());
+    convert_in("file", column, found, field)
+}
+
+fn convert_in(container: &str, column: &ArrayRef, found: &Field, field: &Field) -> Result<ArrayRef> {
+    let from = found.data_type();
+    let to = field.data_type();
     if column.data_type() == to {
         return Ok(column.clone());
     }
     let impossible = |e: ArrowError| {
         let message = format!(
-            "column `{}` is {} in the file and cannot be converted to {}",
+            "column `{}` is {} in the {container} and cannot be converted to {}",
             field.name(),
             type_name(from),
             type_name(to)

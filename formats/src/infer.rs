@@ -14,6 +14,7 @@ mod tests;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
+use conveyor_model::facts::message::TextColumn;
 use conveyor_model::types::{map_of, type_name};
 use conveyor_model::{Error, Result, advice};
 
@@ -110,21 +111,22 @@ impl Outliers {
                 format!("Add the step `{}`", advice::compute(name, &sql))
             }),
         };
+        let is_text = TextColumn(name);
         if let Some(as_null) = as_null.filter(|_| nothing) {
             return Some(format!(
-                "`{name}` is text because record {record} has {value}; all others are {wanted}. {as_null} if that \
+                "{is_text} because record {record} has {value}; all others are {wanted}. {as_null} if that \
                  means null, or set `{declare}`, and such records become dead letters"
             ));
         }
         if number_end(word.as_bytes(), 0) == Some(word.len()) {
             return Some(format!(
-                "`{name}` is text because record {record} has {value}, which {wanted} would round; set `{}` to keep \
+                "{is_text} because record {record} has {value}, which {wanted} would round; set `{}` to keep \
                  all digits",
                 advice::schema(name, &exact_type(word.as_bytes()))
             ));
         }
         Some(format!(
-            "`{name}` is text because record {record} has {value}; the {} others are {wanted:.200}. {}, and records \
+            "{is_text} because record {record} has {value}; the {} others are {wanted:.200}. {}, and records \
              such as this one become dead letters",
             self.fits,
             if wanted.len() > 200 {

@@ -28,6 +28,7 @@ mod open_windows;
 mod operations;
 mod otherwise;
 mod own_connector;
+mod own_messages;
 mod params;
 mod pipeline_tests;
 mod public_types;

@@ -16,7 +16,7 @@ pub(super) enum Fault {
 }
 
 /// An error message of the server.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Refusal {
     /// The SQLSTATE.
     pub(super) state: String,
@@ -28,6 +28,14 @@ pub(super) struct Refusal {
     /// Which server.
     pub(super) place: String,
 }
+
+impl std::fmt::Display for Refusal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} (SQLSTATE {})", self.reason, self.state)
+    }
+}
+
+impl std::error::Error for Refusal {}
 
 impl Fault {
     /// Converts a client library error.
@@ -134,7 +142,7 @@ impl From<Fault> for Error {
             _ => Error::bad_input(codes::POSTGRES_STATEMENT, "PostgreSQL refuses a statement")
                 .help("correct the query, the table or the server's setting that the reason names"),
         };
-        error.because(format!("{} (SQLSTATE {})", refusal.reason, refusal.state)).in_split(refusal.place)
+        error.in_split(&refusal.place).because(*refusal)
     }
 }
 

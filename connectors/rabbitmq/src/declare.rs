@@ -6,7 +6,7 @@ use lapin::options::QueueDeclareOptions;
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{Channel, Connection, Queue};
 
-use crate::server::{in_time, inspect};
+use crate::server::{in_time, inspect, is_missing_queue};
 
 #[derive(Clone, Copy, Settings)]
 pub(crate) enum QueueType {
@@ -30,12 +30,15 @@ pub(crate) async fn find(
     name: &str,
     declare: Option<QueueType>,
 ) -> Result<Option<Queue>> {
-    match inspect(&in_time(connection.create_channel()).await?, name).await {
-        Err(error) if declare.is_some() && error.cause_text().is_some_and(|why| why.contains("no queue")) => {
-            Ok(None)
+    let channel = in_time(connection.create_channel()).await?;
+    let passive = QueueDeclareOptions::default().passive();
+    in_time(async {
+        match channel.queue_declare(name.into(), passive, FieldTable::default()).await {
+            Err(error) if declare.is_some() && is_missing_queue(&error) => Ok(None),
+            other => other.map(Some),
         }
-        other => other.map(Some),
-    }
+    })
+    .await
 }
 
 /// An existing queue keeps its type and arguments.

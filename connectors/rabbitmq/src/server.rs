@@ -133,13 +133,17 @@ pub(crate) fn unavailable(cause: &str) -> Error {
         .help("check `url`, and the state of the server and the queue")
 }
 
+pub(crate) fn is_missing_queue(error: &lapin::Error) -> bool {
+    // A queue whose node is down has the same code, so the server's wording decides.
+    matches!(error.kind(), ErrorKind::ProtocolError(reply) if reply.get_id() == 404 && reply.get_message().as_str().contains("no queue"))
+}
+
 pub(crate) fn failure(error: lapin::Error) -> Error {
     let why = error.to_string();
     let code = if let ErrorKind::ProtocolError(error) = error.kind() { error.get_id() } else { 0 };
     let help = match code {
         403 | 530 => "check `user`, `password`, the virtual host in `url`, and the user's permissions",
-        // A queue whose node is down has the same code.
-        404 if why.contains("no queue") => {
+        _ if is_missing_queue(&error) => {
             "correct its name, or create it. A source does that with `declare: quorum`"
         }
         404 if why.contains("no exchange") => "declare it, or correct its name",

@@ -165,7 +165,10 @@ enum Miss {
 impl From<Error> for Miss {
     fn from(error: Error) -> Self {
         let cause = error.cause_text().map(|cause| format!(": {cause}")).unwrap_or_default();
-        let help = error.help_text().filter(|help| !help.contains("test-service"));
+        // The advice for these errors is to run this test.
+        let advises_test =
+            matches!(error.code(), codes::SERVICE_ANSWER_INVALID | codes::SERVICE_UNIMPLEMENTED);
+        let help = error.help_text().filter(|_| !advises_test);
         let help = help.map(|help| format!("; {help}")).unwrap_or_default();
         Self::Failed(format!("{}{cause}{help}", error.message()))
     }

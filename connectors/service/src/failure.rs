@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::facts::message::Remark;
 use conveyor_model::plan::Mode;
 use conveyor_model::transform::CallError;
 use conveyor_model::{Error, Kind};
@@ -37,7 +38,7 @@ impl Failure {
                 codes::SERVICE_ANSWER_INVALID,
                 format!("the service's answer is not valid: {why}"),
             )
-            .help("check the service with `conveyorctl test-service`"),
+            .help(Remark::TestService.text()),
         )
     }
 

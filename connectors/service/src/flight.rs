@@ -12,6 +12,7 @@ mod source;
 mod split;
 pub(crate) mod transform;
 
+use conveyor_model::facts::message::Remark;
 use conveyor_model::runs::CODE;
 use std::sync::Arc;
 
@@ -163,7 +164,7 @@ fn output_schema(service: &Service, description: &Description, declared: &[Field
         )
         .help("declare them in the service, or all of them next to the connector, as in `schema: {id: int64, name: string}`");
         let why = &description.schema_error;
-        if why.contains("the function returned None") {
+        if Remark::FunctionReturnedNone.is_in(why) {
             let help = "return a batch from the function, also when its input has no rows";
             return Err(error.because(quoted(why)).help(help));
         }

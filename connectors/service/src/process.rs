@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use conveyor_model::facts::message::Remark;
 use conveyor_model::{Error, Result};
 use parking_lot::Mutex;
 use tempfile::TempDir;
@@ -111,7 +112,7 @@ impl Supervisor {
         if self.has_listened.load(Relaxed) || process.exit().is_some_and(|exit| exit.code().is_none()) {
             return unavailable(format!("{target} ended before it listened")).because(report);
         }
-        if matches!(target, Target::Python { .. }) && report.contains("has no function `") {
+        if matches!(target, Target::Python { .. }) && Remark::FunctionMissing.is_in(&report) {
             return not_started(target)
                 .because(report)
                 .help("set `function` to a name that the file defines");

@@ -67,6 +67,11 @@ pub trait Observer: Sync {
     /// A sentence for the user: which dead letters re-enter where, and which are skipped.
     fn notice(&self, text: fmt::Arguments<'_>);
 
+    /// A notice about the pipeline whose dead letters are replayed. By default it begins with the pipeline's name.
+    fn pipeline_notice(&self, pipeline: &PipelineId, text: fmt::Arguments<'_>) {
+        self.notice(format_args!("{pipeline}: {text}"));
+    }
+
     /// So many dead letters re-enter at one step, or would.
     fn selected(&self, _letters: usize) {}
 
@@ -203,25 +208,27 @@ impl Replay<'_> {
             }
         }
         if found == 0 {
-            self.observer.notice(format_args!("{}: no dead letter to replay", self.plan.pipeline));
+            self.observer.pipeline_notice(&self.plan.pipeline, format_args!("no dead letter to replay"));
         }
         if let Some(more) =
             wanted.corrections.as_ref().map(|all| all.count().saturating_sub(found)).filter(|n| *n > 0)
         {
-            self.observer.notice(format_args!(
-                "{}: {more} of the corrected dead letters are not open: they were already replayed, or belong to \
-                 another pipeline",
-                self.plan.pipeline
-            ));
+            self.observer.pipeline_notice(
+                &self.plan.pipeline,
+                format_args!(
+                    "{more} of the corrected dead letters are not open: they were already \
+                     replayed, or belong to another pipeline"
+                ),
+            );
         }
         stuck.map_or(Ok(()), Err)
     }
 
     fn cannot_enter(&self, operator: &str, rows: usize) {
-        self.observer.notice(format_args!(
-            "{}: {rows} dead letters cannot re-enter at {operator}",
-            self.plan.pipeline
-        ));
+        self.observer.pipeline_notice(
+            &self.plan.pipeline,
+            format_args!("{rows} dead letters cannot re-enter at {operator}"),
+        );
     }
 
     /// Replays the dead letters of one step, or tries them in a dry run.
@@ -265,14 +272,23 @@ impl Replay<'_> {
         self.check_sinks(&plan)?;
         self.observer.selected(rows);
         let verb = if group.scratch.is_some() { "would re-enter" } else { "re-enter" };
-        self.observer.notice(format_args!("{of}: {rows} dead letters {verb} at {operator}"));
+        self.observer.pipeline_notice(of, format_args!("{rows} dead letters {verb} at {operator}"));
         match group.scratch {
             Some(scratch) => {
                 file.finish()?;
                 match self.try_steps(plan, &scratch, preview).await {
                     Ok(Some(preview)) => self.observer.previewed(preview),
-                    Ok(None) => self.observer.notice(format_args!("{of}: the steps from {operator} on took too long to be tried; `conveyorctl dlq replay --dry-run` has no time limit")),
-                    Err(error) => self.observer.notice(format_args!("{of}: the steps from {operator} on could not be tried: {error}")),
+                    Ok(None) => self.observer.pipeline_notice(
+                        of,
+                        format_args!(
+                            "the steps from {operator} on took too long to be tried; `conveyorctl dlq \
+                             replay --dry-run` has no time limit"
+                        ),
+                    ),
+                    Err(error) => self.observer.pipeline_notice(
+                        of,
+                        format_args!("the steps from {operator} on could not be tried: {error}"),
+                    ),
                 }
             }
             None if rows > 0 => {
@@ -309,10 +325,14 @@ impl Replay<'_> {
             let others: Vec<&Era> = all.iter().filter(|era| others.contains(era.life.as_str())).collect();
             if !others.is_empty() {
                 let command = if self.node.served.is_some() { "conveyorctl dlq replay " } else { "" };
-                self.observer.notice(format_args!(
-                    "{of}: dead letters written by another log are skipped; `{command}--life ID` replays them: {}",
-                    names(&others)
-                ));
+                self.observer.pipeline_notice(
+                    of,
+                    format_args!(
+                        "dead letters written by another log are skipped; `{command}--life ID` \
+                         replays them: {}",
+                        names(&others)
+                    ),
+                );
             }
             return Ok(self.own.clone());
         };

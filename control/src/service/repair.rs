@@ -4,7 +4,7 @@ use conveyor_api::rows::RUNS_AGAIN;
 use std::fmt;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use conveyor_api::repair::{CORRECTED_BY, Preview, ReplayAnswer};
@@ -177,7 +177,6 @@ impl<'a> Job<'a> {
         let wanted = LetterChoice { filter: None, life: None, corrections, apart: body.apart, dry_run };
         let plan = components.store.get_plan(&request.plan).await?;
         let progress = Arc::new(Progress {
-            prefix: format!("{}: ", request.pipeline),
             job_has_finished: request.finished,
             status: Mutex::new(ReplayStatus { state: RUNNING.to_owned(), ..ReplayStatus::default() }),
             ..Progress::default()
@@ -240,8 +239,8 @@ impl<'a> Job<'a> {
 /// Collects the status of a replay.
 #[derive(Default)]
 struct Progress {
-    /// What notices about the pipeline start with.
-    prefix: String,
+    /// Set once the notice that the job runs again is given.
+    runs_again: OnceLock<()>,
     job_has_finished: bool,
     status: Mutex<ReplayStatus>,
     previews: Mutex<Vec<Preview>>,
@@ -282,8 +281,12 @@ impl Progress {
 
 impl Observer for Progress {
     fn notice(&self, text: fmt::Arguments<'_>) {
-        let text = text.to_string();
-        self.status.lock().notices.push(text.strip_prefix(&self.prefix).unwrap_or(&text).to_owned());
+        self.status.lock().notices.push(text.to_string());
+    }
+
+    fn pipeline_notice(&self, _: &PipelineId, text: fmt::Arguments<'_>) {
+        // The request has named the pipeline.
+        self.notice(text);
     }
 
     fn selected(&self, letters: usize) {
@@ -291,9 +294,8 @@ impl Observer for Progress {
     }
 
     fn awaits_run(&self) {
-        let notices = &mut self.status.lock().notices;
-        if self.job_has_finished && !notices.iter().any(|notice| notice == RUNS_AGAIN) {
-            notices.push(RUNS_AGAIN.to_owned());
+        if self.job_has_finished {
+            self.runs_again.get_or_init(|| self.notice(format_args!("{RUNS_AGAIN}")));
         }
     }
 

@@ -60,7 +60,7 @@ impl SchemaReader {
     pub fn new(part: Part, registry: Registry, options: DecodeOptions, schema: SchemaRef) -> Self {
         let DecodeOptions { full_schema, projection, predicate, batch_rows, .. } = options;
         let wanted = ReadRequest { full_schema, projection, schema, predicate, batch_rows, grows: false };
-        let columns = Columns::new(&wanted, wanted.predicate.clone());
+        let columns = Columns::of_records(&wanted, wanted.predicate.clone());
         Self { part, registry, subjects: BTreeMap::new(), planned: wanted.full_schema, columns }
     }
 
@@ -204,8 +204,7 @@ impl SchemaReader {
                 out.bad.extend(piece.rejected.into_iter().map(|bad| (record(bad.offset), bad.error)));
             }
             Err(error) => {
-                let error =
-                    RowError::new(codes::CAST_FAILED, error.message().replace("the file", "the record"));
+                let error = RowError::new(codes::CAST_FAILED, error.message());
                 out.bad.extend(payloads.iter().map(|(at, _)| (*at, error.clone())));
             }
         }

@@ -22,8 +22,8 @@ pub(super) fn misfit(csv: &CsvOptions, slot: &Slot, cell: Cell, text: &[u8]) -> 
     };
     let why = slot.kind.finer(value.trim_ascii()).or_else(|| why(csv, slot, value.trim_ascii()));
     let why = why.map_or(String::new(), |why| format!(": {why}"));
-    let message = format!("column `{}`: {} is not {}{why}", slot.name, shown(value), slot.kind.name());
-    RowError::new(codes::CAST_FAILED, message).column(&slot.name)
+    let detail = format!("{} is not {}{why}", shown(value), slot.kind.name());
+    RowError::of_column(codes::CAST_FAILED, &slot.name, detail)
 }
 
 fn why(csv: &CsvOptions, slot: &Slot, value: &[u8]) -> Option<String> {

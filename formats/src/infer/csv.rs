@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use arrow::datatypes::FieldRef;
+use conveyor_model::facts::message::TextColumn;
 use conveyor_model::{Error, Result, advice};
 
 use super::{Common, Inferred, JsonTypes, Members, Outliers, ShortDate, declare, notes};
@@ -134,7 +135,8 @@ impl Unit {
             number = format!("replace({number}, '{}', '.')", char::from(csv.decimal));
         }
         Some(format!(
-            "`{name}` is text: its values are numbers with {}. To calculate with them, add the step `{}`",
+            "{}: its values are numbers with {}. To calculate with them, add the step `{}`",
+            TextColumn(name),
             shown(&unit),
             advice::compute(name, &format!("CAST({number} AS DOUBLE)"))
         ))
@@ -162,7 +164,8 @@ impl Column {
                 .or_else(|| self.unit.warning(name, csv))
                 .or_else(|| self.century_warning(csv)),
             Common::Grouped => Some(format!(
-                "`{name}` is text: its digits with separators may be integers or codes. Set `{}` if they are numbers",
+                "{}: its digits with separators may be integers or codes. Set `{}` if they are numbers",
+                TextColumn(name),
                 advice::schema(name, "int64")
             )),
             _ => None,
@@ -175,7 +178,8 @@ impl Column {
         let column = advice::identifier(name);
         let column = if self.padded { format!("trim({column})") } else { column };
         Some(format!(
-            "`{name}` is text: dates such as {first} have no century. To read them as 1970 to 2069, add the step `{}`{}",
+            "{}: dates such as {first} have no century. To read them as 1970 to 2069, add the step `{}`{}",
+            TextColumn(name),
             advice::compute(name, &format!("to_date({column}, '{format}')")),
             other.map_or(String::new(), |other| format!(", with '{other}' if the month comes first"))
         ))

@@ -370,7 +370,7 @@ impl Line {
         }
         let slot = if end.escaped {
             let mut key = Vec::with_capacity(raw.len());
-            unescape(raw, &mut key).map_err(|(n, what)| LineError::syntax(at + 1 + n, what))?;
+            unescape(raw, &mut key).map_err(|(n, bad)| LineError::syntax(at + 1 + n, bad.text()))?;
             self.keys.slot(&key)
         } else {
             self.keys.slot(raw)

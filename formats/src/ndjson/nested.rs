@@ -38,8 +38,8 @@ pub(super) fn push(slot: &Slot, column: &mut Column, text: &[u8], span: Span) ->
         return Ok(());
     }
     let (name, has_unplanned) = (&slot.name, std::cell::Cell::new(false));
-    let value = Json::parse(span.of(text))
-        .map_err(|wrong| RowError::new(wrong.code, format!("column `{name}`: {}", wrong.why)).column(name))?;
+    let value =
+        Json::parse(span.of(text)).map_err(|wrong| RowError::of_column(wrong.code, name, wrong.why))?;
     let rejection = std::cell::Cell::new(None);
     let unplanned = |path: &str| match slot.rejects_unplanned {
         true => {
@@ -58,8 +58,7 @@ pub(super) fn push(slot: &Slot, column: &mut Column, text: &[u8], span: Span) ->
         }
         Err((wanted, found)) => {
             let (wanted, found) = (type_name(&wanted), shown(found.as_bytes()));
-            let message = format!("column `{name}`: expected {wanted}, found {found}");
-            Err(RowError::new(codes::JSON_TYPE, message).column(name))
+            Err(RowError::of_column(codes::JSON_TYPE, name, format!("expected {wanted}, found {found}")))
         }
     }
 }
@@ -118,8 +117,8 @@ pub(crate) fn push_text(slot: &Slot, column: &mut Column, text: &[u8]) -> Result
             Ok(())
         }
         Err(_) => {
-            let message = format!("column `{}`: {} is not base64", slot.name, shown(text));
-            Err(RowError::new(codes::CAST_FAILED, message).column(&slot.name))
+            let detail = format!("{} is not base64", shown(text));
+            Err(RowError::of_column(codes::CAST_FAILED, &slot.name, detail))
         }
     }
 }

@@ -30,10 +30,7 @@ pub(super) fn resolve(slot: &Slot, cell: Cell, column: &mut Column, text: &[u8])
                 check_utf8(slot, raw)?;
             }
             let written = column.push_text(|out| unescape(raw, out));
-            written.map_err(|(_, what)| {
-                let code = if what == "lone surrogate" { codes::INVALID_UTF8 } else { codes::JSON_SYNTAX };
-                RowError::new(code, format!("column `{}`: {what}", slot.name)).column(&slot.name)
-            })?;
+            written.map_err(|(_, bad)| RowError::of_column(bad.code(), &slot.name, bad.text()))?;
         }
         Cell::Raw(span) if slot.kind == Kind::Other => nested::push(slot, column, text, span)?,
         Cell::Raw(span) => match parse_temporal(slot.kind, span.of(text)) {
@@ -63,15 +60,14 @@ fn misfit(slot: &Slot, token: &[u8]) -> RowError {
         Kind::Float | Kind::Single => number,
         _ => false,
     };
-    let error = if too_wide {
-        let message = format!("column `{name}`: {shown} does not fit into {}", type_name(&slot.data_type));
-        RowError::new(codes::JSON_NUMBER_RANGE, message)
+    if too_wide {
+        let detail = format!("{shown} does not fit into {}", type_name(&slot.data_type));
+        RowError::of_column(codes::JSON_NUMBER_RANGE, name, detail)
     } else if !is_json(token) && !slot.kind.is_temporal() {
-        RowError::new(codes::JSON_SYNTAX, format!("column `{name}`: {shown} is not JSON"))
+        RowError::of_column(codes::JSON_SYNTAX, name, format!("{shown} is not JSON"))
     } else {
         let text = token.strip_prefix(b"\"").and_then(|text| text.strip_suffix(b"\"")).unwrap_or(token);
         let why = slot.kind.finer(text).map_or(String::new(), |why| format!(": {why}"));
-        RowError::new(codes::JSON_TYPE, format!("column `{name}`: expected {wanted}, found {shown}{why}"))
-    };
-    error.column(name)
+        RowError::of_column(codes::JSON_TYPE, name, format!("expected {wanted}, found {shown}{why}"))
+    }
 }

@@ -122,10 +122,8 @@ fn string(text: &[u8], at: usize) -> Result<(Box<str>, usize), ParseError> {
     let raw = &text[at + 1..end.at];
     let bytes = if end.escaped {
         let mut plain = Vec::with_capacity(raw.len());
-        unescape(raw, &mut plain).map_err(|(_, what)| {
-            let code = if what == "lone surrogate" { codes::INVALID_UTF8 } else { codes::JSON_SYNTAX };
-            ParseError { code, why: what.to_owned() }
-        })?;
+        unescape(raw, &mut plain)
+            .map_err(|(_, bad)| ParseError { code: bad.code(), why: bad.text().to_owned() })?;
         plain
     } else {
         raw.to_vec()

@@ -56,7 +56,7 @@ impl EncodeError {
             ),
             EncodeError::Formless => (codes::TEXT_VALUE, "the value cannot be written as text"),
         };
-        RowError::new(code, format!("column `{column}`: {why}")).column(column)
+        RowError::of_column(code, column, why)
     }
 }
 

@@ -3,6 +3,7 @@
 //! JSON tokens never span lines here: every scan stops at a control byte or at the end of the input.
 
 use super::simd::{find_short, non_ascii};
+use crate::codes;
 
 /// The byte at `at`. Past the end it reads as a line break, which ends every token.
 #[inline(always)]
@@ -167,11 +168,35 @@ pub(crate) fn nested_end(text: &[u8], mut at: usize, mut depth: usize) -> Result
     }
 }
 
+/// What is wrong with an escape in a JSON string.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BadEscape {
+    Unknown,
+    Truncated,
+    NotHexadecimal,
+    LoneSurrogate,
+}
+
+impl BadEscape {
+    pub(crate) fn code(self) -> &'static str {
+        if self == Self::LoneSurrogate { codes::INVALID_UTF8 } else { codes::JSON_SYNTAX }
+    }
+
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            Self::Unknown => "unknown escape",
+            Self::Truncated => "truncated \\u escape",
+            Self::NotHexadecimal => "\\u escape without four hexadecimal digits",
+            Self::LoneSurrogate => "lone surrogate",
+        }
+    }
+}
+
 /// Appends a JSON string's bytes, unescaped.
 ///
 /// # Errors
 /// The reason and offset in `raw` of an invalid escape. Unpaired surrogates are invalid in UTF-8.
-pub(crate) fn unescape(raw: &[u8], out: &mut Vec<u8>) -> Result<(), (usize, &'static str)> {
+pub(crate) fn unescape(raw: &[u8], out: &mut Vec<u8>) -> Result<(), (usize, BadEscape)> {
     let mut at = 0;
     while let Some(next) = memchr::memchr(b'\\', &raw[at..]) {
         out.extend_from_slice(&raw[at..at + next]);
@@ -189,7 +214,7 @@ pub(crate) fn unescape(raw: &[u8], out: &mut Vec<u8>) -> Result<(), (usize, &'st
                 at += unescape_unit(raw, at, out)?;
                 continue;
             }
-            _ => return Err((at, "unknown escape")),
+            _ => return Err((at, BadEscape::Unknown)),
         };
         out.push(plain);
         at += 2;
@@ -199,12 +224,12 @@ pub(crate) fn unescape(raw: &[u8], out: &mut Vec<u8>) -> Result<(), (usize, &'st
 }
 
 /// Appends the character of the `\u` escape (or surrogate pair) at `at`, and returns the escape's length.
-fn unescape_unit(raw: &[u8], at: usize, out: &mut Vec<u8>) -> Result<usize, (usize, &'static str)> {
+fn unescape_unit(raw: &[u8], at: usize, out: &mut Vec<u8>) -> Result<usize, (usize, BadEscape)> {
     let hex = |from: usize| {
-        let digits = raw.get(from..from + 4).ok_or((at, "truncated \\u escape"))?;
+        let digits = raw.get(from..from + 4).ok_or((at, BadEscape::Truncated))?;
         digits.iter().try_fold(0u32, |unit, d| match char::from(*d).to_digit(16) {
             Some(v) => Ok(unit << 4 | v),
-            None => Err((at, "\\u escape without four hexadecimal digits")),
+            None => Err((at, BadEscape::NotHexadecimal)),
         })
     };
     let unit = hex(at + 2)?;
@@ -212,13 +237,13 @@ fn unescape_unit(raw: &[u8], at: usize, out: &mut Vec<u8>) -> Result<usize, (usi
         0xD800..0xDC00 if raw.get(at + 6..at + 8) == Some(b"\\u") => {
             let low = hex(at + 8)?;
             if !(0xDC00..0xE000).contains(&low) {
-                return Err((at, "lone surrogate"));
+                return Err((at, BadEscape::LoneSurrogate));
             }
             (0x10000 + ((unit - 0xD800) << 10) + (low - 0xDC00), 12)
         }
         _ => (unit, 6),
     };
-    let c = char::from_u32(code).ok_or((at, "lone surrogate"))?;
+    let c = char::from_u32(code).ok_or((at, BadEscape::LoneSurrogate))?;
     out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
     Ok(length)
 }

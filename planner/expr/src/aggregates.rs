@@ -202,7 +202,8 @@ fn value_name(call: usize) -> String {
 
 /// Adapts the error for an unknown name outside the calls. `tree` is the expression without its calls.
 fn explain(error: ExprError, tree: &ast::Expr, sql: &str, input: &Schema, group: &[FieldRef]) -> ExprError {
-    let Some(name) = error.message.split('`').nth(1) else { return error };
+    let Some(name) = error.name_in(sql) else { return error };
+    let name = name.as_str();
     match error.code {
         codes::UNKNOWN_COLUMN if input.column_with_name(name).is_some() => {
             let place = walk::find(tree, |node| match node {

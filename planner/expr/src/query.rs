@@ -52,8 +52,9 @@ pub fn query(
         let runtime = RuntimeEnvBuilder::new().with_memory_limit(memory_limit_bytes, 1.0);
         let context = session(tables, runtime, BATCH_ROWS).await.map_err(planning)?;
         let frame = conveyor_sql::session::plan_read_only(&context, sql).await.map_err(|error| {
+            let is_write = refuses_write(&error);
             let made = planning(error);
-            if made.message.contains("not supported: ") || made.message.contains("not allowed") {
+            if is_write {
                 return ExprError::new(codes::READ_ONLY, made.message)
                     .help("only read-only queries are possible here");
             }
@@ -63,6 +64,12 @@ pub fn query(
         let schema = stream.schema();
         Ok((schema, stream.map(move |rows| rows.map_err(|e| running(e, memory_limit_bytes))).boxed()))
     })
+}
+
+/// Whether DataFusion has refused a statement that is not a query. Only its wording tells.
+fn refuses_write(error: &DataFusionError) -> bool {
+    let text = error.find_root().strip_backtrace();
+    text.lines().next().is_some_and(|line| line.contains("not supported: ") || line.contains("not allowed"))
 }
 
 /// A session with these tables, read in batches of at most `batch_rows` rows.

@@ -7,7 +7,7 @@ use datafusion_common::{DataFusionError, SchemaError};
 use regex::{Captures, Regex};
 
 use crate::codes;
-use crate::parse::{is_quoted, offset_of, offset_of_word};
+use crate::parse::{is_quoted, offset_of, offset_of_word, word_at};
 
 /// Why an expression or a query cannot be planned.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -43,9 +43,20 @@ impl ExprError {
         self
     }
 
+    /// The name in `sql` that the error points at, such as an unknown column or function.
+    pub fn name_in(&self, sql: &str) -> Option<String> {
+        word_at(sql, self.offset?)
+    }
+
     /// Translates a DataFusion error about `sql` over the columns of `input`.
     pub fn planning(error: &DataFusionError, sql: &str, input: &Schema) -> Self {
-        match error.find_root() {
+        let root = error.find_root();
+        if let DataFusionError::External(cause) = root
+            && let Some(own) = cause.downcast_ref::<Self>()
+        {
+            return own.clone();
+        }
+        match root {
             DataFusionError::SchemaError(schema, _) => match schema.as_ref() {
                 SchemaError::FieldNotFound { field, .. } => unknown_column(field.name(), sql, input),
                 other => ExprError::new(codes::AMBIGUOUS_COLUMN, first_line(&other.to_string())),
@@ -70,9 +81,6 @@ impl ExprError {
                 let text = other.strip_backtrace();
                 let text = plain(&text);
                 let text = text.as_str();
-                if text.starts_with("there is no table") {
-                    return ExprError::new(codes::UNKNOWN_TABLE, first_line(text));
-                }
                 if text.contains("unique expression names") {
                     return ExprError::new(
                         codes::DUPLICATE_COLUMN,

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 
 use arrow_schema::{DataType, SchemaRef};
 use datafusion_common::config::ConfigOptions;
-use datafusion_common::{DFSchema, Result, TableReference, plan_err};
+use datafusion_common::{DFSchema, DataFusionError, Result, TableReference};
 use datafusion_expr::logical_plan::builder::LogicalTableSource;
 use datafusion_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
 use datafusion_expr::{
@@ -172,7 +172,10 @@ impl ContextProvider for Functions {
             TableReference::Bare { table } if table.eq_ignore_ascii_case(INPUT) => {
                 Ok(Arc::new(LogicalTableSource::new(Arc::clone(&self.input))))
             }
-            other => plan_err!("there is no table `{other}`: the rows are in the table `{INPUT}`"),
+            other => {
+                let message = format!("there is no table `{other}`: the rows are in the table `{INPUT}`");
+                Err(DataFusionError::External(Box::new(ExprError::new(codes::UNKNOWN_TABLE, message))))
+            }
         }
     }
 

@@ -361,6 +361,15 @@ pub fn offset_of_word(sql: &str, name: &str) -> Option<usize> {
     offset(sql, found?)
 }
 
+/// The name that begins at this offset, without its quotes.
+pub(crate) fn word_at(sql: &str, offset: usize) -> Option<String> {
+    let tokens = Tokenizer::new(&GenericDialect {}, sql.get(offset..)?).tokenize().ok()?;
+    match tokens.into_iter().next()? {
+        Token::Word(word) => Some(word.value),
+        _ => None,
+    }
+}
+
 /// Whether a name appears in double quotes, as strings do in other languages.
 pub(crate) fn is_quoted(sql: &str, name: &str) -> bool {
     sql.contains(&format!("\"{name}\""))

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use arrow_schema::SchemaRef;
 use conveyor_expr::{Expr, Select};
+use conveyor_model::facts::message::TextColumn;
 use conveyor_model::step::Op;
 
 use super::Catalog;
@@ -12,15 +13,15 @@ use crate::codes;
 use crate::diagnostic::Diagnostics;
 use crate::graph::Graph;
 
-/// Adds each source's warnings. One that says "`name` is text" is about that column.
+/// Adds each source's warnings.
 pub(super) fn report(graph: &Graph, catalog: &Catalog, flow: &[Vertex], diags: &mut Diagnostics) {
     for (source, def) in graph.sources.iter().enumerate() {
         let name = &def.name.value;
         let Some(warnings) = catalog.warnings.get(name).filter(|all| !all.is_empty()) else { continue };
-        let settled: Vec<_> =
-            converted(flow, source).iter().map(|column| format!("`{column}` is text")).collect();
+        let converted = converted(flow, source);
+        let is_settled = |warning: &str| converted.iter().any(|column| TextColumn(column).is_in(warning));
         let at = def.connector.as_ref().map_or(&def.name.at, |c| &c.at);
-        for warning in warnings.iter().filter(|warning| !settled.iter().any(|text| warning.contains(text))) {
+        for warning in warnings.iter().filter(|warning| !is_settled(warning)) {
             diags.warning(codes::DATA_UNCLEAR, at, format!("{name}: {warning}"), None);
         }
     }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use arrow_schema::SchemaRef;
 use conveyor_expr::dialect::Dialect;
+use conveyor_model::facts::message::Remark;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::Product;
 use conveyor_model::{Error, PipelineId, nested};
@@ -74,7 +75,7 @@ pub(crate) fn build(
         let at = def.connector.as_ref().map_or(&def.name.at, |c| &c.at);
         match catalog.lookups.get(name) {
             Some(found) => graph.schemas.check(def.schema_ref.as_ref(), "lookup", name, found, t.diags),
-            None => t.failure(name, "lookup", at),
+            None => t.failure(name, "the lookup cannot be read", at),
         }
         for warning in catalog.warnings.get(&Catalog::lookup_key(name)).into_iter().flatten() {
             t.diags.warning(codes::DATA_UNCLEAR, at, format!("{name}: {warning}"), None);
@@ -183,20 +184,17 @@ impl Typing<'_> {
     }
 
     /// Reports why something could not be discovered; says nothing where discovery was not tried.
-    fn failure(&mut self, name: &str, what: &str, at: &At) {
+    fn failure(&mut self, name: &str, problem: &str, at: &At) {
         let catalog = self.catalog;
         if let Some(error) = catalog.failures.get(name) {
-            self.report(&format!("the {what} cannot be read"), error, at);
+            self.report(problem, error, at);
         }
     }
 
     /// Reports a connector's error as the cause of a problem.
     fn report(&mut self, problem: &str, error: &Error, at: &At) {
         let help = error.help_text().map(str::to_owned);
-        let bare = error.to_string();
-        // A diagnostic has separate fields for the code and the help.
-        let bare = bare.split(&format!(" [{}]", error.code())).next().unwrap_or_default();
-        self.diags.error_help(error.code(), at, format!("{problem}: {bare}"), help);
+        self.diags.error_help(error.code(), at, format!("{problem}: {}", error.description()), help);
     }
 
     fn source(&mut self, i: usize) {
@@ -206,7 +204,7 @@ impl Typing<'_> {
             Some(found) => Rows::of(normal(&found.schema)),
             None => {
                 let at = def.connector.as_ref().map_or(&def.name.at, |c| &c.at);
-                self.failure(&name, "source", at);
+                self.failure(&name, Remark::SourceUnreadable.text(), at);
                 Rows::unknown()
             }
         };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use conveyor_model::facts::message::Discard;
 use conveyor_model::plan::{Plan, SourcePlan};
 use conveyor_model::relational::is_keyed_result;
 use conveyor_model::results::{SourceTable, can_recompute, consolidation, reloadable};
@@ -9,13 +10,9 @@ use conveyor_model::results::{SourceTable, can_recompute, consolidation, reloada
 use super::{ObjectKind, StateChange, sinks, sources};
 use crate::steps::StateVerdict::{Drop, Migrate, Rebuild};
 
-const READ_AGAIN: &str = "the table is read again, and the result is corrected in one commit";
-const UNUSED: &str = "no result uses it any more";
-const WRITTEN_AGAIN: &str = "the whole result is written again";
-
 /// Whether the state is discarded although its verdict is no loss.
 pub(super) fn is_discarded(state: &StateChange) -> bool {
-    state.verdict == Migrate && [READ_AGAIN, UNUSED, WRITTEN_AGAIN].contains(&state.reason.as_str())
+    state.verdict == Migrate && Discard::from_reason(&state.reason).is_some()
 }
 
 /// Replaces the verdicts that would be losses.
@@ -32,38 +29,42 @@ pub(super) fn judge(states: &mut [StateChange], old: &Plan, new: &Plan) {
     );
     let results = Vec::from_iter(sinks(new).into_values().filter(|(node, _)| is_keyed_result(&node.schema)));
     for state in states {
-        let (name, is_lost) = (&state.name, matches!(state.verdict, Drop | Rebuild));
-        let reason = match (state.of, after.get(name)) {
+        let name = &state.name;
+        let is_lost = matches!(state.verdict, Drop | Rebuild);
+        let discard = match (state.of, after.get(name)) {
             (ObjectKind::Step, Some(source))
                 if is_lost
                     || restarted.iter().any(|one| one == source)
                     || has_other_tables(old, new, source, name) =>
             {
-                READ_AGAIN
+                Discard::TableReadAgain
             }
             _ if !is_lost => continue,
             (ObjectKind::Step, _)
                 if before.contains_key(name) && new.nodes.iter().all(|node| node.name != *name) =>
             {
-                UNUSED
+                Discard::Unused
             }
             (ObjectKind::Source, _)
                 if before.values().any(|source| source == name)
                     && !sources(new).contains_key(name.as_str()) =>
             {
-                UNUSED
+                Discard::Unused
             }
             (ObjectKind::Step, _)
                 if results
                     .iter()
                     .any(|(node, _)| consolidation(new, node).is_some_and(|step| step.id == *name)) =>
             {
-                WRITTEN_AGAIN
+                Discard::ResultWrittenAgain
             }
-            (ObjectKind::Sink, _) if results.iter().any(|(_, sink)| sink.name == *name) => WRITTEN_AGAIN,
+            (ObjectKind::Sink, _) if results.iter().any(|(_, sink)| sink.name == *name) => {
+                Discard::ResultWrittenAgain
+            }
             _ => continue,
         };
-        (state.verdict, state.reason) = (Migrate, reason.to_owned());
+        state.verdict = Migrate;
+        state.reason = discard.reason().to_owned();
     }
 }
 

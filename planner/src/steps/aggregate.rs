@@ -45,13 +45,9 @@ pub(super) struct Written {
 
 impl Written {
     /// Adds help if the result `own` names another result as a column.
-    fn explain_reuse(&self, own: &str, mut error: ExprError) -> ExprError {
-        let unknown = error
-            .message
-            .split('`')
-            .nth(1)
-            .filter(|name| error.code == codes::UNKNOWN_COLUMN && *name != own);
-        if let Some((_, sql)) = self.compute.iter().find(|(name, _)| Some(name.value.as_str()) == unknown) {
+    fn explain_reuse(&self, own: &str, sql: &str, mut error: ExprError) -> ExprError {
+        let unknown = error.name_in(sql).filter(|name| error.code == codes::UNKNOWN_COLUMN && name != own);
+        if let Some((_, sql)) = self.compute.iter().find(|(name, _)| Some(&name.value) == unknown.as_ref()) {
             error.help = Some(format!(
                 "a result cannot use another: repeat `{}` here, or use a `compute` step after this one",
                 sql.value
@@ -103,7 +99,7 @@ impl Definition for Written {
             }
             let entry = [NamedExpr { name: name.value.clone(), expr: sql.value.clone() }];
             let typed = Aggregates::compile(&entry, &cx.rows.schema, &group)
-                .map_err(|(_, error)| self.explain_reuse(&name.value, error));
+                .map_err(|(_, error)| self.explain_reuse(&name.value, &sql.value, error));
             cx.rows.report_lints(typed, |typed| Some(typed.lint()?.1), sql, cx.diags);
             compute.extend(entry);
         }

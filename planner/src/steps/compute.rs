@@ -29,10 +29,11 @@ pub(super) struct Written(pub(super) Vec<(Located<String>, Located<String>)>);
 
 impl Written {
     /// Corrects the advice if the column that `user` lacks is one that this step computes.
-    fn explained(&self, user: &str, mut error: ExprError) -> ExprError {
-        let mut others = self.0.iter().map(|(name, _)| &name.value).filter(|name| *name != user);
+    fn explained(&self, user: &str, sql: &str, mut error: ExprError) -> ExprError {
         if error.code == codes::UNKNOWN_COLUMN
-            && let Some(name) = others.find(|name| error.message.contains(&format!("`{name}`")))
+            && let Some(name) = error.name_in(sql)
+            && name != user
+            && self.0.iter().any(|(computed, _)| computed.value == name)
         {
             error.help = Some(format!(
                 "`{name}` is computed in this step, whose expressions see only its input: move `{user}` to a second `compute` step"
@@ -55,7 +56,8 @@ impl Definition for Written {
         let mut good = Vec::new();
         for (name, sql) in &self.0 {
             let sql = &cx.translated(sql);
-            let expr = Expr::compile(&sql.value, &cx.rows.schema).map_err(|e| self.explained(&name.value, e));
+            let expr = Expr::compile(&sql.value, &cx.rows.schema)
+                .map_err(|e| self.explained(&name.value, &sql.value, e));
             match cx.rows.report_lints(expr, Expr::lint, sql, cx.diags) {
                 Some(_) => {
                     cx.after.untyped.remove(&name.value);

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use conveyor_formats::DecodeOptions;
 use conveyor_formats::convert::common;
 use conveyor_model::advice;
+use conveyor_model::facts::message::TextColumn;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::types::type_name;
 
@@ -86,8 +87,9 @@ fn text(name: &str, files: &[Columns]) -> Option<String> {
     let file = guilty.file.url.rsplit('/').next().unwrap_or_default();
     let wanted = type_name(&wanted);
     Some(format!(
-        "`{name}` is text because of record {record} of {file}: {why}. In other files it is {wanted}: set \
+        "{} because of record {record} of {file}: {why}. In other files it is {wanted}: set \
          `{}`, and records such as this one become dead letters",
+        TextColumn(name),
         advice::schema(name, &wanted)
     ))
 }
@@ -111,6 +113,5 @@ fn misfit(file: &Columns, name: &str, wanted: &DataType) -> Option<(usize, Strin
     let bad = decoded.rejected.iter().position(|bad| bad.error.column.as_deref() == Some(name))?;
     let found = &decoded.rejected[bad];
     let before = decoded.at.iter().filter(|at| **at < found.offset).count();
-    let why = found.error.message.strip_prefix(&format!("column `{name}`: ")).unwrap_or(&found.error.message);
-    Some((before + bad + 1, why.to_owned()))
+    Some((before + bad + 1, found.error.detail().to_owned()))
 }

@@ -14,6 +14,7 @@ use conveyor_formats::infer::JsonTypes;
 use conveyor_formats::sniff::Sniffed;
 use conveyor_formats::{TextFormat, columnar, infer};
 use conveyor_model::cold_sort::ColdSort as _;
+use conveyor_model::facts::message::TextColumn;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::{Error, Kind, Result};
@@ -274,7 +275,7 @@ impl Found {
         // Other files may resolve what is ambiguous in one.
         let decided = |column: &str, why: &str| {
             let kind = self.schema.field_with_name(column).map(|field| field.data_type().clone());
-            why.contains(&format!("`{column}` is text")) && kind.is_ok_and(|kind| kind != DataType::Utf8View)
+            TextColumn(column).is_in(why) && kind.is_ok_and(|kind| kind != DataType::Utf8View)
         };
         // One warning is enough for a column.
         let mut told = HashSet::new();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use conveyor_formats::convert::common;
 use conveyor_formats::infer::JsonTypes;
+use conveyor_model::facts::message::TextColumn;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result, advice};
 
@@ -165,8 +166,8 @@ impl MergedSchema {
             match column.apart.as_ref()? {
                 Conflict::Widened | Conflict::Json => None,
                 Conflict::Zones => Some(format!(
-                    "`{name}` is text because some files have times with a zone and others without; set `{}` if \
-                     those without are in UTC",
+                    "{} because some files have times with a zone and others without; set `{}` if \
+                     those without are in UTC", TextColumn(name),
                     advice::schema(name, "timestamp")
                 )),
                 Conflict::Types(path, first, other) => {

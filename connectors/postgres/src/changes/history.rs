@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Progress;
 use super::replication::{Replication, lsn_text, parse_lsn};
 use crate::codes;
-use crate::fault::malformed;
+use crate::fault::{Refusal, malformed};
 use crate::server::Server;
 
 /// A branch of the WAL. Each promotion begins a new one.
@@ -39,10 +39,12 @@ impl History {
         };
         connect.await.map_err(|error| {
             // A pooler either rejects the request for replication, or ignores it and passes the commands on as SQL.
-            let cause = error.cause_text().unwrap_or_default();
-            if !cause.contains("startup parameter") && !cause.contains("SQLSTATE 42601") {
+            let is_of_pooler =
+                |refusal: &Refusal| refusal.reason.contains("startup parameter") || refusal.state == "42601";
+            if !error.find_cause().is_some_and(is_of_pooler) {
                 return error;
             }
+            let cause = error.cause_text().unwrap_or_default();
             let message = "`url` leads to a connection pooler that does not pass replication on";
             Error::bad_input(codes::POSTGRES_NO_REPLICATION, message)
                 .in_split(&server.place)

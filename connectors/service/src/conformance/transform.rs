@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use arrow::datatypes::FieldRef;
+use conveyor_model::facts::message::Remark;
 use conveyor_model::transform::{Answer, CallError, Transform, TransformContext, TransformRequest};
 
 use super::compare::{self, Results};
@@ -82,8 +83,7 @@ fn select(rows: &RecordBatch, names: &[String]) -> Seen<RecordBatch> {
 async fn answer(transform: &dyn Transform, rows: &RecordBatch) -> Seen<Answer> {
     transform.call(&sample::batch(rows)).await.map_err(|error| match error {
         CallError::Raised(error) | CallError::Lost(error) => {
-            let message = error.message.split("; check the service with").next().unwrap_or_default();
-            Miss::Failed(message.to_owned())
+            Miss::Failed(error.without_help(Remark::TestService).to_owned())
         }
         CallError::Failed(error) => error.into(),
     })

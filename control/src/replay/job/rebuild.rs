@@ -46,7 +46,13 @@ impl Replay<'_> {
     pub(super) fn report_recorded(&self, preview: Preview, rows: usize, dry_run: bool) {
         let (verb, what) =
             (if dry_run { "would be" } else { "are" }, if is_script(self.plan) { "script" } else { "job" });
-        self.observer.notice(format_args!("{}: the corrections of {rows} dead letters {verb} recorded, and the next run of the {what} includes these rows", self.plan.pipeline));
+        self.observer.pipeline_notice(
+            &self.plan.pipeline,
+            format_args!(
+                "the corrections of {rows} dead letters {verb} recorded, and the next run of \
+                 the {what} includes these rows"
+            ),
+        );
         if dry_run {
             self.observer.previewed(preview);
         }

@@ -226,33 +226,51 @@ impl Replay<'_> {
         let (of, limit) = (&self.plan.pipeline, self.plan.dlq.max_retries);
         let with = if self.node.served.is_some() { "corrections" } else { "--from" };
         if reread {
-            self.observer.notice(format_args!(
-                "{of}: dead letters from before the last reset are skipped, because their rows have been read \
-                 again since"
-            ));
+            self.observer.pipeline_notice(
+                of,
+                format_args!(
+                    "dead letters from before the last reset are skipped, because their rows have \
+                     been read again since"
+                ),
+            );
         }
         if cut > 0 {
-            self.observer.notice(format_args!(
-                "{of}: {cut} dead letters are skipped, because they have only the beginning of their records: raise \
-                 `maxRecordBytes`, and give the whole records with `{with}`"
-            ));
+            self.observer.pipeline_notice(
+                of,
+                format_args!(
+                    "{cut} dead letters are skipped, because they have only the beginning of \
+                     their records: raise `maxRecordBytes`, and give the whole records with \
+                     `{with}`"
+                ),
+            );
         }
         if spent > 0 {
-            self.observer.notice(format_args!(
-                "{of}: {spent} dead letters are skipped, because they have failed more than `dlq.maxRetries` \
-                 ({limit}) times: change the manifest, correct them and replay them with `{with}`, or raise the limit"
-            ));
+            self.observer.pipeline_notice(
+                of,
+                format_args!(
+                    "{spent} dead letters are skipped, because they have failed more than \
+                     `dlq.maxRetries` ({limit}) times: change the manifest, correct them and \
+                     replay them with `{with}`, or raise the limit"
+                ),
+            );
         }
         if corrected > 0 {
-            self.observer.notice(format_args!(
-                "{of}: {corrected} dead letters are skipped, because they already have an assignment of this correction \
-                 and failed again: replay them without it"
-            ));
+            self.observer.pipeline_notice(
+                of,
+                format_args!(
+                    "{corrected} dead letters are skipped, because they already have an \
+                     assignment of this correction and failed again: replay them without it"
+                ),
+            );
         }
         if results > 0 {
-            self.observer.notice(format_args!(
-                "{of}: {results} dead letters are skipped, because they are results of their step and not its input"
-            ));
+            self.observer.pipeline_notice(
+                of,
+                format_args!(
+                    "{results} dead letters are skipped, because they are results of their step \
+                     and not its input"
+                ),
+            );
         }
         for replay in taken {
             let what = if self.would_finish(replay, wanted) {
@@ -260,7 +278,7 @@ impl Replay<'_> {
             } else {
                 format!("are skipped; if it was interrupted, {}", how_to_finish(replay))
             };
-            self.observer.notice(format_args!("{of}: the dead letters claimed by {replay} {what}"));
+            self.observer.pipeline_notice(of, format_args!("the dead letters claimed by {replay} {what}"));
         }
     }
 

@@ -197,7 +197,8 @@ impl Replay<'_> {
         for (node, done) in inboxes().filter(|(_, done)| done.totals.rows_out > 0) {
             let (of, rows) = (&self.plan.pipeline, done.totals.rows_out);
             self.observer.awaits_run();
-            self.observer.notice(format_args!("{of}: {rows} rows enter the state of {} {when}", node.name));
+            self.observer
+                .pipeline_notice(of, format_args!("{rows} rows enter the state of {} {when}", node.name));
         }
         inboxes().next().and(end.dead_letters_by_code.get(LATE).copied()).unwrap_or(0)
     }

@@ -36,7 +36,14 @@ pub(crate) async fn open(
     if let Some(loaded) = guarded.await {
         return loaded;
     }
-    let (names, mib) = (Vec::from_iter(used).join("`, `"), before >> 20);
-    Err(Error::exhausted(codes::MEMORY_SHORT, format!("the lookup `{names}` does not fit in the {mib} MiB of memory that this process had left"))
-  .help("give the sidecars more memory, select fewer columns, or use a `join`, which spills to disk; then resume the pipeline"))
+    let names = Vec::from_iter(used).join("`, `");
+    let mib = before >> 20;
+    Err(Error::exhausted(
+        codes::MEMORY_SHORT,
+        format!("the lookup `{names}` does not fit in the {mib} MiB of memory that this process had left"),
+    )
+    .help(
+        "give the sidecars more memory, select fewer columns, or use a `join`, which spills to disk; \
+         then resume the pipeline",
+    ))
 }

@@ -408,8 +408,16 @@ impl Remote {
         else {
             return Ok(());
         };
-        Err(Error::runtime(codes::FUNCTION_FAILED, format!("the function has failed on each of its first {count} rows")).because(error.message.to_string()).at(&self.step.name)
-  .help("correct the function. If these rows are at fault, set `dlq.maxRatio` to 1, and they become dead letters"))
+        Err(Error::runtime(
+            codes::FUNCTION_FAILED,
+            format!("the function has failed on each of its first {count} rows"),
+        )
+        .because(error.message.to_string())
+        .at(&self.step.name)
+        .help(
+            "correct the function. If these rows are at fault, set `dlq.maxRatio` to 1, \
+             and they become dead letters",
+        ))
     }
 
     /// The answer to the oldest rows, if it has arrived.

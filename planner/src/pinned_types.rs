@@ -100,8 +100,9 @@ fn pin_types(before: &SourcePlan, found: &mut Examined) {
     for field in before.full_schema.fields() {
         if let Some(today) = has.get(field.name())
             && today.data_type() != field.data_type()
-// Text and decimals keep digits that a float would lose, so that would be bad advice.
-&& !(today.data_type().is_floating() && (field.data_type().is_string() || field.data_type().is_decimal()))
+            // Text and decimals keep digits that a float would lose, so that would be bad advice.
+            && !(today.data_type().is_floating()
+                && (field.data_type().is_string() || field.data_type().is_decimal()))
         {
             let (name, kept, other) =
                 (field.name(), type_name(field.data_type()), type_name(today.data_type()));

@@ -27,11 +27,19 @@ impl TypedSource for QuerySource {
     async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         let relation = config.selected.open().await?;
         let note = match &config.incremental {
-Some(name) if relation.type_of(name)?.contains("Float") => {
-return Err(invalid(format!("`{name}` is a float, and NaN has no place in an order")).help("give `incremental` an integer, decimal, time or string"));
-}
-            Some(name) => relation.type_of(name).map(|_| format!("each row is read once, if it appears at most `lag` after one with the same or a greater `{name}`"))?,
-            None => "the result is read once, unless the job has `laterRuns: rebuild`; an interrupted run continues if it begins with the same rows".to_owned(),
+            Some(name) if relation.type_of(name)?.contains("Float") => {
+                return Err(invalid(format!("`{name}` is a float, and NaN has no place in an order"))
+                    .help("give `incremental` an integer, decimal, time or string"));
+            }
+            Some(name) => relation.type_of(name).map(|_| {
+                format!(
+                    "each row is read once, if it appears at most `lag` \
+                     after one with the same or a greater `{name}`"
+                )
+            })?,
+            None => "the result is read once, unless the job has `laterRuns: rebuild`; \
+                     an interrupted run continues if it begins with the same rows"
+                .to_owned(),
         };
         let warnings = config.selected.warnings(&relation.client).await?;
         Ok(Examined {

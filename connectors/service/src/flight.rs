@@ -155,8 +155,15 @@ fn output_schema(service: &Service, description: &Description, declared: &[Field
             return Ok(Arc::new(Schema::new(declared.to_vec())));
         }
         if service.settings.step.per.is_some() {
-            return Err(Error::bad_input(codes::SCHEMA_NEEDED, "the function has failed on the sample rows that show its columns").because(quoted(&description.schema_error))
-  .help("correct it. If it needs other values, declare all its columns in the step's `schema`, as in `{\"id\": \"int64\"}`"));
+            return Err(Error::bad_input(
+                codes::SCHEMA_NEEDED,
+                "the function has failed on the sample rows that show its columns",
+            )
+            .because(quoted(&description.schema_error))
+            .help(
+                "correct it. If it needs other values, declare all its columns in the step's `schema`, \
+                 as in `{\"id\": \"int64\"}`",
+            ));
         }
         let error = Error::bad_input(
             codes::SCHEMA_NEEDED,

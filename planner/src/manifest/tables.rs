@@ -88,7 +88,7 @@ macro_rules! source_keys {
         &[
             $($first,)*
             key("schema", TYPES, "Column types; those not listed are inferred."),
-        SCHEMA_REF,
+            SCHEMA_REF,
             key("eventTime", Shape::Object(&EVENT_TIME), "The event-time column and its watermark settings."),
             key("parallelism", PARALLELISM, "Number of reading subtasks; the pipeline's parallelism by default."),
             key("retry", Shape::Object(&RETRY), "Retry policy for when the source is unavailable."),

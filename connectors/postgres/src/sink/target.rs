@@ -172,9 +172,17 @@ pub(super) async fn delete_all(connection: &Connection, name: &TableName) -> Res
     let table = Table::get(connection, name).await?;
     check_deletable(connection, &table).await?;
     connection.run(&format!("DELETE FROM {}", table.only())).await.map_err(|fault| {
-let is_referenced = fault.state() == "23503";
-let error = Error::from(fault);
-if is_referenced { error.help("other rows refer to these, so they cannot be replaced. Remove `existing`, and set `mode: upsert` and `laterRuns: incremental`") } else { error } })
+        let is_referenced = fault.state() == "23503";
+        let error = Error::from(fault);
+        if is_referenced {
+            error.help(
+                "other rows refer to these, so they cannot be replaced. \
+                 Remove `existing`, and set `mode: upsert` and `laterRuns: incremental`",
+            )
+        } else {
+            error
+        }
+    })
 }
 
 async fn rules(connection: &Connection, table: &Table) -> Result<Rules> {

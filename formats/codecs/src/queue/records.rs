@@ -52,7 +52,13 @@ pub(super) fn without_fields(record: &[u8], declared: &[String]) -> Option<RowEr
     let found: BTreeMap<String, IgnoredAny> =
         serde_json::from_slice(crate::framed(record).map_or(record, |(_, json)| json)).ok()?;
     (!declared.iter().any(|name| found.contains_key(name))).then(|| {
-let names = Vec::from_iter(found.into_keys()).join(", ");
-RowError::new(codes::MESSAGE_FIELDS, format!("the message has none of the fields in `schema`, but [{names:.200}]: correct `schema`, and replay it"))
-})
+        let names = Vec::from_iter(found.into_keys()).join(", ");
+        RowError::new(
+            codes::MESSAGE_FIELDS,
+            format!(
+                "the message has none of the fields in `schema`, but [{names:.200}]: \
+                 correct `schema`, and replay it"
+            ),
+        )
+    })
 }

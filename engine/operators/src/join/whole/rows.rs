@@ -211,18 +211,25 @@ mod tests {
     use super::*;
 
     proptest! {
-            #[test]
-            fn texts_are_kept_on_both_sides_of_the_dictionary_limit(distinct in 250..262_usize, len in 0..1500_usize, chunk in 1..1500_usize, width in 0..20_usize) {
-                let texts = Vec::from_iter((0..len).map(|row| row / 2 % distinct).map(|n| (n != 9).then(|| format!("{n:width$}"))));
-                let rows = |texts: &[Option<String>]| Rows {
-    origin: None,
-                    keys: Vec::new(),
-                    identities: vec![Arc::new(UInt64Array::from_value(0, texts.len()))],
-                    values: vec![Column { values: Arc::new(StringViewArray::from(texts.to_vec())), codes: None }],
-                };
-                let all = Rows::concat(&rows(&[]), len, texts.chunks(chunk).map(|texts| Ok(rows(texts)))).unwrap();
-                let taken = all.values_at(&(0..len as u32).rev().collect()).unwrap();
-                prop_assert!(taken[0].as_string_view().iter().rev().eq(texts.iter().map(Option::as_deref)));
-            }
+        #[test]
+        fn texts_are_kept_on_both_sides_of_the_dictionary_limit(
+            distinct in 250..262_usize,
+            len in 0..1500_usize,
+            chunk in 1..1500_usize,
+            width in 0..20_usize,
+        ) {
+            let numbers = (0..len).map(|row| row / 2 % distinct);
+            let texts = Vec::from_iter(numbers.map(|n| (n != 9).then(|| format!("{n:width$}"))));
+            let rows = |texts: &[Option<String>]| Rows {
+                origin: None,
+                keys: Vec::new(),
+                identities: vec![Arc::new(UInt64Array::from_value(0, texts.len()))],
+                values: vec![Column { values: Arc::new(StringViewArray::from(texts.to_vec())), codes: None }],
+            };
+            let chunks = texts.chunks(chunk).map(|texts| Ok(rows(texts)));
+            let all = Rows::concat(&rows(&[]), len, chunks).unwrap();
+            let taken = all.values_at(&(0..len as u32).rev().collect()).unwrap();
+            prop_assert!(taken[0].as_string_view().iter().rev().eq(texts.iter().map(Option::as_deref)));
         }
+    }
 }

@@ -108,9 +108,6 @@ impl DataDir {
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Writes a folder with a small example pipeline and its data, or with a service.
-    #[command(
-        override_usage = "conveyorctl new <NAME> [OPTIONS]\n       conveyorctl new service [PROJECT] [OPTIONS]"
-    )]
     New(NewArgs),
     /// Runs pipelines in this process until they end, or until you press Ctrl-C.
     #[command(override_usage = "conveyorctl run -f <FILE|DIR|->... [OPTIONS]")]

@@ -51,7 +51,7 @@ use conveyor_model::{Clock, Error, Result};
 use conveyor_planner::Diagnostic;
 use conveyor_telemetry::Telemetry;
 
-use crate::args::added::{AddedCommand, CutoverArgs};
+use crate::args::added::{AddedCommand, CutoverArgs, SqlArgs};
 use crate::args::embedding::Embedding;
 use crate::args::{Args, ClusterArgs, Command, Global};
 use crate::cluster::{Client, context as contexts};
@@ -66,7 +66,8 @@ pub async fn execute(args: Args, registry: &Registry) -> u8 {
 
 pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registry) -> u8 {
     let global = &args.global;
-    let (telemetry, is_run) = (telemetry(&args.command), matches!(args.command, Command::Run(_)));
+    let telemetry = telemetry(&args.command);
+    let is_run = matches!(args.command, Command::Run(_));
     let done = match args.command {
         Command::New(args) => new::run(global, &args).map_err(Failure::from),
         Command::Run(args) => run::run(global, &args, &more, registry).await,
@@ -121,8 +122,19 @@ pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registr
 /// Like [`execute`].
 pub(crate) async fn execute_added(global: Global, command: AddedCommand, registry: &Registry) -> u8 {
     let done = match command {
+        AddedCommand::Sql(SqlArgs { saved_as: Some(script), values, .. }) => {
+            let telemetry = Telemetry::start(RUN_SERVICE, Arc::new(SystemClock::new()));
+            let done = Box::pin(sql::job::run(&global, &script, values, registry)).await;
+            if let Some(telemetry) = telemetry {
+                telemetry.finish().await;
+            }
+            if let Err(Failure::Error(error)) = &done {
+                return exit::report_in_lines(error);
+            }
+            done
+        }
         AddedCommand::Sql(args) => {
-            return sql::run(args, global.quiet).await.unwrap_or_else(|error| exit::report(&error));
+            return sql::run(&global, args).await.unwrap_or_else(|error| exit::report(&error));
         }
         AddedCommand::Savepoint(command) => savepoint::run(&global, &command).await.map_err(Failure::from),
         AddedCommand::Rewind(args) => {
@@ -136,10 +148,13 @@ pub(crate) async fn execute_added(global: Global, command: AddedCommand, registr
     done.map_or_else(|failure| report(&global, failure), |()| exit::OK)
 }
 
+/// The service name of a run in OTLP.
+const RUN_SERVICE: &str = "conveyor-run";
+
 /// Starts the export over OTLP, for the commands that have metrics.
 fn telemetry(command: &Command) -> Option<Telemetry> {
     let service = match command {
-        Command::Run(_) => "conveyor-run",
+        Command::Run(_) => RUN_SERVICE,
         Command::Router(_) => "conveyor-router",
         Command::Sidecar(_) => "conveyor-sidecar",
         _ => return None,

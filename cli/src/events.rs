@@ -38,6 +38,7 @@ pub(crate) fn error(error: &Error) {
         "object": place.object,
         "split": masked(place.split.as_deref()),
         "position": masked(place.position.as_deref()),
+        "description": masked(Some(&error.description())),
         "text": error.to_string(),
     });
     emit("error", members);

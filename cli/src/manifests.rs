@@ -92,10 +92,8 @@ pub(crate) fn explain_missing(mut failure: Failure, advice: impl Fn(&str) -> Str
         for found in all {
             let kind = found.code.strip_prefix("unknown-");
             let kind = kind.filter(|kind| KINDS.iter().any(|known| known.eq_ignore_ascii_case(kind)));
-            // The correction of a misspelt name needs no addition.
-            let help = found.help.as_mut().filter(|help| help.starts_with("add a document"));
-            if let Some((kind, help)) = kind.zip(help) {
-                *help = format!("{help}; {}", advice(kind));
+            if let Some((kind, help)) = kind.zip(found.help.as_mut()) {
+                *help = format!("{help} ({})", advice(kind));
             }
         }
     }
@@ -409,8 +407,9 @@ mod tests {
                 _ => panic!("another kind of failure"),
             }
         };
-        assert_eq!(help("unknown-sink", "add a document"), "add a document; fetch the sink");
-        assert_eq!(help("unknown-sink", "did you mean `out`?"), "did you mean `out`?");
+        assert_eq!(help("unknown-sink", "add a document"), "add a document (fetch the sink)");
+        // A stored object may have a name that is close to one in the manifests.
+        assert_eq!(help("unknown-sink", "did you mean `out`?"), "did you mean `out`? (fetch the sink)");
         assert_eq!(help("unknown-column", "add a document"), "add a document");
     }
 

@@ -98,6 +98,8 @@ def test_the_sql_command_prints_and_leaves_no_file(job, monkeypatch):
     assert done.returncode == 2 and "--> query:1:8" in done.stderr, done.stderr
     done = sql("SELECT 1 // range FROM range(100)")
     assert done.returncode == 1 and "division by zero" in done.stderr and "dlq show" not in done.stderr, done.stderr
+    done = sql("--quiet", "SELECT 1 // range FROM range(100) -- ignore_errors")
+    assert (done.returncode, done.stdout) == (1, "") and "rows-left-out" in done.stderr and "dlq show" not in done.stderr, done.stderr
     done = sql("SELECT sum(1 // range) FROM range(100)")
     assert (done.returncode, done.stdout) == (1, "")
     assert sorted(job.folder.rglob("*")) == before

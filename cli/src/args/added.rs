@@ -48,6 +48,9 @@ pub(crate) struct SqlArgs {
     pub(crate) text: String,
     #[command(flatten)]
     pub(crate) values: super::Values,
+    /// Makes this the child process of `sql`, which has saved the text in this temporary file.
+    #[arg(long, hide = true, value_name = "FILE")]
+    pub(crate) saved_as: Option<std::path::PathBuf>,
 }
 
 #[derive(Default, ClapArgs)]

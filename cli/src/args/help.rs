@@ -134,7 +134,7 @@ fn with_usage(command: Command, path: &str) -> Command {
         }
         let verb = verb.mut_args(under_heading);
         // Commands that take manifests set their own usage.
-        let own = verb.clone().render_usage().to_string().contains(" -f <");
+        let own = verb.get_overridden_usage().is_some();
         if own { verb } else { verb.clone().override_usage(usage(&verb, &path)) }
     })
 }

@@ -8,19 +8,22 @@ use std::io::{BufRead, IsTerminal, Write};
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
 use arrow::util::display::array_value_to_string;
-use conveyor_control::letters::{self, Condition, FieldDecoder, Purge};
+use conveyor_control::letters::{self, Condition, FieldDecoder, LetterLocation, Purge};
 use conveyor_control::replay::{Repair, SqlCorrection};
 use conveyor_model::connector::Registry;
+use conveyor_model::plan::Plan;
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result, Watermark};
+use conveyor_store::DeadLetterReader;
 use conveyor_store::dlq::schema;
 use futures::StreamExt;
 
-use crate::args::{DlqArgs, DlqCommand, Format, Global};
+use crate::args::{DataDir, DlqArgs, DlqCommand, Format, Global, Lives};
 use crate::codes;
 use crate::letters::lines::Lines;
 use crate::letters::{PassedOver, places_with};
 use crate::manifests::Failure;
+use crate::node::Node;
 use crate::output::{self, Rows, talk};
 use crate::replay::LetterChoice;
 
@@ -93,6 +96,28 @@ async fn show(
         ));
     }
     passed.end()
+}
+
+/// Shows the first dead letters of a plan on standard error. The data directory must have had no other run.
+pub(super) async fn show_first(most: usize, data: &DataDir, plan: &Plan, registry: &Registry) -> Result<()> {
+    let places = [LetterLocation {
+        pipeline: Some(plan.pipeline.clone()),
+        namespace: None,
+        lives: Lives::All,
+        reader: DeadLetterReader::open_existing(&Node::dlq_place(data, plan)?)?,
+        own: None,
+    }];
+    let decoder = FieldDecoder::new(std::slice::from_ref(plan), registry);
+    let condition = Condition::with_fields(None, &decoder, &places).await?;
+    let mut lines = Lines::default();
+    let print = |picked: RecordBatch| {
+        for row in 0..picked.num_rows() {
+            talk(format_letter(&picked, row, &mut lines) + &format_fields(&picked.slice(row, 1), &decoder));
+        }
+        Ok(())
+    };
+    letters::select(&places, &condition, true, most, print).await?;
+    Ok(())
 }
 
 /// One dead letter as a few lines.

@@ -8,6 +8,7 @@ use conveyor_api::client::Typed;
 use conveyor_api::open::PipelineSummary;
 use conveyor_api::status::ServiceInstance;
 use conveyor_api::views::{ObjectKind, PlanObject};
+use conveyor_model::facts::message::ErrorText;
 use conveyor_model::log::PipelineState;
 use conveyor_model::{Epoch, Error, PipelineId, Result, Watermark};
 use conveyor_router::rest::objects;
@@ -239,9 +240,8 @@ fn suggest_schemas(name: Option<&str>, error: Error) -> Error {
 /// Formats a reason on one line, with the suggested fix first.
 fn advice_first(reason: &str) -> String {
     let line = reason.split_whitespace().collect::<Vec<_>>().join(" ");
-    // An error is the message, its code in brackets, then the suggested fix.
-    match line.rsplit_once("]; ") {
-        Some((why, advice)) => format!("{advice} | {why}]"),
+    match ErrorText(&line).split_help() {
+        Some((why, advice)) => format!("{advice} | {why}"),
         None => line,
     }
 }

@@ -3,11 +3,15 @@
 mod accept;
 mod dashboard;
 mod dry;
+pub(super) mod failed_rows;
 pub(super) mod frames;
 mod host;
+mod options;
+mod outcome;
 mod pipeline;
 mod ports;
 mod replan;
+mod report;
 mod restored;
 mod windows;
 
@@ -17,11 +21,9 @@ use std::time::Duration;
 
 use conveyor_compile::migration::Accept;
 use conveyor_engine::state::MemoryBudget;
-use conveyor_engine::{Shutdown, Summary, SystemClock};
+use conveyor_engine::{Shutdown, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{NodeInput, NodeOutput};
-use conveyor_model::rebuild::is_rebuild;
-use conveyor_model::relational::is_script;
 use conveyor_model::{Error, Result};
 use conveyor_net::{Tls, Tokens};
 use conveyor_planner::Compiled;
@@ -29,21 +31,24 @@ use conveyor_sidecar::{Clients, Listen};
 use futures::future::join_all;
 use tokio_util::sync::CancellationToken;
 
-use self::accept::{Accepted, check_outputs};
-use self::pipeline::{PipelineRun, Resources, Start};
-use crate::args::embedding::{Embedding, FrameArgs};
+use self::accept::Accepted;
+pub(super) use self::options::{Input, Options};
+pub(super) use self::outcome::Ending;
+use self::outcome::{Outcome, PipelineOutcome};
+use self::pipeline::{PipelineRun, Resources};
+use crate::args::embedding::Embedding;
 use crate::args::{Format, Global, RunArgs};
 use crate::machine::{self, Machine};
 use crate::manifests::{self, Failure, Known, Loaded};
 use crate::node::Node;
 use crate::output::talk;
 use crate::signals::Signals;
-use crate::{codes, events, metrics_server, output, progress, summary};
+use crate::{codes, events, metrics_server, progress};
 
 /// Default address for `flight` sources: the sidecars' port.
 const FLIGHT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7070);
 
-/// Runs all pipelines of the manifests and waits for their end.
+/// The `run` command.
 pub(super) async fn run(
     global: &Global,
     args: &RunArgs,
@@ -54,8 +59,19 @@ pub(super) async fn run(
         return dry::run(global, args, &more.frames, registry).await;
     }
     super::savepoint::before_run(global, args, &more.savepoint, registry).await?;
-    let given = more.frames.given();
-    let loaded = load(global, args, given, registry).await?;
+    let input = more.frames.given().map_or(Input::Manifests, Input::Frames);
+    let outcome = run_job(Options { global, args, input }, registry).await?;
+    Ok(outcome.report(global, args.output, registry)?)
+}
+
+/// Runs all pipelines of the manifests and waits for their end. It shows warnings and progress, but not the outcome.
+///
+/// # Errors
+/// If the run cannot start. The errors of pipelines that have started are part of the outcome.
+pub(super) async fn run_job(options: Options<'_>, registry: &Registry) -> Result<Outcome, Failure> {
+    let Options { global, args, input } = options;
+    let given = options.frames();
+    let loaded = load(options, registry).await?;
     let read_only = given.map(|given| frames::connectors(given, &loaded, registry)).transpose()?;
     let clients = serve_clients(args, &loaded.compiled).await?;
     let shutdown = Shutdown { drain: CancellationToken::new(), stop: CancellationToken::new() };
@@ -65,7 +81,7 @@ pub(super) async fn run(
     }
     let node = Node::open(&args.data).await?;
     let port = dashboard::Port::bind(args).await?;
-    let (mut running, mut accepted) = (Vec::new(), Vec::new());
+    let mut accepted = Vec::new();
     let accept = Accept { state_loss: args.accept_state_loss, reset: args.reset };
     for compiled in &loaded.compiled {
         if args.restored {
@@ -73,12 +89,14 @@ pub(super) async fn run(
         }
         accepted.push(Accepted::check(&node, registry, compiled.plan.clone(), accept).await?);
     }
-    let warnings = accept::check_identities(&node, &loaded, registry, args).await?;
-    // They assume that another run may have read the same sources.
+    let mut warnings = accept::check_identities(&node, &loaded, registry, args).await?;
+    options.hide_temporary_file(&mut warnings);
+    // These warnings assume that another run may have read the same sources.
     if !global.quiet && given.is_none_or(|given| given.frame_in.is_empty()) {
         manifests::show_warnings(&warnings);
     }
     let room = MemoryBudget::new(Machine::here().memory().bytes / 4, node.scratch());
+    let mut running = Vec::new();
     // Changes start here, so all checks must come before this.
     for one in accepted {
         let (plan, version, outputs) = one.register(&node, registry, global.quiet).await?;
@@ -103,7 +121,11 @@ pub(super) async fn run(
         join_all(running.iter().map(|one| dashboard.run(global, (one, &planner), &resources, &shutdown)))
             .await
     } else {
-        let shown = progress::start(global, running.iter().map(PipelineRun::progress).collect());
+        let watched = match input {
+            Input::Manifests | Input::Frames(_) => running.iter().map(PipelineRun::progress).collect(),
+            Input::Query => Vec::new(),
+        };
+        let shown = progress::start(global, watched);
         let ends = join_all(running.iter().map(|one| planner.run(one, &resources, &shutdown))).await;
         shown.finish().await;
         ends
@@ -112,22 +134,25 @@ pub(super) async fn run(
     if let Some(clients) = clients {
         clients.close().await;
     }
-    conclude(global, args, registry, &running, ends)
+    let pipelines = running.iter().zip(ends).map(|(pipeline, end)| PipelineOutcome::new(pipeline, end));
+    Ok(Outcome { pipelines: pipelines.collect() })
 }
 
 /// Compiles the pipelines, shows their warnings, and checks that they can share this process.
-async fn load(
-    global: &Global,
-    args: &RunArgs,
-    given: Option<&FrameArgs>,
-    registry: &Registry,
-) -> Result<Loaded, Failure> {
-    let loaded = if let Some(given) = given {
-        frames::load(&args.files, &args.data, given, registry).await?
+async fn load(options: Options<'_>, registry: &Registry) -> Result<Loaded, Failure> {
+    let Options { global, args, .. } = options;
+    let mut loaded = if let Some(given) = options.frames() {
+        frames::load(&args.files, &args.data, given, registry).await
     } else {
         let known = if args.reset { Known::default() } else { Node::continued(&args.data, registry).await };
-        manifests::load_in(&args.data, &args.files, registry, known).await?
+        manifests::load_in(&args.data, &args.files, registry, known).await
     };
+    match &mut loaded {
+        Ok(loaded) => options.hide_temporary_file(&mut loaded.warnings),
+        Err(Failure::Diagnostics(all) | Failure::Unreachable(all)) => options.hide_temporary_file(all),
+        Err(Failure::Error(_)) => {}
+    }
+    let loaded = loaded?;
     super::validate::print(global, &loaded.warnings);
     if let Some(warning) =
         machine::warning(loaded.compiled.iter().map(|c| &c.plan), registry, &Machine::here())
@@ -195,76 +220,6 @@ fn check_streams(args: &RunArgs, registry: &Registry, all: &[Compiled]) -> Resul
     }
 }
 
-/// Shows all summaries, then reports the first error. A text summary is a message; a JSON one is output.
-fn conclude(
-    global: &Global,
-    args: &RunArgs,
-    registry: &Registry,
-    running: &[PipelineRun],
-    ends: Vec<Result<Summary>>,
-) -> Result<(), Failure> {
-    let mut first_error = None;
-    let mut documents = Vec::new();
-    for (one, end) in running.iter().zip(ends) {
-        let (id, Start { plan, metrics, windows, .. }) = (&one.id, one.current());
-        let error = match end {
-            Ok(done) => {
-                let document = windows.add_to(summary::json(id, &done));
-                events::emit("summary", document.clone());
-                if args.output != Format::Text {
-                    documents.push(document);
-                } else if !global.quiet && !events::is_on() {
-                    talk(
-                        one.current().summary(&done)
-                            + &summary::destinations(&plan, registry)
-                            + &windows.text(),
-                    );
-                } else if is_rebuild(&plan) && !events::is_on() && !done.dead_letters_by_code.is_empty() {
-                    talk(format_args!("warning: {}", summary::dead_letters(id, &done)));
-                }
-                let nodes = metrics.snapshot().nodes;
-                let (aside, refused) = (summary::aside(&nodes), summary::refused(&nodes));
-                aside.iter().chain(&refused).filter(|_| !global.quiet).for_each(talk);
-                let left = check_outputs(&one.outputs, &done);
-                if !global.quiet {
-                    left.iter().flatten().for_each(talk);
-                }
-                match one.current().ratio_error(&done).or(left.err()) {
-                    Some(error) => error,
-                    None if !done.finished && is_rebuild(&plan) => Error::runtime(
-                        codes::STOPPED,
-                        "the run was stopped before its end, so the output is not up to date",
-                    )
-                    .help("run it again"),
-                    None if done.finished || done.drained => continue,
-                    None => Error::runtime(
-                        codes::STOPPED,
-                        "the run was stopped immediately; nothing after its last epoch is committed",
-                    )
-                    .help("the next run resumes from the last committed epoch"),
-                }
-            }
-            Err(error)
-                if is_script(&plan)
-                    && let Some(help) = error.help_text().map(conveyor_planner::for_script) =>
-            {
-                error.help(help)
-            }
-            Err(error) => error,
-        };
-        if let Some(first) = first_error.replace(error.in_pipeline(id)) {
-            crate::exit::report_in_lines(&first);
-        }
-    }
-    if args.output != Format::Text {
-        output::documents(documents, args.output)?;
-    }
-    match first_error {
-        Some(error) => Err(error.into()),
-        None => Ok(()),
-    }
-}
-
 /// The first Ctrl-C or SIGTERM drains, the second stops at once.
 async fn follow_signals(mut signals: Signals, shutdown: Shutdown) {
     signals.next().await;
@@ -286,12 +241,14 @@ async fn drain_when_idle(after: Duration, all: Arc<[PipelineRun]>, drain: Cancel
     };
     let mut ticks =
         tokio::time::interval(after.min(Duration::from_millis(100)).max(Duration::from_millis(1)));
-    let (mut seen, mut since) = (look(), tokio::time::Instant::now());
+    let mut seen = look();
+    let mut since = tokio::time::Instant::now();
     while !drain.is_cancelled() {
         ticks.tick().await;
         let now = look();
         if now != seen || !now.0 {
-            (seen, since) = (now, tokio::time::Instant::now());
+            seen = now;
+            since = tokio::time::Instant::now();
         } else if since.elapsed() >= after {
             drain.cancel();
         }

@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use clap::{Args as _, FromArgMatches as _};
 use conveyor_api::client::{Action, ChangeOptions};
 use conveyor_api::open::Open;
 use conveyor_model::connector::Registry;
@@ -14,8 +13,8 @@ use conveyor_model::{Error, PipelineId, Result};
 use futures::future::BoxFuture;
 
 use super::{Client, Metrics, Observer, Preview, Summary};
-use crate::args::embedding::Embedding;
 use crate::args::{DataDir, Files, Global, RunArgs};
+use crate::commands::run::{Input, Options, run_job};
 use crate::output::talk;
 
 /// The replay is complete in any case, so a failure here does not change its exit code.
@@ -31,15 +30,12 @@ pub(super) async fn run(
         return;
     }
     talk(format_args!("{id}: the job runs again to update its result"));
-    let command = RunArgs::augment_args(clap::Command::new("run")).mut_args(|flag| flag.env(None));
-    let defaults = RunArgs::from_arg_matches(&command.get_matches_from(["run", "manifest"]))
-        .expect("only a manifest is required");
     let files =
         Files { pipeline: Some(id.name.clone()), namespace: Some(id.namespace.clone()), ..files.clone() };
-    let args = RunArgs { files, data: data.clone(), ..defaults };
-    if let Err(failure) =
-        Box::pin(crate::commands::run::run(global, &args, &Embedding::default(), registry)).await
-    {
+    let args = RunArgs::plain(files, data.clone());
+    let outcome = Box::pin(run_job(Options { global, args: &args, input: Input::Manifests }, registry)).await;
+    let reported = outcome.and_then(|outcome| Ok(outcome.report(global, args.output, registry)?));
+    if let Err(failure) = reported {
         crate::commands::report(global, failure);
         talk(format_args!(
             "warning: {id}: the rows are replayed, but the job's result lacks them until it has run"

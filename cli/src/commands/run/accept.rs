@@ -10,7 +10,6 @@ use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Outcome, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{Mode, Plan, SinkPlan};
-use conveyor_model::plan_options::PlanOption;
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::runs::FULL_RESULT;
 use conveyor_model::sink::Holdings;
@@ -178,7 +177,7 @@ pub(super) async fn check_identities(
     let (is_accepted, mut warnings) = (args.accept_state_loss || args.reset, Vec::new());
     for plan in loaded.compiled.iter().map(|compiled| &compiled.plan) {
         // Such a reset is expected to double nothing, but it would not replace the rows of an earlier name.
-        let replaces = is_rebuild(plan) || PlanOption::ResetReplaces.is_set(plan);
+        let replaces = is_rebuild(plan) || plan.facts().reset_replaces;
         warnings.extend(match args.accept_state_loss || args.reset && !replaces {
             true => renamed::warnings(&targets, Some(known), &loaded.objects, plan).await,
             false => renamed::check(&targets, known, &loaded.objects, plan).await?,
@@ -217,16 +216,25 @@ pub(super) fn check_outputs(outputs: &[Output], ended: &Summary) -> Result<Vec<S
         };
         match (new, written) {
             (0, 0) => {
-                let why = format!("{place} held {gone} rows written by this job, but is gone or empty; there is no new input");
-                return Err(Error::runtime(codes::OUTPUT_GONE, why)
-                    .help(format!("put it back where it was; {reset}{}", if *is_rereadable { "" } else { ", and `--reset` continues without them" })));
+                let why = format!(
+                    "{place} held {gone} rows written by this job, but is gone or empty; \
+                     there is no new input"
+                );
+                let otherwise = if *is_rereadable { "" } else { ", and `--reset` continues without them" };
+                let advice = format!("put it back where it was; {reset}{otherwise}");
+                return Err(Error::runtime(codes::OUTPUT_GONE, why).help(advice));
             }
             (0, _) => warnings.push(format!(
-                "warning: {place} held {gone} more rows, but was missing: it now has only the {written} new ones; {reset}"
+                "warning: {place} held {gone} more rows, but was missing: \
+                 it now has only the {written} new ones; {reset}"
             )),
-            (_, 0) => warnings.push(format!(
-                "warning: {gone} rows that this job had written to {place} are gone, and {new} are there; {}", if *is_rereadable { "`--reset` writes all of them again" } else { reset }
-            )),
+            (_, 0) => {
+                let advice = if *is_rereadable { "`--reset` writes all of them again" } else { reset };
+                warnings.push(format!(
+                    "warning: {gone} rows that this job had written to {place} are gone, \
+                     and {new} are there; {advice}"
+                ));
+            }
             // Removing files while others arrive is deliberate.
             _ => {}
         }

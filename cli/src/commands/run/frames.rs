@@ -45,7 +45,7 @@ pub(crate) async fn load(
     };
     let loaded = compile_in(Some(&replace), &documents, &selection, registry).await?;
     refuse_disabled(&loaded)?;
-    let zone = loaded.compiled.first().and_then(|only| conveyor_model::plan_options::time_zone(&only.plan));
+    let zone = loaded.compiled.first().and_then(|only| only.plan.facts().zone);
     for node in loaded.compiled.iter().flat_map(|compiled| &compiled.plan.nodes) {
         if let NodeInput::Source(source) = &node.input
             && !registry.sources[source.connector.as_str()].can_read_again(&source.config)

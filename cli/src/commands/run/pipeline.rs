@@ -10,7 +10,6 @@ use conveyor_epoch::step_ratio;
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::Plan;
-use conveyor_model::plan_options::PlanOption;
 use conveyor_model::runs::Roles;
 use conveyor_model::{Error, PipelineId, Result};
 use conveyor_sidecar::Clients;
@@ -128,7 +127,7 @@ impl PipelineRun {
             self.current.lock().windows = Windows::new(&plan, &roles, &done, &epoch, had_finished);
         }
         if done.finished
-            && PlanOption::RatioOfStep.is_set(&plan)
+            && plan.facts().ratio_of_step
             && let Some(committed) = node.log.read(&self.id).await?.and_then(|state| state.committed)
         {
             let last = node.store.read(&self.id, &committed.manifest).await?;

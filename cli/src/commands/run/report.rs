@@ -1,0 +1,69 @@
+//! Shows the outcome of a run as text, as JSON or as events.
+
+use conveyor_engine::Summary;
+use conveyor_model::Result;
+use conveyor_model::connector::Registry;
+use conveyor_model::rebuild::is_rebuild;
+use conveyor_model::relational::is_script;
+use serde_json::json;
+
+use super::failed_rows;
+use super::outcome::{Ending, Outcome, PipelineOutcome};
+use crate::args::{Format, Global};
+use crate::output::talk;
+use crate::{events, exit, output, summary};
+
+impl Outcome {
+    /// Shows all summaries and errors, except the last error, which it returns.
+    /// A text summary is a message; a JSON one is output.
+    pub(crate) fn report(self, global: &Global, format: Format, registry: &Registry) -> Result<()> {
+        let mut last_error = None;
+        let mut documents = Vec::new();
+        for pipeline in self.pipelines {
+            let plan = &pipeline.plan;
+            if let Some(done) = &pipeline.summary {
+                let document = pipeline.windows.add_to(summary::json(&plan.pipeline, done));
+                if events::is_on() {
+                    if is_script(plan) {
+                        // For `sql` of the Python package.
+                        let nodes = failed_rows::unaccepted(plan, done);
+                        events::emit(
+                            "unaccepted",
+                            json!({"pipeline": plan.pipeline.to_string(), "nodes": nodes}),
+                        );
+                    }
+                    events::emit("summary", document.clone());
+                } else if format == Format::Text {
+                    show_summary(&pipeline, done, global, registry);
+                }
+                documents.push(document);
+            }
+            if !global.quiet {
+                pipeline.warnings.iter().for_each(talk);
+            }
+            if let Err(error) = pipeline.ending.into_result(plan)
+                && let Some(earlier) = last_error.replace(error)
+            {
+                exit::report_in_lines(&earlier);
+            }
+        }
+        if format != Format::Text {
+            output::documents(documents, format)?;
+        }
+        last_error.map_or(Ok(()), Err)
+    }
+}
+
+fn show_summary(pipeline: &PipelineOutcome, done: &Summary, global: &Global, registry: &Registry) {
+    let plan = &pipeline.plan;
+    if !global.quiet {
+        let error = match &pipeline.ending {
+            Ending::TooManyFailedRows(error) => Some(error),
+            _ => None,
+        };
+        let counters = summary::text_with(plan, done, error);
+        talk(counters + &summary::destinations(plan, registry) + &pipeline.windows.text());
+    } else if is_rebuild(plan) && !done.dead_letters_by_code.is_empty() {
+        talk(format_args!("warning: {}", summary::dead_letters(&plan.pipeline, done)));
+    }
+}

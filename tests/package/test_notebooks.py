@@ -26,6 +26,21 @@ def test_sql_reads_frames_and_files():
     assert [path.name for path in Path().iterdir()] == ["rates.csv"]
 
 
+def test_sql_takes_no_option_from_a_comment_or_from_another_source():
+    Path("good.csv").write_text("id,v\n1,1\n")
+    Path("ragged.csv").write_text("id,v\n" + "1,1\n" * 50 + "1,1,1\n" + "1,1\n" * 49)
+    accepted = "FROM read_csv('ragged.csv', ignore_errors = true) UNION ALL FROM 'good.csv'"
+    assert len(conveyor.sql(accepted)) == len(duckdb.sql(accepted).fetchall()) == 100
+    for text in [
+        "SELECT id, 'ignore_errors' AS ignore_errors FROM read_csv('ragged.csv', ignore_errors = false) -- ignore_errors",
+        "FROM 'ragged.csv' UNION ALL FROM read_csv('good.csv', ignore_errors = true)",
+    ]:
+        with pytest.raises(conveyor.RunError, match="rows-failed"):
+            conveyor.sql(text)
+    frame = pd.DataFrame({"ts": pd.to_datetime(["2026-03-01 10:00"]).tz_localize("America/New_York")})
+    assert conveyor.sql("SELECT hour(ts) AS h FROM t -- no need to SET TimeZone", t=frame)["h"].to_pylist() == [10]
+
+
 def test_names_with_underscores_and_frames_in_plans_and_dry_runs():
     job = conveyor.Pipeline("my_job", mode="job", edition=2).source("raw_orders").lookup(table="all_shops", on=["shop"], name="with_town")
     job, inputs = job.sql("SELECT town FROM with_town").sink("clean_orders"), {"raw_orders": [{"shop": 1}], "all_shops": [{"shop": 1, "town": "x"}]}

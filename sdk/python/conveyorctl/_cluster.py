@@ -12,6 +12,7 @@ from urllib.parse import quote, urlencode
 import pyarrow as pa
 
 from . import _frames
+from ._edition import edition_of
 from ._errors import InvalidError, RunError
 from ._flight import Access, FlightPipeline
 from ._manifest import Manifest, Manifests, listed, object_name, prepare
@@ -63,7 +64,7 @@ class Cluster:
         with tempfile.TemporaryDirectory() as folder:
             files, _ = prepare(manifests, Path(folder), None)
             documents = self._call("apply", *files, reset=reset, accept_state_loss=accept_state_loss, if_version=if_version, **options)
-        if rerun is None and all(isinstance(one, Manifest) and one._spec.get("edition", 1) >= 2 for one in listed(manifests)):
+        if rerun is None and all(isinstance(one, Manifest) and edition_of(one._spec).reruns_on_apply for one in listed(manifests)):
             rerun = True
         for one in documents:
             if not reset and one.get("phase") == "finished" and one["version"] == one["fromVersion"]:

@@ -12,6 +12,7 @@ from typing import Any
 import pyarrow as pa
 
 from . import _categories, _frames, _pandas
+from ._edition import edition_of
 from ._errors import InvalidError
 from ._functions import Servers
 from ._manifest import Manifest, Manifests, listed, prepare
@@ -54,7 +55,7 @@ class Command:
     def _write(self, manifests: Sequence[object], inputs: dict[str, Any], stack: ExitStack, may_stream: bool) -> Json:
         built, more = [one for one in manifests if isinstance(one, Manifest)], {}
         paths = {name: self.folder / f"input-{id(frame)}.arrow" for name, frame in inputs.items()}
-        for spec in (one._spec for one in built if one._spec.get("edition", 1) >= 2):
+        for spec in (one._spec for one in built if edition_of(one._spec).keeps_frame_meaning):
             _categories.check_steps(spec, inputs)
             inputs = {name: _pandas.with_named_index(frame) for name, frame in inputs.items()}
         firsts: dict[Path, pa.RecordBatch] = {}

@@ -25,7 +25,6 @@ if TYPE_CHECKING:
 
 _RECORDS_AT_ONCE = 4096
 _TYPES = {"date": pa.date32(), "timestamp": pa.timestamp("us", "UTC"), "timestamp_local": pa.timestamp("us"), "time": pa.time64("us")}
-NEW_COLUMNS = "dlt has found new columns"
 
 
 def from_dlt(
@@ -137,6 +136,7 @@ class _Loads:
     def __init__(self, resource: Resource, hints: Hints, file: Path) -> None:
         self._resource, self._hints, self._file = resource, hints, file
         self._schema = file.read_text("utf-8") if file.exists() else None
+        self.has_new_columns = False
         self._first: tuple[pa.Table, Json] | None = None
         tables = empty_tables(self._schema) if self._schema else {}
         if hints.table not in tables:
@@ -167,8 +167,15 @@ class _Loads:
         (aside := self._file.with_suffix(".tmp")).write_text(self._schema or "", "utf-8")
         aside.replace(self._file)
         if added := [field.name for field in rows.schema if field not in self.empty.schema]:
-            raise InvalidError(f"{NEW_COLUMNS}: {', '.join(added)}", "dlt-columns", "start the pipeline again, which plans it with them")
+            self.has_new_columns = True
+            raise InvalidError(f"dlt has found new columns: {', '.join(added)}", "dlt-columns", "start the pipeline again, which plans it with them")
         return rows
+
+
+def has_found_new_columns(function: object) -> bool:
+    """Whether a function is a dlt source that has stopped its run, because the plan lacks some of its columns."""
+    resource = getattr(function, "resource", None)
+    return isinstance(resource, Resource) and resource.loads is not None and resource.loads.has_new_columns
 
 
 def dlt_schema(resource: Any, records: int = 1000) -> pa.Schema:

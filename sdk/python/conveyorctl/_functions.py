@@ -40,6 +40,7 @@ class Servers:
         self._stack, self.samples, self.data = stack, samples, data
         self.has_functions = False
         """Also if they run in other processes."""
+        self.served: list[Callable[..., Any]] = []
         self.frames: Any = None
         self.variables: dict[str, str] = {}
         """Empty until a function is served."""
@@ -62,6 +63,7 @@ class Servers:
         self.frames = server._frames = self.frames or Frames(self.samples)
         server._is_in_caller = True
         self._stack.callback(server.drain, 2)
+        self.served.append(function)
         return {"endpoint": f"127.0.0.1:{server.port}", "protocol": "flight", "token": {"secret": {"env": _TOKEN}}}
 
     def _token(self) -> str:

@@ -13,6 +13,7 @@ import pyarrow as pa
 
 from . import _yaml
 from ._dlt_plan import apply_hints
+from ._edition import edition_of
 from ._errors import InvalidError
 from ._first_input import as_mapping, with_first_input
 from ._functions import Servers, locate
@@ -169,7 +170,7 @@ def _prepare_steps(spec: Json) -> None:
             continue
         if isinstance(python.get("groupBy"), str):
             python["groupBy"] = [python["groupBy"]]
-        if spec.get("edition", 1) >= 2 and callable(function := python.get("function")) and not locate(function):
+        if edition_of(spec).has_function_defaults and callable(function := python.get("function")) and not locate(function):
             python.setdefault("per", "group" if "groupBy" in python else "auto")
             own = re.sub(r"[^a-z0-9_]", "", getattr(function, "__name__", type(function).__name__).lower())[:50].strip("_") or "function"
             taken.add(step.setdefault("name", next(name for name in (own, *(f"{own}-{n + 2}" for n in range(len(taken)))) if name not in taken)))

@@ -122,10 +122,12 @@ class Events:
         """The newest event of this name for each pipeline or sink."""
         return list(self._newest.get(name, {}).values())
 
-    def error(self, exit_code: int) -> ConveyorError:
+    def error(self, exit_code: int, advice: Mapping[str, str] = {}) -> ConveyorError:
+        """`advice` replaces the help of the errors with these codes."""
         kind = {2: InvalidError, 3: UnavailableError}.get(exit_code, RunError)
         # The last error of a run decides its exit code.
-        found = self.of("error")[::-1] + [dataclasses.asdict(one) for one in self.diagnostics if one.severity == "error"]
+        found = [_with_advice(event, advice) for event in reversed(self.of("error"))]
+        found += [dataclasses.asdict(one) for one in self.diagnostics if one.severity == "error"]
         if found:
             error = kind(found[0]["message"], found[0]["code"], found[0]["help"], "\n\n".join(one["text"] for one in found))
         elif exit_code == 2:
@@ -135,6 +137,13 @@ class Events:
             error = kind("\n".join([f"conveyorctl {how}", *self._other_lines]), "process-ended", "run it again")
         error.diagnostics = self.diagnostics
         return error
+
+
+def _with_advice(error: Json, advice: Mapping[str, str]) -> Json:
+    code = error["code"]
+    if code not in advice:
+        return error
+    return {**error, "help": advice[code], "text": f"{error['description']} [{code}]; {advice[code]}"}
 
 
 def call(words: Sequence[str], variables: Mapping[str, str | None] = {}, cwd: str | None = None) -> tuple[bytes, Events]:

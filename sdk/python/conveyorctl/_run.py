@@ -12,7 +12,7 @@ from typing import Any, Self, Unpack
 
 from ._command import Command
 from ._display import Display
-from ._dlt import NEW_COLUMNS
+from ._dlt import has_found_new_columns
 from ._errors import ConveyorError, ConveyorWarning, Interrupted, InvalidError, RunError
 from ._flight import Access, FlightPipeline
 from ._manifest import Manifests
@@ -59,11 +59,13 @@ class RunOptions(PlanOptions, total=False):
 def run(manifests: Manifests, **options: Unpack[RunOptions]) -> Result:
     """Runs pipelines until they end. Ctrl-C drains them and raises `Interrupted`; a second one stops them at once."""
     while True:
+        started = Run(manifests, options, is_background=False)
         try:
-            return Run(manifests, options, is_background=False).wait()
-        except InvalidError as error:
-            # The source has stored them, so the next plan has them.
-            if NEW_COLUMNS not in str(error) or options.get("inputs") or options.get("outputs"):
+            return started.wait()
+        except InvalidError:
+            # A dlt source stores the columns that it finds, so the next plan has them.
+            command = started._command
+            if command.has_frames or not any(map(has_found_new_columns, command.servers.served)):
                 raise
             options["reset"] = False
 
@@ -198,21 +200,30 @@ class Run(FlightPipeline):
 
     def wait(self, timeout: float | None = None) -> Result:
         """Waits for the end. After `timeout` seconds it raises `TimeoutError`, and the run continues."""
+        result = self._outcome(timeout)
+        self._warn_of_losses()
+        return result
+
+    def _warn_of_losses(self, except_for: str | None = None) -> None:
+        nodes = [node for summary in self._events.of("summary") for node in summary["nodes"]]
+        for counter, text in _LOSSES.items():
+            count = sum(node["thisRun"].get(counter, 0) for node in nodes)
+            if count and counter != except_for:
+                warnings.warn(f"{count:,} {text}", ConveyorWarning, stacklevel=4)
+
+    def _outcome(self, timeout: float | None = None) -> Result:
+        """Waits for the end, and raises the error of a run that has failed."""
         self._wait_for(self._ended, timeout)
-        result, summaries = Result(self._events, self._command), self._events.of("summary")
+        summaries = self._events.of("summary")
         if self._process.returncode:
-            error = (self._command.stream and self._command.stream.error) or self._events.error(self._process.returncode)
+            advice = _HELP_WITH_FRAMES if self._command.has_frames else {}
+            error = (self._command.stream and self._command.stream.error) or self._events.error(self._process.returncode, advice)
         elif not (self._is_draining or self._may_idle or all(one["finished"] for one in summaries)):
             error = RunError("a signal has drained the run before the end of its input", "stopped", "run it again")
         else:
-            for counter, text in _LOSSES.items():
-                if count := sum(node["thisRun"].get(counter, 0) for one in summaries for node in one["nodes"]):
-                    warnings.warn(f"{count:,} {text}", ConveyorWarning, stacklevel=3)
-            return result
+            return Result(self._events, self._command)
         error.result = self._result()
         if self._command.has_frames:
-            if advice := _HELP_WITH_FRAMES.get(error.code):
-                error.args, error.help = (str(error).replace(error.help or advice, advice),), advice
             nodes = error.result.nodes.values() if error.result else ()
             # Another run would not know what this one has written.
             error.retryable &= not any(node.kind == "sink" and node.rows_in and node.name not in self._command.outputs for node in nodes)

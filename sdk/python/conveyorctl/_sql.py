@@ -2,15 +2,17 @@
 
 import re
 import tempfile
-import warnings
 from pathlib import Path
 
 import pyarrow as pa
 
 from . import _categories, _frames, _pandas
 from ._command import common_zone, zones_of
-from ._errors import ConveyorWarning, RunError
-from ._run import run
+from ._errors import RunError
+from ._results import Result
+from ._run import Run
+
+_QUOTES_AND_COMMENTS = re.compile(r"""'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/""", re.DOTALL)
 
 
 def sql(text: str, /, **frames: _frames.Frame) -> pa.Table:
@@ -26,19 +28,29 @@ def sql(text: str, /, **frames: _frames.Frame) -> pa.Table:
             file = Path(folder) / f"frame-{number}.arrow"
             zones |= zones_of(_frames.write(name, _pandas.with_named_index(frame), file).schema)
             statements.append("CREATE VIEW {} AS FROM {};".format(_quoted(name, '"'), _quoted(str(file), "'")))
-        if (zone := common_zone(zones.values())) and not re.search(r"\bSET\s+TIME\s*ZONE\b", text, re.IGNORECASE):
+        if (zone := common_zone(zones.values())) and not _sets_time_zone(text):
             statements.insert(0, "SET TimeZone = {};".format(_quoted(zone, "'")))
         (script := Path(folder) / "query.sql").write_text(f"{' '.join(statements)}\n{text}" if statements else text, "utf-8")
-        with warnings.catch_warnings():
-            warnings.filterwarnings("ignore", ".*dead letters", ConveyorWarning)
-            result = run(script, outputs=["result"])
-    if failed := sum(node.dead_letters for node in result.nodes.values() if node.kind != "source" or "ignore_errors" not in text.lower()):
+        started = Run(script, {"outputs": ["result"]}, is_background=False)
+        result = started._outcome()
+        started._warn_of_losses(except_for="deadLetters")
+    if failed := _unaccepted_rows(result):
         first = result.dead_letters(limit=1)["message"][0]
         error = RunError(f"{failed:,} rows have failed, the first with: {first}", "rows-failed", "leave them out with WHERE or TRY_CAST; `error.result.dead_letters()` has them")
         error.result = result
         raise error
     result._command.zones |= zones
     return result.table("result")
+
+
+def _unaccepted_rows(result: Result) -> int:
+    """The number of failed rows, except those in a source whose plan has `ignore_errors`."""
+    (unaccepted,) = result._events.of("unaccepted")
+    return sum(node.dead_letters for node in result.nodes.values() if node.kind != "source" or node.name in unaccepted["nodes"])
+
+
+def _sets_time_zone(text: str) -> bool:
+    return bool(re.search(r"\bSET\s+TIME\s*ZONE\b", _QUOTES_AND_COMMENTS.sub(" ", text), re.IGNORECASE))
 
 
 def _quoted(text: str, quote: str) -> str:

@@ -36,7 +36,7 @@
 //! | `name = "client.id"` | another name; also for variants. Two fields may share a name if exactly one of them is a mapping |
 //! | `operational` | says where or how fast rows move: changing it does not change the rows. `alters_rows` is the opposite |
 //! | `inferred` | the source's `discover` may add it to the settings |
-//! | `since = 5` | the [level](crate::level) that added it; also for variants |
+//! | `since = 5` | the [level](crate::level) that added it; also for variants and with `flatten` |
 //! | `formerly = "word"` | releases before `since` behave as this value says, so they may run a plan that has it |
 //! | `edition2(default = true)` | its default from edition 2 on. `when`, `note` and `note_when` may follow: see [`EditionDefault`] |
 //! | `purpose = Address` | its [`Purpose`](crate::connector::Purpose) |
@@ -128,7 +128,7 @@ pub trait Setting: Sized {
 
     /// Adds what the attributes of [`Self::FIELDS`] declare to the descriptions of those fields.
     #[doc(hidden)]
-    fn declare_fields(_settings: &mut Vec<SettingInfo>) {}
+    fn declare_fields(_settings: &mut [SettingInfo]) {}
 
     /// Parses a value as a plan holds it.
     ///
@@ -182,7 +182,7 @@ macro_rules! described_by {
         const FIELDS: &'static [Field] = $item::FIELDS;
         const ADDED_WORDS: &'static [(&'static str, u32)] = $item::ADDED_WORDS;
 
-        fn declare_fields(settings: &mut Vec<SettingInfo>) {
+        fn declare_fields(settings: &mut [SettingInfo]) {
             $item::declare_fields(settings);
         }
     };

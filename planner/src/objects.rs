@@ -21,7 +21,6 @@ use crate::manifest::accesses::Accesses;
 use crate::manifest::check::Checker;
 pub use crate::manifest::defs::ObjectId;
 use crate::manifest::defs::{LookupDef, PipelineDef, Shared, SinkDef, SourceDef, TransformDef, Unchecked};
-use crate::manifest::edition::REQUIRE_COLUMNS;
 use crate::manifest::tables::{self, API_VERSION, API_VERSIONS, KINDS};
 use crate::manifest::{read, resource, steps};
 use crate::parameters::{self, Bound};
@@ -175,11 +174,8 @@ impl Objects {
         let sources = graph.sources.iter().filter_map(|s| {
             let connector = s.connector.as_ref().filter(|_| !graph.schemas.lacks(s.schema_ref.as_ref()))?;
             let mut config = connector.config.clone();
-            if graph.settings.requires_columns
-                && connector.name == tables::GIVEN_CONNECTOR
-                && config[REQUIRE_COLUMNS].is_null()
-            {
-                config[REQUIRE_COLUMNS] = true.into();
+            if let Some(registered) = self.shared.registry.sources.get(connector.name.as_str()) {
+                registered.descriptor().apply_edition(graph.settings.edition, graph.mode, &mut config);
             }
             if !s.queried.is_empty() {
                 config[conveyor_model::results::QUERIED] = s.queried.clone().into();

@@ -1,8 +1,8 @@
 //! Decides whether a job is a rebuild, refuses one that cannot be, and says what its next run does (ADR 46).
 
-use conveyor_model::connector::Registry;
+use conveyor_model::connector::{Purpose, Registry};
+use conveyor_model::facts::PlanKind;
 use conveyor_model::plan::{Delivery, Mode, NodeOutput, Plan};
-use conveyor_model::plan_options::PlanOption;
 use conveyor_model::rebuild::{Support, depends_on_reset_setting, is_rebuild};
 use conveyor_model::runs::{Output, Roles, WriteMode};
 
@@ -10,14 +10,12 @@ use crate::codes;
 use crate::diagnostic::{At, Diagnostics};
 use crate::graph::Graph;
 use crate::manifest::defs::{ConnectorDef, SinkDef};
-use crate::manifest::edition::{NEWEST, REQUIRE_COLUMNS, Settings, may_roll};
-use crate::manifest::tables::GIVEN_CONNECTOR;
+use crate::manifest::edition::{NEWEST, Settings};
 
-/// The value of `laterRuns`.
+/// The value of `laterRuns` for a job that reads what is new.
+const INCREMENTAL: &str = "incremental";
+/// The value of `laterRuns` for a rebuild.
 pub(crate) const REBUILD: &str = "rebuild";
-
-/// Settings with which a source asks for what is new.
-const READS_INCREMENTS: [&str; 2] = ["follow", "incremental"];
 
 /// Whether a pipeline with these settings is meant to be a rebuild.
 pub(crate) fn is_wanted(graph: &Graph, settings: Settings, registry: &Registry) -> bool {
@@ -26,10 +24,8 @@ pub(crate) fn is_wanted(graph: &Graph, settings: Settings, registry: &Registry) 
     }
     let mut stored = Vec::from_iter(sinks(graph, registry).map(|(.., support)| support));
     stored.retain(|support| *support != Support::KeepsNothing);
-    let reads_all = |source: &ConnectorDef| {
-        let is_off = |setting: &&str| source.config[setting].is_null() || source.config[setting] == false;
-        READS_INCREMENTS.iter().all(is_off) && can_read_again(source, registry)
-    };
+    let reads_all =
+        |source: &ConnectorDef| !reads_increments(source, registry) && can_read_again(source, registry);
     let replaces = !stored.is_empty() && stored.iter().all(|support| *support == Support::Target);
     stored.into_iter().any(requires_rebuild)
         || settings.prefers_rebuild && replaces && sources(graph).all(reads_all)
@@ -58,6 +54,13 @@ fn sinks<'g>(
     })
 }
 
+/// Whether a setting of the source asks only for new input.
+fn reads_increments(source: &ConnectorDef, registry: &Registry) -> bool {
+    let Some(connector) = registry.sources.get(source.name.as_str()) else { return false };
+    let is_on = |setting: &str| !source.config[setting].is_null() && source.config[setting] != false;
+    connector.descriptor().names_for(Purpose::Incremental).any(is_on)
+}
+
 fn can_read_again(source: &ConnectorDef, registry: &Registry) -> bool {
     registry.sources.get(source.name.as_str()).is_some_and(|connector| {
         connector.can_read_again(&source.config)
@@ -80,8 +83,9 @@ pub(crate) fn check(graph: &Graph, at: &At, registry: &Registry, diags: &mut Dia
     }
     let mut tables = Vec::new();
     for (sink, connector, support) in sinks(graph, registry) {
-        let (name, of) = (&sink.name.value, &registry.sinks[connector.name.as_str()]);
-        let target = (&connector.name, of.target(&connector.config));
+        let name = &sink.name.value;
+        let registered = &registry.sinks[connector.name.as_str()];
+        let target = (&connector.name, registered.target(&connector.config));
         if rebuilds && support == Support::Never {
             let why = format!(
                 "a rebuild replaces its output, but the sink `{name}` cannot do that with these settings"
@@ -109,7 +113,9 @@ pub(crate) fn check(graph: &Graph, at: &At, registry: &Registry, diags: &mut Dia
             refuse(&connector.at, "this value of `existing` works only in a rebuild", make_one);
         }
         // The files of a folder name their sink, so several sinks can share it.
-        tables.extend((support.can_replace() && connector.name != GIVEN_CONNECTOR).then_some(target));
+        if support.can_replace() && registered.descriptor().abilities.files.is_none() {
+            tables.push(target);
+        }
     }
     for name in &graph.strict_sources {
         if !rebuilds {
@@ -124,25 +130,28 @@ pub(crate) fn check(graph: &Graph, at: &At, registry: &Registry, diags: &mut Dia
     }
 }
 
-/// Stores the options of a plan, and returns the value of `laterRuns` for its steps.
-pub(crate) fn store<'g>(plan: &mut Plan, graph: &'g Graph, registry: &Registry) -> &'g str {
+/// Stores the facts that say how a job runs again. Returns the value of `laterRuns` for its steps, if they need one.
+pub(crate) fn store<'g>(plan: &mut Plan, graph: &'g Graph, registry: &Registry) -> Option<&'g str> {
     if graph.settings.ratio_of_step && plan.mode == Mode::Job && plan.dlq.max_ratio < 1.0 {
-        PlanOption::RatioOfStep.set(plan, &[]);
+        plan.update_facts(|facts| facts.ratio_of_step = true);
     }
     if !is_wanted(graph, graph.settings, registry) {
-        incremental_options(plan, graph, graph.settings, registry)
-            .iter()
-            .for_each(|option| option.set(plan, &[]));
-        return if graph.later_runs == "incremental" { "" } else { &graph.later_runs };
+        let options = incremental_options(plan, graph, graph.settings, registry);
+        plan.update_facts(|facts| {
+            facts.reset_replaces = options.reset_replaces;
+            facts.refuses_redelivery = options.refuses_redelivery;
+        });
+        return Some(graph.later_runs.as_str()).filter(|word| !["", INCREMENTAL].contains(word));
     }
-    PlanOption::Rebuild.set(plan, &[]);
-    let strict = plan
+    let strict_sources = plan
         .sources()
-        .filter(|(_, source)| graph.strict_sources.iter().any(|name| name.value == source.name));
-    let strict = Vec::from_iter(strict.map(|(node, _)| node.id));
-    if !strict.is_empty() {
-        PlanOption::StrictSources.set(plan, &strict);
-    }
+        .filter(|(_, source)| graph.strict_sources.iter().any(|name| name.value == source.name))
+        .map(|(node, _)| node.id)
+        .collect();
+    plan.update_facts(|facts| {
+        facts.kind = PlanKind::Rebuild;
+        facts.strict_sources = strict_sources;
+    });
     for node in &mut plan.nodes {
         if let NodeOutput::Sink(sink) = &mut node.output
             && Support::of(sink, registry).can_replace()
@@ -150,7 +159,13 @@ pub(crate) fn store<'g>(plan: &mut Plan, graph: &'g Graph, registry: &Registry) 
             sink.delivery = Delivery::ExactlyOnce;
         }
     }
-    "separate"
+    Some("separate")
+}
+
+#[derive(Default)]
+struct IncrementalOptions {
+    reset_replaces: bool,
+    refuses_redelivery: bool,
 }
 
 /// The options that have an effect on an incremental job with these settings.
@@ -159,18 +174,17 @@ fn incremental_options(
     graph: &Graph,
     settings: Settings,
     registry: &Registry,
-) -> Vec<PlanOption> {
+) -> IncrementalOptions {
     if plan.mode != Mode::Job || !sources(graph).all(|source| can_read_again(source, registry)) {
-        return Vec::new();
+        return IncrementalOptions::default();
     }
     let replaces = plan.sinks().any(|(_, sink)| Support::of(sink, registry) == Support::Target);
     let may_repeat =
         sources(graph).any(|source| registry.sources[source.name.as_str()].may_repeat_rows(&source.config));
-    let all = [
-        (PlanOption::ResetReplaces, settings.reset_replaces && depends_on_reset_setting(plan, registry)),
-        (PlanOption::RefusesRedelivery, settings.refuses_redelivery && may_repeat && replaces),
-    ];
-    all.into_iter().filter_map(|(option, is_on)| is_on.then_some(option)).collect()
+    IncrementalOptions {
+        reset_replaces: settings.reset_replaces && depends_on_reset_setting(plan, registry),
+        refuses_redelivery: settings.refuses_redelivery && may_repeat && replaces,
+    }
 }
 
 /// One sentence on what the next run of a job reads, and what it does to each output.
@@ -200,47 +214,62 @@ pub(crate) fn next_run(plan: &Plan, registry: &Registry) -> Option<String> {
 
 /// A note for each place where the newest edition would treat this pipeline differently.
 pub(crate) fn newest_edition(plan: &Plan, graph: &Graph, registry: &Registry) -> Vec<String> {
-    let (now, newest) = (graph.settings, graph.newest_settings);
+    let now = graph.settings;
+    let newest = graph.newest_settings;
+    if now == newest {
+        return Vec::new();
+    }
+    let mut notes = Vec::new();
     let would_rebuild = is_wanted(graph, newest, registry);
-    let options = if would_rebuild { Vec::new() } else { incremental_options(plan, graph, newest, registry) };
-    let gains = |option: PlanOption| options.contains(&option) && !option.is_set(plan);
-    let is_untyped = |source: &&ConnectorDef| {
-        registry.sources.get(source.name.as_str()).is_some_and(|of| of.guesses_types(&source.config))
-    };
-    let untyped = Vec::from_iter(sources(graph).filter(is_untyped));
-    let has_table = plan.sinks().any(|(node, sink)| {
-        sink.connector != GIVEN_CONNECTOR
-            && registry
-                .sinks
-                .get(sink.connector.as_str())
-                .is_some_and(|of| of.writes_types(&sink.config, &node.schema, plan.mode))
-    });
-    let all = [
-        (would_rebuild && !is_rebuild(plan), "each run would read all input and replace the output"),
-        (
-            plan.sinks().any(|(_, sink)| may_roll(plan.mode, &sink.connector, &sink.config)),
-            "files would stay open across checkpoints until `rollTime`",
-        ),
-        (
-            graph.steps.iter().filter_map(|step| step.body.remote()).any(|of| {
-                of.connector.name == "python" && of.connector.config[conveyor_model::functions::PER].is_null()
-            }),
-            "a Python step would not see `_row`, and would be refused if its result depends on the batch",
-        ),
-        (gains(PlanOption::ResetReplaces), "`--reset` would replace the earlier output"),
-        (
-            gains(PlanOption::RefusesRedelivery),
-            "overwritten input would not be added to a sink with `existing: replace`",
-        ),
-        (
-            untyped.iter().any(|source| source.config[REQUIRE_COLUMNS].is_null()),
-            "a CSV file that lacks a used column would stop the run",
-        ),
-        (
-            newest.types_follow_target != now.types_follow_target && has_table && !untyped.is_empty(),
-            "inferred types would follow an existing table",
-        ),
-    ];
-    let differing = all.into_iter().filter(|(differs, _)| *differs && now != newest);
-    differing.map(|(_, what)| format!("with `edition: {NEWEST}`, {what}")).collect()
+    if would_rebuild && !is_rebuild(plan) {
+        notes.push("each run would read all input and replace the output");
+    }
+    for (_, sink) in plan.sinks() {
+        if let Some(connector) = registry.sinks.get(sink.connector.as_str()) {
+            notes.extend(connector.descriptor().edition_notes(now.edition, plan.mode, &sink.config));
+        }
+    }
+    for step in graph.steps.iter().filter_map(|step| step.body.remote()) {
+        if let Some(connector) = registry.lookups.get(step.connector.name.as_str()) {
+            notes.extend(connector.descriptor().edition_notes(
+                now.edition,
+                plan.mode,
+                &step.connector.config,
+            ));
+        }
+    }
+    if !would_rebuild {
+        let options = incremental_options(plan, graph, newest, registry);
+        let facts = plan.facts();
+        if options.reset_replaces && !facts.reset_replaces {
+            notes.push("`--reset` would replace the earlier output");
+        }
+        if options.refuses_redelivery && !facts.refuses_redelivery {
+            notes.push("overwritten input would not be added to a sink with `existing: replace`");
+        }
+    }
+    let mut guesses_types = false;
+    for source in sources(graph) {
+        if let Some(connector) = registry.sources.get(source.name.as_str()) {
+            notes.extend(connector.descriptor().edition_notes(now.edition, plan.mode, &source.config));
+            guesses_types |= connector.guesses_types(&source.config);
+        }
+    }
+    if newest.types_follow_target != now.types_follow_target
+        && guesses_types
+        && writes_typed_table(plan, registry)
+    {
+        notes.push("inferred types would follow an existing table");
+    }
+    notes.dedup();
+    notes.into_iter().map(|note| format!("with `edition: {NEWEST}`, {note}")).collect()
+}
+
+fn writes_typed_table(plan: &Plan, registry: &Registry) -> bool {
+    plan.sinks().any(|(node, sink)| {
+        registry.sinks.get(sink.connector.as_str()).is_some_and(|connector| {
+            connector.descriptor().abilities.files.is_none()
+                && connector.writes_types(&sink.config, &node.schema, plan.mode)
+        })
+    })
 }

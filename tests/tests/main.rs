@@ -39,6 +39,7 @@ mod replay_history;
 mod rig;
 mod rotation;
 mod schemas;
+mod setting_levels;
 mod sql;
 mod startup;
 mod stray;

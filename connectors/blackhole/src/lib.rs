@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::array::Array;
 use async_trait::async_trait;
 use conveyor_connector_sdk::plain::{NoLedger, Pace};
-use conveyor_connector_sdk::settings::{Settings, newer};
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::typed::{SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::StagedRef;
@@ -21,7 +21,7 @@ pub fn register(registry: &mut Registry) {
 
 /// Discards all rows.
 #[derive(Settings)]
-#[setting(connector = "blackhole", operational)]
+#[setting(connector = "blackhole", since = 1, operational)]
 pub struct Config {
     /// Rate limit for each subtask, in bytes of memory.
     #[setting(kind = Size)]
@@ -78,10 +78,6 @@ impl TypedSink for Blackhole {
 
     fn target_info(&self, _: Config) -> TargetInfo {
         TargetInfo { identity: Some(Value::Null), ..TargetInfo::default() }
-    }
-
-    fn settings_needing_upgrade(&self, config: &Value) -> Vec<String> {
-        newer("sink blackhole", config)
     }
 }
 

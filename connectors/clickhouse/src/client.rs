@@ -30,6 +30,7 @@ const NO_SUCH_OBJECT: [u32; 2] = [60, 81];
 #[setting(operational)]
 pub(crate) struct Server {
     /// The HTTP interface, as `https://HOST:8443` or `http://HOST:8123`. Query parameters are passed on as settings.
+    #[setting(purpose = Address)]
     url: String,
     /// User name.
     #[setting(default = "default")]

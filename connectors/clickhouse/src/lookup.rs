@@ -21,7 +21,7 @@ use crate::types::Type;
 
 /// Looks rows up in a ClickHouse table or query.
 #[derive(Settings)]
-#[setting(connector = "clickhouse")]
+#[setting(connector = "clickhouse", since = 4)]
 pub(crate) struct Config {
     #[setting(flatten)]
     selected: Selected,

@@ -24,6 +24,7 @@ pub(crate) struct Selected {
     #[setting(flatten)]
     pub(crate) server: Server,
     /// A `SELECT`, without `FORMAT`.
+    #[setting(syntax = ClickHouseQuery)]
     pub(crate) query: Option<String>,
     /// A table, instead of `query`. A `ReplacingMergeTree` is read with `FINAL`.
     pub(crate) table: Option<String>,

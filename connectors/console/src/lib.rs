@@ -8,7 +8,7 @@ use arrow::util::display::FormatOptions;
 use arrow::util::pretty::pretty_format_batches_with_options;
 use async_trait::async_trait;
 use conveyor_connector_sdk::plain::Output;
-use conveyor_connector_sdk::settings::{Settings, newer};
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::typed::{SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::StagedRef;
@@ -24,7 +24,7 @@ pub fn register(registry: &mut Registry) {
 
 /// Prints the first rows as a table, and the row count at the end.
 #[derive(Settings)]
-#[setting(connector = "console")]
+#[setting(connector = "console", since = 1)]
 pub struct Config {
     /// Number of rows to print. The others are only counted.
     #[setting(default = 10, max = 1_000_000)]
@@ -178,10 +178,6 @@ impl TypedSink for Console {
 
     fn target_info(&self, _: Config) -> TargetInfo {
         TargetInfo { identity: Some(Value::Null), ..TargetInfo::default() }
-    }
-
-    fn settings_needing_upgrade(&self, config: &Value) -> Vec<String> {
-        newer("sink console", config)
     }
 }
 

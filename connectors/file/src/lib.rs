@@ -4,10 +4,12 @@
 //! source, `write` and `commit` for the sink. The modules beside the groups implement the connector traits.
 
 mod base;
+mod by_path;
 mod codes;
 mod commit;
 mod datasets;
 mod edit;
+mod first_release;
 mod lookup;
 mod probe;
 mod read;

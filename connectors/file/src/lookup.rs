@@ -5,10 +5,11 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
-use conveyor_connector_sdk::settings::{Settings, newer};
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::typed::TypedLookup;
 use conveyor_formats::RejectedRecord;
 use conveyor_formats::read::ReadRequest;
+use conveyor_model::connector::Abilities;
 use conveyor_model::lookup::LookupRequest;
 use conveyor_model::plan::Mode;
 use conveyor_model::predicate::Predicate;
@@ -30,7 +31,7 @@ const BATCH_ROWS: usize = 8192;
 
 /// A table in CSV, JSON, NDJSON, Parquet, Arrow IPC or Avro files, local or in an object store.
 #[derive(Settings)]
-#[setting(connector = "file")]
+#[setting(connector = "file", since = 1)]
 pub struct LookupConfig {
     #[setting(flatten)]
     files: SourceConfig,
@@ -103,6 +104,10 @@ fn bad_row(url: &str, bad: &RejectedRecord) -> Error {
 impl TypedLookup for FileLookup {
     type Settings = LookupConfig;
 
+    fn declare_abilities(&self, abilities: &mut Abilities) {
+        abilities.files = Some(&crate::by_path::ByPath);
+    }
+
     async fn discover(&self, config: &LookupConfig, request: &LookupRequest) -> Result<SchemaRef> {
         let table = self.table(config.files.clone(), request).await;
         table.map(|found| found.schema).map_err(|e| e.at(&request.name))
@@ -113,6 +118,6 @@ impl TypedLookup for FileLookup {
     }
 
     fn settings_needing_upgrade(&self, config: &Value) -> Vec<String> {
-        newer("lookup file", config)
+        crate::first_release::misread_by_readers(config)
     }
 }

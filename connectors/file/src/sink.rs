@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
-use conveyor_connector_sdk::settings::newer;
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
-use conveyor_model::connector::Probe;
+use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::rebuild::{Rebuild, Support};
 use conveyor_model::runs::WriteMode;
@@ -66,6 +65,11 @@ impl Default for FileSinkConnector {
 #[async_trait]
 impl TypedSink for FileSinkConnector {
     type Settings = SinkConfig;
+
+    fn declare_abilities(&self, abilities: &mut Abilities) {
+        abilities.files = Some(&crate::by_path::ByPath);
+        abilities.needs_check_before_start = true;
+    }
 
     fn routes_by(&self) -> Option<&'static str> {
         Some("partitionBy")
@@ -190,6 +194,6 @@ impl TypedSink for FileSinkConnector {
     }
 
     fn settings_needing_upgrade(&self, config: &Value) -> Vec<String> {
-        newer("sink file", config)
+        crate::first_release::misread_by_sink(config)
     }
 }

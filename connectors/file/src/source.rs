@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use conveyor_connector_sdk::reread;
-use conveyor_connector_sdk::settings::{invalid, newer};
+use conveyor_connector_sdk::settings::invalid;
 use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
-use conveyor_formats::TextFormat;
-use conveyor_model::connector::Probe;
+use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::predicate::OptionalConditions;
@@ -94,6 +93,10 @@ impl FileSourceConnector {
 #[async_trait]
 impl TypedSource for FileSourceConnector {
     type Settings = SourceConfig;
+
+    fn declare_abilities(&self, abilities: &mut Abilities) {
+        abilities.files = Some(&crate::by_path::ByPath);
+    }
 
     fn keeps_unplanned(&self, config: &Self::Settings) -> bool {
         !config.drop_unknown
@@ -197,11 +200,7 @@ impl TypedSource for FileSourceConnector {
     }
 
     fn reads_untyped_text(&self, config: &SourceConfig) -> bool {
-        // A path without an extension, such as a folder, may have CSV files.
-        let may_be_csv = |path: &String| {
-            matches!(config.format_of(path), Err(_) | Ok(FileFormat::Text(TextFormat::Csv(_), _)))
-        };
-        config.patterns().unwrap_or_default().iter().any(may_be_csv)
+        config.may_read_csv()
     }
 
     async fn find_missing_input(
@@ -241,6 +240,6 @@ impl TypedSource for FileSourceConnector {
     }
 
     fn settings_needing_upgrade(&self, config: &Value) -> Vec<String> {
-        newer("source file", config)
+        crate::first_release::misread_by_readers(config)
     }
 }

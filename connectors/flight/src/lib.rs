@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use arrow::datatypes::Schema;
 use async_trait::async_trait;
-use conveyor_connector_sdk::settings::{ConnectorSettings, Settings, newer};
+use conveyor_connector_sdk::settings::{ConnectorSettings, Settings};
 use conveyor_connector_sdk::typed::TypedSource;
-use conveyor_model::connector::Registry;
+use conveyor_model::connector::{Abilities, Registry};
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{DiscoverRequest, Examined, Source, SourceContext, Survival};
 use conveyor_model::{Error, Positions, Result};
@@ -35,20 +35,21 @@ pub const NAME: &str = Config::NAME;
 
 /// Rows that clients send with Arrow Flight's DoPut. Each batch is acknowledged after the checkpoint that contains it.
 #[derive(Settings)]
-#[setting(connector = "flight", operational)]
+#[setting(connector = "flight", since = 1, operational)]
 pub struct Config {
     /// Memory for rows that wait to be read. A DoPut blocks while it is full.
     #[setting(kind = Size, default = "32MiB")]
     buffer_bytes: u64,
     /// When no batch has come for this long, the checkpoint for unacknowledged ones begins before its interval ends. A longer time
     /// makes fewer files.
-    #[setting(shown_default = "100ms")]
+    #[setting(shown_default = "100ms", since = 3)]
     commit_delay: Option<Duration>,
     /// Columns that a batch may lack; they are then null. With `schemaRef`, the schema's optional columns.
+    #[setting(since = 4, purpose = OptionalColumns)]
     optional: Option<Vec<String>>,
     /// Whether a producer's batch under a number that it has used before must have the same rows. If false, such a batch is
     /// acknowledged and dropped whatever it holds.
-    #[setting(shown_default = "true")]
+    #[setting(shown_default = "true", since = 4)]
     compare_resends: Option<bool>,
 }
 
@@ -70,8 +71,8 @@ impl FlightSource {
 impl TypedSource for FlightSource {
     type Settings = Config;
 
-    fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
-        newer("source flight", config)
+    fn declare_abilities(&self, abilities: &mut Abilities) {
+        abilities.serves_clients = true;
     }
 
     fn is_rereadable(&self, _: &Config) -> bool {

@@ -17,10 +17,10 @@ use std::time::Duration;
 use arrow::array::ArrayRef;
 use arrow::datatypes::{Schema, SchemaRef};
 use async_trait::async_trait;
-use conveyor_connector_sdk::settings::{Settings, newer};
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::typed::TypedSource;
 use conveyor_model::batch::record_batch;
-use conveyor_model::connector::Registry;
+use conveyor_model::connector::{Abilities, Registry};
 use conveyor_model::credit::cost;
 use conveyor_model::origin::RowIds;
 use conveyor_model::plan::Mode;
@@ -48,7 +48,7 @@ const KINDS: &[&str] = &["records", "nexmark", "nexmark-person", "nexmark-auctio
 
 /// Reproducible test data: web shop events, or the persons, auctions and bids of the Nexmark benchmark.
 #[derive(Debug, Settings)]
-#[setting(connector = "generator")]
+#[setting(connector = "generator", since = 1)]
 pub struct Config {
     /// The data set.
     #[setting(kind = OneOf(KINDS), default = "records")]
@@ -108,8 +108,8 @@ pub struct Generator;
 impl TypedSource for Generator {
     type Settings = Config;
 
-    fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
-        newer("source generator", config)
+    fn declare_abilities(&self, abilities: &mut Abilities) {
+        abilities.one_row = Some(serde_json::json!({"rows": 1}));
     }
 
     async fn find_missing_since(

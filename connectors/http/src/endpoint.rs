@@ -63,14 +63,15 @@ pub(super) struct Endpoint {
     /// `{column}`.
     url: PlainUrl,
     /// The URL as a secret, if any part of it is one. No part of it is shown or stored.
-    #[setting(name = "url")]
+    #[setting(name = "url", since = 3)]
     secret_url: Option<SecretRef>,
     /// Query parameters whose values are secrets, such as an API key. They are added to each request.
-    #[setting(default)]
+    #[setting(default, since = 3)]
     secret_query: BTreeMap<String, SecretRef>,
     /// Bearer token. Secrets are read again for each request.
     token: Option<SecretRef>,
     /// Gets bearer tokens for `url` with OAuth 2.0 client credentials.
+    #[setting(since = 3)]
     oauth: Option<OAuth>,
     /// User name for basic authentication at `url`.
     username: Option<String>,
@@ -98,6 +99,7 @@ pub(super) struct Endpoint {
     #[setting(default = "15m")]
     pub(super) retry_timeout: Duration,
     /// Most requests to `url` by one subtask, such as `5/s`, `100/m` or `1000/h`.
+    #[setting(since = 3)]
     request_rate: Option<String>,
 }
 

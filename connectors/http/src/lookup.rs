@@ -33,7 +33,7 @@ pub struct HttpLookup;
 /// A table behind a URL. If `url` has a placeholder `{column}` for each key column, it is requested for each key and requires `schema`.
 /// Otherwise the whole table is loaded.
 #[derive(Debug, Clone, Settings)]
-#[setting(connector = "http", validate = Self::validate)]
+#[setting(connector = "http", since = 2, validate = Self::validate)]
 pub struct Config {
     #[setting(flatten)]
     bodies: Bodies,
@@ -46,7 +46,7 @@ pub struct Config {
     /// How to find the next page, when the whole table is loaded.
     paging: Option<Paging>,
     /// Continues if the server reports unread pages or incomplete records, and takes an unknown error with status 200 for a miss.
-    #[setting(default = false)]
+    #[setting(default = false, since = 4)]
     allow_partial: bool,
     #[setting(flatten)]
     endpoint: Endpoint,

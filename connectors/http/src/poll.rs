@@ -42,7 +42,7 @@ pub(super) struct Config {
     #[setting(flatten)]
     bodies: Bodies,
     /// With `url`: JSON to send with POST, such as a GraphQL query.
-    #[setting(operational)]
+    #[setting(operational, since = 3)]
     body: Option<String>,
     /// With `url`: pause between two polls.
     #[setting(default = "1m", operational)]
@@ -51,13 +51,13 @@ pub(super) struct Config {
     #[setting(operational)]
     paging: Option<Paging>,
     /// With `url`: reads only new records. Without it each poll delivers all records.
-    #[setting(operational)]
+    #[setting(operational, purpose = Incremental)]
     incremental: Option<Incremental>,
     /// With `url`: continues if the server reports unread pages or incomplete records.
-    #[setting(default = false, operational)]
+    #[setting(default = false, operational, since = 4)]
     allow_partial: bool,
     /// With `url`: drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters.
-    #[setting(default = false, operational)]
+    #[setting(default = false, operational, since = 4)]
     pub(super) drop_unknown: bool,
     #[setting(flatten)]
     pub(super) endpoint: Endpoint,

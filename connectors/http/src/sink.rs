@@ -16,7 +16,7 @@ use conveyor_connector_sdk::plain::NoLedger;
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::typed::{TargetInfo, TypedSink};
 use conveyor_formats::{Encoder, TextFormat};
-use conveyor_model::connector::Probe;
+use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Mode;
 use conveyor_model::sink::{Committer, Held, Refused, Sink, SinkContext, SinkRequest, Staging};
@@ -71,7 +71,7 @@ struct Results {
 
 /// Sends rows to a URL as JSON, at least once. Idempotency keys let the server drop duplicates.
 #[derive(Debug, Settings)]
-#[setting(connector = "http", validate = Self::validate, operational)]
+#[setting(connector = "http", since = 2, validate = Self::validate, operational)]
 pub struct Config {
     /// HTTP method.
     #[setting(kind = OneOf(&["POST", "PUT", "PATCH"]), default = "POST")]
@@ -80,8 +80,10 @@ pub struct Config {
     #[setting(default = "json")]
     format: Format,
     /// JSON around the body. The sink fills in `{rows}`.
+    #[setting(since = 3)]
     envelope: Option<String>,
     /// Writes to Elasticsearch's `_bulk`, and fills in each `_id` from `key`, or else from the row's id.
+    #[setting(since = 3)]
     bulk: Option<Bulk>,
     /// `Content-Encoding` of the bodies.
     #[setting(default = "none")]
@@ -113,7 +115,7 @@ pub struct Config {
     /// For servers whose 2xx response has an array with a result for each row, in row order.
     results: Option<Results>,
     /// Without `results` or `bulk`: counts any 2xx response as a success, even if its body seems to report a failure.
-    #[setting(default = false)]
+    #[setting(default = false, since = 4)]
     ignore_response_body: bool,
     #[setting(flatten)]
     endpoint: Endpoint,
@@ -214,6 +216,10 @@ fn unknown_placeholder<'a>(url: &'a str, schema: &SchemaRef) -> Option<&'a str> 
 #[async_trait]
 impl TypedSink for HttpSink {
     type Settings = Config;
+
+    fn declare_abilities(&self, abilities: &mut Abilities) {
+        abilities.sends_identities = |_| true;
+    }
 
     fn templates(&self) -> &'static [&'static str] {
         &["url", "headers", "envelope", "bulk"]

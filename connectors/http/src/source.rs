@@ -30,7 +30,7 @@ pub struct HttpSource;
 
 /// Rows that clients post, acknowledged after their checkpoint (`listen`), or rows polled from an API (`url`).
 #[derive(Settings)]
-#[setting(connector = "http", validate = Self::validate)]
+#[setting(connector = "http", since = 2, validate = Self::validate)]
 pub struct Config {
     #[setting(flatten)]
     server: Option<server::Config>,

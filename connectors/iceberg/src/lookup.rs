@@ -15,7 +15,7 @@ use crate::table::Table;
 
 /// Loads the current rows of an Iceberg table, and again after each `refresh`.
 #[derive(Settings)]
-#[setting(connector = "iceberg")]
+#[setting(connector = "iceberg", since = 4)]
 pub(crate) struct Config {
     /// The table, as `namespace.table`.
     table: String,

@@ -29,12 +29,12 @@ pub(crate) type Properties = BTreeMap<String, String>;
 #[derive(Clone, Settings)]
 pub(crate) struct Endpoint {
     /// A folder, or a URL such as `s3://BUCKET/lake`. It needs no server.
-    #[setting(kind = Path)]
+    #[setting(kind = Path, since = 5)]
     pub(crate) path: Option<String>,
     /// The address of a REST catalog, without `/v1`.
     url: Option<String>,
     /// Headers of each request, such as `Polaris-Realm` or `x-goog-user-project`.
-    #[setting(default)]
+    #[setting(default, since = 5)]
     headers: BTreeMap<String, String>,
     /// The warehouse, if the catalog has several.
     warehouse: Option<String>,

@@ -20,6 +20,7 @@ use crate::codes;
 #[setting(operational)]
 pub(crate) struct Connection {
     /// Bootstrap brokers, as `host:port`.
+    #[setting(purpose = Address)]
     pub(super) brokers: Vec<String>,
     /// SASL authentication.
     pub(super) sasl: Option<Sasl>,
@@ -43,13 +44,16 @@ pub(super) struct Sasl {
     /// The password, or the token for `OAUTHBEARER`. It is read again for each connection.
     pub(super) password: Option<SecretRef>,
     /// `OAUTHBEARER`: fetches and renews tokens.
+    #[setting(since = 3)]
     pub(super) oauth: Option<OAuth>,
     /// `OAUTHBEARER`: SASL extensions, such as `logicalCluster`.
-    #[setting(default)]
+    #[setting(default, since = 3)]
     pub(super) extensions: BTreeMap<String, String>,
     /// `AWS_MSK_IAM`: the region, if the brokers' names lack it.
+    #[setting(since = 3)]
     region: Option<String>,
     /// `AWS_MSK_IAM`: a role to assume with the process's credentials.
+    #[setting(since = 4)]
     pub(super) role_arn: Option<String>,
 }
 
@@ -104,7 +108,7 @@ pub(super) enum Mechanism {
     ScramSha512,
     #[setting(name = "OAUTHBEARER")]
     Bearer,
-    #[setting(name = "AWS_MSK_IAM")]
+    #[setting(name = "AWS_MSK_IAM", since = 3)]
     MskIam,
 }
 

@@ -19,7 +19,7 @@ use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_connector_sdk::tables;
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
-use conveyor_model::connector::Probe;
+use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{PipelineId, Result};
@@ -39,6 +39,10 @@ pub struct KafkaSink;
 #[async_trait]
 impl TypedSink for KafkaSink {
     type Settings = SinkConfig;
+
+    fn declare_abilities(&self, abilities: &mut Abilities) {
+        abilities.sends_identities = |_| true;
+    }
 
     fn replica_support(&self) -> Option<&dyn conveyor_model::replica::ReplicaSink> {
         Some(self)

@@ -18,7 +18,7 @@ const TOO_LARGE: [u64; 2] = [10054, 10097];
 
 /// Publishes each row to NATS JetStream, at least once. A stream must take the subject.
 #[derive(Settings)]
-#[setting(connector = "nats", validate = Self::validate)]
+#[setting(connector = "nats", since = 4, validate = Self::validate)]
 pub(crate) struct Config {
     #[setting(flatten)]
     server: Server,

@@ -25,7 +25,7 @@ const INACTIVE: Duration = Duration::from_secs(300);
 
 /// Reads a NATS JetStream stream. A job ends after the messages that it finds at its start.
 #[derive(Settings)]
-#[setting(connector = "nats", validate = Self::validate)]
+#[setting(connector = "nats", since = 4, validate = Self::validate)]
 pub(crate) struct Config {
     #[setting(flatten)]
     server: Server,

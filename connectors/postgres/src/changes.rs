@@ -99,13 +99,13 @@ pub(super) struct Settings {
     /// those that it names, and may name any table without this setting.
     pub(super) tables: Vec<String>,
     /// Tables or patterns to leave out.
-    #[setting(default)]
+    #[setting(default, since = 3)]
     exclude: Vec<String>,
     /// Each table keeps its own columns, for a sink with `{_table}`. A pattern implies it.
-    #[setting(default = false, alters_rows)]
+    #[setting(default = false, alters_rows, since = 3)]
     separate_tables: bool,
     /// With separate tables: columns to read as strings, as `schema.table.column` or patterns.
-    #[setting(default, alters_rows)]
+    #[setting(default, alters_rows, since = 3)]
     string_columns: Vec<String>,
     /// With `mode: changes`: first reads the existing rows of each table, as inserts.
     #[setting(default = true)]
@@ -127,7 +127,7 @@ pub(super) struct Settings {
     heartbeat: Duration,
     /// With `mode: changes`: only warns when rows change without PostgreSQL sending it, as when a partition is dropped. By default a
     /// separate table is then copied again, and a source with merged columns stops.
-    #[setting(default = false)]
+    #[setting(default = false, since = 4)]
     ignore_unsent_changes: bool,
 }
 

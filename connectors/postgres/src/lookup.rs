@@ -27,7 +27,7 @@ const KEYS: usize = 500;
 
 /// A PostgreSQL table, view or query, loaded whole or queried by key.
 #[derive(Settings)]
-#[setting(connector = "postgres")]
+#[setting(connector = "postgres", since = 2)]
 pub struct Config {
     /// The table or view, as `schema.table`.
     table: Option<String>,

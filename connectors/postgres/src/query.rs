@@ -36,6 +36,7 @@ pub(super) struct Settings {
     #[setting(alters_rows)]
     pub(super) query: String,
     /// With `mode: query`: a column that increases with each new or changed row. Without it the query is read once.
+    #[setting(purpose = Incremental)]
     pub(super) incremental: Option<String>,
     /// With `mode: query`: columns that distinguish rows with the same value of `incremental`. By default all columns.
     #[setting(default)]

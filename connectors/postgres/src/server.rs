@@ -55,9 +55,10 @@ impl Setting for PlainUrl {
 #[setting(operational)]
 pub(super) struct Settings {
     /// `postgres://USER@HOST:PORT/DATABASE`, or another connection string of libpq, without a password.
+    #[setting(purpose = Address)]
     url: PlainUrl,
     /// The connection string as a secret. It may contain the password, and is read again for each connection.
-    #[setting(name = "url")]
+    #[setting(name = "url", since = 3, purpose = Address)]
     secret_url: Option<SecretRef>,
     /// The user's password. It is read again for each connection.
     password: Option<SecretRef>,
@@ -65,7 +66,7 @@ pub(super) struct Settings {
     tls: Option<Tls>,
     /// Requires TLS and verifies the certificate and host name if the server is on another machine or `tls` is given, even with
     /// `sslmode` `prefer` or `require`. With `false`, these modes verify as little as in libpq.
-    #[setting(default = true)]
+    #[setting(default = true, since = 3)]
     always_verify: bool,
     /// How long to wait for one response from the server.
     #[setting(default = "10m")]

@@ -65,7 +65,7 @@ const FREE_SESSIONS: &str = "
 
 /// Writes to a PostgreSQL table exactly once: appends rows, upserts them by key, or applies CDC changes.
 #[derive(Settings)]
-#[setting(connector = "postgres")]
+#[setting(connector = "postgres", since = 2)]
 pub struct Config {
     /// The table, as `schema.table`. `{_table}` or `schema.{_table}` copies each table of the source.
     #[setting(operational)]
@@ -74,7 +74,7 @@ pub struct Config {
     #[setting(default = "append")]
     mode: WriteMode,
     /// Makes the job a rebuild that replaces all rows of the table in one transaction, also those of other writers.
-    #[setting(operational)]
+    #[setting(operational, since = 5)]
     existing: Option<Existing>,
     /// The columns of a unique index. By default the table's primary key. They become the primary key of a created table.
     /// The result of a query needs none, but each commit then scans the table.
@@ -91,10 +91,10 @@ pub struct Config {
     ledger: Option<String>,
     /// Rows that are rejected only at their commit, too late to become dead letters, go to the table `LEDGER_refused` instead of
     /// stopping the pipeline.
-    #[setting(default = false, operational)]
+    #[setting(default = false, operational, since = 4)]
     set_aside_refused: bool,
     /// Writes a replayed row even if the table may have a newer one with its key. By default it stays a dead letter.
-    #[setting(default = false, operational)]
+    #[setting(default = false, operational, since = 4)]
     replay_overwrites: bool,
     #[setting(flatten)]
     server: server::Settings,

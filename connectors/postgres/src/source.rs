@@ -32,7 +32,7 @@ use crate::{as_text, codes};
 
 /// Change data capture (CDC) from PostgreSQL tables, starting with a snapshot; or the rows of a query.
 #[derive(Settings)]
-#[setting(connector = "postgres", validate = Self::validate)]
+#[setting(connector = "postgres", since = 2, validate = Self::validate)]
 pub struct Config {
     /// What to read. By default `changes` if `tables` is given, and `query` if `query` is given.
     mode: Option<ReadMode>,

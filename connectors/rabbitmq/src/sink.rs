@@ -19,7 +19,7 @@ const PERSISTENT: u8 = 2;
 
 /// Publishes each row to a RabbitMQ queue or exchange, at least once.
 #[derive(Settings)]
-#[setting(connector = "rabbitmq", validate = Self::validate)]
+#[setting(connector = "rabbitmq", since = 4, validate = Self::validate)]
 pub(crate) struct Config {
     #[setting(flatten)]
     server: Server,
@@ -32,7 +32,7 @@ pub(crate) struct Config {
     /// With `exchange`: the routing key of rows without a `keyColumn`.
     routing_key: Option<String>,
     /// A message that no queue takes becomes a dead letter. With `false` the broker drops it, as suits events that may have no consumer.
-    #[setting(default = true, operational)]
+    #[setting(default = true, operational, since = 5)]
     mandatory: bool,
     /// The server's `max_message_size`. A larger row becomes a dead letter.
     #[setting(kind = Size, default = "16MiB", operational)]

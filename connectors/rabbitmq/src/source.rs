@@ -31,7 +31,7 @@ const WAIT: Duration = Duration::from_millis(100);
 
 /// Reads a RabbitMQ queue, and acknowledges each message after its checkpoint. A job ends after the messages that it finds at its start.
 #[derive(Settings)]
-#[setting(connector = "rabbitmq", validate = Self::validate)]
+#[setting(connector = "rabbitmq", since = 4, validate = Self::validate)]
 pub(crate) struct Config {
     #[setting(flatten)]
     server: Server,
@@ -39,10 +39,10 @@ pub(crate) struct Config {
     #[setting(operational)]
     queue: String,
     /// Creates the queue if it is missing, durable and of this type.
-    #[setting(operational)]
+    #[setting(operational, since = 5)]
     declare: Option<QueueType>,
     /// Binds the queue to exchanges at each start. No binding is ever removed.
-    #[setting(default, operational)]
+    #[setting(default, operational, since = 5)]
     bindings: Vec<Binding>,
     /// Says that producers give each message its own `message-id`. Messages with the same id and body are then read once.
     #[setting(default = false, operational)]

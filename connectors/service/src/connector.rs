@@ -7,7 +7,7 @@ use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_connector_sdk::staged::HELD_BYTES;
 use conveyor_model::Result;
-use conveyor_model::connector::{ConnectorSpec, Probe};
+use conveyor_model::connector::{ConnectorSpec, Descriptor, Probe};
 use conveyor_model::hash::fnv1a;
 use conveyor_model::lookup::{KeyedTable, LookupConnector, LookupRequest};
 use conveyor_model::plan::{Delivery, Mode};
@@ -32,12 +32,13 @@ use crate::{Service, by_key, flight};
 #[derive(Clone, Copy)]
 pub(crate) struct Connector {
     table: fn(Role) -> &'static Table,
+    descriptor: fn(Role) -> Descriptor,
     parse: fn(&Value) -> Result<Config>,
 }
 
 impl Connector {
     pub(crate) fn of<W: Written>() -> Self {
-        Self { table: W::table, parse: Config::parse::<W> }
+        Self { table: W::table, descriptor: descriptor::<W>, parse: Config::parse::<W> }
     }
 
     fn reference(&self, config: &Value) -> Option<ServiceRef> {
@@ -62,6 +63,12 @@ impl Connector {
         let service = settings.calls.reported_name.unwrap_or_else(|| settings.target.to_string());
         json!({"service": service, "config": plain})
     }
+}
+
+fn descriptor<W: Written>(role: Role) -> Descriptor {
+    let mut descriptor = Descriptor::from_settings::<W>(role);
+    W::declare_abilities(&mut descriptor.abilities);
+    descriptor
 }
 
 async fn protocol(service: &Service) -> Result<Protocol> {
@@ -121,6 +128,10 @@ impl TransformConnector for Connector {
 impl SourceConnector for Connector {
     fn spec(&self) -> &'static ConnectorSpec {
         &(self.table)(Role::Source).spec
+    }
+
+    fn descriptor(&self) -> Descriptor {
+        (self.descriptor)(Role::Source)
     }
 
     fn service(&self, config: &Value) -> Option<ServiceRef> {
@@ -194,6 +205,10 @@ impl SinkConnector for Connector {
         &(self.table)(Role::Sink).spec
     }
 
+    fn descriptor(&self) -> Descriptor {
+        (self.descriptor)(Role::Sink)
+    }
+
     fn service(&self, config: &Value) -> Option<ServiceRef> {
         self.reference(config)
     }
@@ -265,6 +280,10 @@ impl SinkConnector for Connector {
 impl LookupConnector for Connector {
     fn spec(&self) -> &'static ConnectorSpec {
         &(self.table)(Role::Lookup).spec
+    }
+
+    fn descriptor(&self) -> Descriptor {
+        (self.descriptor)(Role::Lookup)
     }
 
     fn service(&self, config: &Value) -> Option<ServiceRef> {

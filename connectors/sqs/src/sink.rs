@@ -18,7 +18,7 @@ const MAX_ATTRIBUTES: usize = 10;
 
 /// Sends each row to an Amazon SQS queue, at least once.
 #[derive(Settings)]
-#[setting(connector = "sqs", validate = Self::validate)]
+#[setting(connector = "sqs", since = 4, validate = Self::validate)]
 pub(crate) struct Config {
     #[setting(flatten)]
     access: Access,

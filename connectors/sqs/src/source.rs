@@ -24,7 +24,7 @@ const WAIT_SECONDS: u64 = 3;
 
 /// Reads an Amazon SQS queue, and deletes each message after its checkpoint. A job ends after the messages that it finds at its start.
 #[derive(Settings)]
-#[setting(connector = "sqs", validate = Self::validate)]
+#[setting(connector = "sqs", since = 4, validate = Self::validate)]
 pub(crate) struct Config {
     #[setting(flatten)]
     access: Access,

@@ -10,7 +10,7 @@ use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use conveyor_connector_sdk::reread;
-use conveyor_connector_sdk::settings::{Settings, newer};
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::typed::{SourceCapabilities, TypedSource};
 use conveyor_formats::ndjson::{JsonSplitter, is_list};
 use conveyor_formats::{CsvOptions, DecodeOptions, Decoded, TextDecoder, TextFormat};
@@ -34,7 +34,7 @@ const SPLIT: &str = "stdin";
 
 /// Text from standard input. It cannot be read again, so a crash loses the rows since the last checkpoint.
 #[derive(Settings)]
-#[setting(connector = "stdin")]
+#[setting(connector = "stdin", since = 1)]
 pub struct Config {
     #[setting(flatten)]
     text: Text,
@@ -77,10 +77,6 @@ impl TypedSource for Stdin {
 
     fn capabilities(&self) -> SourceCapabilities {
         SourceCapabilities { reads_stdin: true, ..SourceCapabilities::default() }
-    }
-
-    fn settings_needing_upgrade(&self, config: &serde_json::Value) -> Vec<String> {
-        newer("source stdin", config)
     }
 
     fn replay_decoder(

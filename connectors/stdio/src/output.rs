@@ -7,9 +7,10 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_connector_sdk::plain::{NoLedger, Output};
-use conveyor_connector_sdk::settings::{Settings, newer};
+use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::typed::{SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_formats::{CsvOptions, Encoder, TextFormat};
+use conveyor_model::connector::Abilities;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Mode;
 use conveyor_model::rebuild::Support;
@@ -24,7 +25,7 @@ const FLUSH: usize = 256 << 10;
 
 /// Writes rows as lines of text to standard output. After a crash some rows may be printed twice.
 #[derive(Settings)]
-#[setting(connector = "stdout")]
+#[setting(connector = "stdout", since = 1)]
 pub struct Config {
     #[setting(flatten)]
     text: Text,
@@ -111,6 +112,10 @@ impl Sink for StdoutSink {
 impl TypedSink for Stdout {
     type Settings = Config;
 
+    fn declare_abilities(&self, abilities: &mut Abilities) {
+        abilities.prints = Some(serde_json::json!({"format": "csv"}));
+    }
+
     fn rebuilds(&self, _: Self::Settings) -> Support {
         Support::KeepsNothing
     }
@@ -121,10 +126,6 @@ impl TypedSink for Stdout {
 
     fn target_info(&self, _: Config) -> TargetInfo {
         TargetInfo { identity: Some(Value::Null), ..TargetInfo::default() }
-    }
-
-    fn settings_needing_upgrade(&self, config: &Value) -> Vec<String> {
-        newer("sink stdout", config)
     }
 
     fn check_schema(&self, config: Config, schema: &SchemaRef, _mode: Mode) -> Result<()> {

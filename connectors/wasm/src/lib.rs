@@ -20,7 +20,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_connector_sdk::settings::ConnectorSettings as _;
-use conveyor_model::connector::{ConnectorSpec, Registry};
+use conveyor_model::connector::{ConnectorSpec, Descriptor, Registry};
 use conveyor_model::lookup::{LookupConnector, LookupRequest};
 use conveyor_model::service::ServiceRef;
 use conveyor_model::settings::Role;
@@ -119,6 +119,10 @@ impl Transform for Step {
 impl LookupConnector for Wasm {
     fn spec(&self) -> &'static ConnectorSpec {
         TransformConnector::spec(self)
+    }
+
+    fn descriptor(&self) -> Descriptor {
+        Descriptor::from_settings::<Config>(Role::Lookup)
     }
 
     fn as_transform(&self) -> Option<Arc<dyn TransformConnector>> {

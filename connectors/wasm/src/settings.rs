@@ -9,7 +9,7 @@ use conveyor_model::Result;
 /// Runs a function of a WebAssembly module, without access to files or the network. The columns that it returns replace those of
 /// the same name, or are appended.
 #[derive(Debug, Settings)]
-#[setting(connector = "wasm")]
+#[setting(connector = "wasm", since = 3)]
 pub(crate) struct Config {
     /// The module, a local file. In a cluster every sidecar needs it at this path.
     #[setting(kind = Path)]

@@ -1,17 +1,14 @@
 //! Recognizes by its ledger that a sink's new target is its old one at another address, as after a failover.
 
 use conveyor_model::Result;
-use conveyor_model::connector::Registry;
+use conveyor_model::connector::{Purpose, Registry};
 use conveyor_model::manifest::{Manifest, Manifests};
 use conveyor_model::plan::{Node, Plan, SinkPlan};
 use conveyor_model::sink::Committer;
 
-/// The settings that hold the address of a server.
-const ADDRESSES: [&str; 2] = ["url", "brokers"];
-
 /// The entry of [`Forget::steps`](conveyor_model::plan::Forget::steps) that allows dropping the last checkpoint of a removed sink.
 pub fn abandoned(sink: &str) -> String {
-    format!("#abandoned:{sink}")
+    conveyor_model::markers::abandoned(sink)
 }
 
 /// The sinks of `now` that have the name and connector of one in `before`, and whose target differs only in its address.
@@ -19,9 +16,11 @@ pub fn abandoned(sink: &str) -> String {
 /// A ledger alone does not prove a move: the single files of one folder share theirs.
 pub fn candidates<'p>(before: &Plan, now: &'p Plan, registry: &Registry) -> Vec<(&'p Node, &'p SinkPlan)> {
     let differs = |sink: &SinkPlan| {
+        let Some(connector) = registry.sinks.get(sink.connector.as_str()) else { return false };
+        let descriptor = connector.descriptor();
         before.sinks().any(|(_, old)| {
             let mut moved = old.clone();
-            for name in ADDRESSES {
+            for name in descriptor.names_for(Purpose::Address) {
                 if let Some((address, new)) = moved.config.get_mut(name).zip(sink.config.get(name)) {
                     *address = new.clone();
                 }

@@ -20,6 +20,7 @@ pub enum Format {
     /// The bytes of one column.
     Raw,
     /// As `Raw`, with columns for the key, time and headers.
+    #[setting(since = 3)]
     Record,
 }
 

@@ -62,7 +62,7 @@ fn derive_struct(input: &DeriveInput, data: &DataStruct) -> Result<TokenStream> 
             const KIND: __connector::FieldKind = __connector::FieldKind::Object(&[]);
             const FIELDS: &'static [__settings::Field] = &[#(#table),*];
 
-            fn declare_fields(__described: &mut ::std::vec::Vec<__connector::SettingInfo>) {
+            fn declare_fields(__described: &mut [__connector::SettingInfo]) {
                 #(#declarations)*
             }
 
@@ -139,7 +139,6 @@ fn declaration(field: &Field, index: usize, options: &Options) -> Result<TokenSt
     let syntax = options.syntax.iter();
     let edition = options.edition.iter().map(|edition| edition_default(&entry, edition));
     let assignments = quote! {
-        #(setting.since = #since;)*
         #(setting.formerly = Some(#formerly);)*
         #(setting.purpose = Some(__connector::Purpose::#purpose);)*
         #(setting.syntax = Some(__connector::Syntax::#syntax);)*
@@ -147,12 +146,19 @@ fn declaration(field: &Field, index: usize, options: &Options) -> Result<TokenSt
     };
     if options.has("flatten") {
         if !assignments.is_empty() {
-            return Err(Error::new_spanned(field, "describe the fields of a flattened struct one by one"));
+            return Err(Error::new_spanned(field, "put these options on the fields of the flattened struct"));
         }
-        return Ok(quote!(#ty::declare_fields(__described);));
+        return Ok(quote! {
+            #ty::declare_fields(__described);
+            #(#entry.flattened_since(#since, __described);)*
+        });
+    }
+    if options.has("hidden") && (options.since.is_some() || !assignments.is_empty()) {
+        return Err(Error::new_spanned(field, "a hidden setting is not part of the descriptor"));
     }
     Ok(quote! {
         if let Some(setting) = #entry.described_in(__described) {
+            #(setting.since = #since;)*
             #assignments
             setting.added_words = #ty::ADDED_WORDS;
             #ty::declare_fields(&mut setting.nested);

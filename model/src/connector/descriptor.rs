@@ -240,3 +240,111 @@ fn find_added(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::secret::SecretRef;
+    use crate::settings::Settings;
+
+    /// A broker.
+    #[derive(Settings)]
+    #[setting(connector = "broker", since = 2)]
+    #[allow(dead_code, reason = "only its description is tested")]
+    struct Broker {
+        /// Declares its purpose and syntax.
+        #[setting(purpose = Address, syntax = Url)]
+        host: Option<String>,
+        /// A later form.
+        #[setting(name = "host", since = 3)]
+        secret_host: Option<SecretRef>,
+        /// As old as the connector, with a purpose by its name.
+        #[setting(since = 2)]
+        follow: Option<bool>,
+        /// Nested settings.
+        #[setting(default, since = 3)]
+        routes: Vec<Route>,
+        /// Depends on the edition.
+        #[setting(since = 4, formerly = "plain")]
+        #[setting(edition2(default = "packed", when = is_job, note = "it would pack"))]
+        packing: Option<Packing>,
+        #[setting(flatten, since = 4)]
+        main: Route,
+    }
+
+    #[derive(Settings)]
+    #[allow(dead_code, reason = "only its description is tested")]
+    struct Route {
+        /// Has a syntax by its name.
+        topic: Option<String>,
+        /// Has a later word.
+        coding: Option<Packing>,
+    }
+
+    #[derive(Settings)]
+    enum Packing {
+        Plain,
+        #[setting(since = 5)]
+        Packed,
+    }
+
+    fn is_job(_: &Value, mode: Mode) -> bool {
+        mode == Mode::Job
+    }
+
+    fn broker() -> Descriptor {
+        Descriptor::from_settings::<Broker>(Role::Source)
+    }
+
+    #[test]
+    fn added_settings_forms_and_words_are_found_at_any_depth() {
+        let cases = [
+            (json!({"host": "a", "follow": true, "routes": [], "packing": "plain"}), json!([])),
+            (json!({"host": {"secret": {"env": "A"}}}), json!([["host", 3]])),
+            (json!({"topic": "a"}), json!([["topic", 4]])),
+            (json!({"packing": "packed"}), json!([["packing", 4], ["packing: packed", 5]])),
+            (
+                json!({"routes": [{"topic": "a"}, {"coding": "packed"}]}),
+                json!([["routes", 3], ["routes.coding: packed", 5]]),
+            ),
+        ];
+        for (config, expected) in cases {
+            assert_eq!(json!(broker().added_settings(&config)), expected, "{config}");
+            let third_party = Descriptor { since: None, ..broker() };
+            assert!(third_party.added_settings(&config).is_empty());
+        }
+    }
+
+    #[test]
+    fn the_default_of_an_edition_is_applied_or_noted_unless_the_setting_is_given() {
+        let cases = [
+            (1, Mode::Job, None, None, vec!["it would pack"]),
+            (1, Mode::Job, Some("plain"), Some("plain"), vec![]),
+            (1, Mode::Streaming, None, None, vec![]),
+            (2, Mode::Job, None, Some("packed"), vec![]),
+            (2, Mode::Job, Some("plain"), Some("plain"), vec![]),
+            (2, Mode::Streaming, None, None, vec![]),
+        ];
+        for (edition, mode, given, planned, notes) in cases {
+            let mut config = json!({"packing": given});
+            assert_eq!(broker().edition_notes(edition, mode, &config), notes);
+            broker().apply_edition(edition, mode, &mut config);
+            assert_eq!(config["packing"].as_str(), planned);
+        }
+    }
+
+    #[test]
+    fn names_decide_where_nothing_is_declared() {
+        let undeclared = Descriptor::from_spec(&Broker::table(Role::Source).spec);
+        assert_eq!(undeclared.names_for(Purpose::Address).next(), None);
+        assert_eq!(undeclared.syntax_at(&["host"]), None);
+        assert_eq!(broker().names_for(Purpose::Address).next(), Some("host"));
+        assert_eq!(broker().syntax_at(&["host"]), Some(Syntax::Url));
+        for descriptor in [undeclared, broker()] {
+            assert_eq!(descriptor.names_for(Purpose::Incremental).next(), Some("follow"));
+            assert_eq!(descriptor.syntax_at(&["routes", "topic"]), Some(Syntax::Target));
+        }
+    }
+}

@@ -32,13 +32,19 @@ pub struct Field {
 }
 
 impl Field {
-    /// The description of this field, unless the role lacks it. A hidden field is in no spec, so its description is added here.
-    pub fn described_in<'s>(&self, settings: &'s mut Vec<SettingInfo>) -> Option<&'s mut SettingInfo> {
-        if self.hidden {
-            settings.push(SettingInfo { is_hidden: true, ..SettingInfo::from_spec(&self.spec) });
-        }
+    /// The description of this field, unless the role lacks it.
+    pub fn described_in<'s>(&self, settings: &'s mut [SettingInfo]) -> Option<&'s mut SettingInfo> {
         let form = |spec: &FieldSpec| (spec.name, spec.kind.is_mapping());
         settings.iter_mut().find(|setting| form(&setting.spec) == form(&self.spec))
+    }
+
+    /// Says that this flattened struct was added at a level, so that none of its fields is older.
+    pub fn flattened_since(&self, since: u32, settings: &mut [SettingInfo]) {
+        for field in flattened(self.nested) {
+            if let Some(setting) = field.described_in(settings) {
+                setting.since = setting.since.max(since);
+            }
+        }
     }
 
     /// An edition's default, from its form in a manifest. An invalid one stays text, which the parser then reports.

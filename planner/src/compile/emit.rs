@@ -22,7 +22,6 @@ use super::typing::Known;
 use super::{Catalog, Options};
 use crate::compile::services::Answers;
 use crate::graph::Graph;
-use crate::manifest::edition::{USE_COLUMN_ZONE, may_roll};
 use crate::plan_format;
 use crate::steps::context::output::{TypeError, output};
 use crate::steps::windowed::Windowed;
@@ -90,8 +89,9 @@ pub(crate) fn emit(
     super::dialect::store(&mut plan, graph, catalog, notes);
     super::capacity::apply(&mut plan, &flow, notes);
     super::incremental::store(&mut plan, &flow, graph, catalog);
-    let later_runs = crate::rebuild::store(&mut plan, graph, &catalog.registry);
-    crate::later_runs::store(&mut plan, later_runs);
+    if let Some(later_runs) = crate::rebuild::store(&mut plan, graph, &catalog.registry) {
+        crate::later_runs::store(&mut plan, later_runs);
+    }
     crate::later_runs::store_code(&mut plan, &catalog.registry);
     super::changes::pass_unchanged(&mut plan, catalog);
     super::source_tables::store(&mut plan, catalog);
@@ -366,16 +366,11 @@ impl Emitter<'_> {
             sink.def.connector.as_ref().map(|c| (c.name.clone(), c.config.clone())).unwrap_or_default();
         let described = self.answers.sinks.get(&sink.def.name.value).and_then(|answer| answer.as_ref().ok());
         let mut config = described.cloned().unwrap_or(config);
-        if self.graph.settings.rolls_files && may_roll(self.graph.mode, &connector, &config) {
-            config["publish"] = "roll".into();
+        let registered = self.catalog.registry.sinks.get(connector.as_str());
+        if let Some(registered) = registered {
+            registered.descriptor().apply_edition(self.graph.settings.edition, self.graph.mode, &mut config);
         }
-        if self.graph.settings.uses_column_zone
-            && connector == "clickhouse"
-            && config[USE_COLUMN_ZONE].is_null()
-        {
-            config[USE_COLUMN_ZONE] = true.into();
-        }
-        let best = self.catalog.registry.sinks.get(connector.as_str()).map(|c| c.delivery_with(&config));
+        let best = registered.map(|registered| registered.delivery_with(&config));
         SinkPlan {
             name: sink.def.name.value.clone(),
             delivery: best.map_or(self.graph.delivery, |b| b.min(self.graph.delivery)),

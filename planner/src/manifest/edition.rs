@@ -1,7 +1,8 @@
-//! `spec.edition`: the table of the defaults that differ between editions. Nothing else knows the edition.
+//! `spec.edition`: the defaults of a pipeline that differ between editions. Connectors declare those of their own settings.
+
+use conveyor_model::facts::SqlDialect;
 
 use crate::yaml::Node;
-use conveyor_model::plan::Mode;
 
 /// The newest edition.
 pub(crate) const NEWEST: i64 = 2;
@@ -9,6 +10,8 @@ pub(crate) const NEWEST: i64 = 2;
 /// The settings of a pipeline whose defaults depend on its edition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Settings {
+    /// The edition itself, for the defaults of connectors' settings.
+    pub(crate) edition: i64,
     /// Without `laterRuns`, a job is a rebuild if its sources can be read again and its sinks replace.
     pub(crate) prefers_rebuild: bool,
     /// `onReset: replace`.
@@ -17,33 +20,22 @@ pub(crate) struct Settings {
     pub(crate) refuses_redelivery: bool,
     /// `inferTypes: target`.
     pub(crate) types_follow_target: bool,
-    /// The default of the file source's [`REQUIRE_COLUMNS`].
-    pub(crate) requires_columns: bool,
     /// `dlq.ratioOf: step`.
     pub(crate) ratio_of_step: bool,
-    /// `dialect: duckdb`.
-    pub(crate) is_duckdb: bool,
-    /// `dialect: postgres`; `None` without a `dialect`.
-    pub(crate) is_postgres: Option<bool>,
+    /// `dialect`, if it is given.
+    pub(crate) dialect: Option<SqlDialect>,
+    /// The dialect of a pipeline that gives none and queries no database.
+    pub(crate) default_dialect: SqlDialect,
     /// Nothing selects a dialect, so an expression whose value depends on it gets a warning.
     pub(crate) warns_of_dialect: bool,
     /// `timeZone: source`.
     pub(crate) zone_follows_source: bool,
-    /// The file sink of a stream has `publish: roll` if it has `rollTime`.
-    pub(crate) rolls_files: bool,
-    /// A `python` step has `per: auto`.
+    /// A step without a name is named after the function that it calls.
     pub(crate) checks_functions: bool,
-    /// The default of the ClickHouse sink's [`USE_COLUMN_ZONE`].
-    pub(crate) uses_column_zone: bool,
 }
 
-/// A setting of the ClickHouse sink.
-pub(crate) const USE_COLUMN_ZONE: &str = "useColumnZone";
-/// A setting of the file source.
-pub(crate) const REQUIRE_COLUMNS: &str = "requireColumns";
-
 impl Settings {
-    /// Those of a `spec` under this edition.
+    /// The settings that a pipeline's `spec` has under an edition.
     pub(crate) fn under(edition: i64, spec: &Node) -> Self {
         let is = |path: &str, value, default_since| {
             path.split('.')
@@ -52,27 +44,17 @@ impl Settings {
                 .map_or(edition >= default_since, |given| given == value)
         };
         Self {
+            edition,
             prefers_rebuild: edition >= 2,
             reset_replaces: is("onReset", "replace", 2),
             refuses_redelivery: is("onRedelivery", "error", 2),
             types_follow_target: is("inferTypes", "target", 2),
-            requires_columns: edition >= 2,
-            rolls_files: edition >= 2,
             checks_functions: edition >= 2,
-            uses_column_zone: edition >= 2,
             ratio_of_step: is("dlq.ratioOf", "step", 2),
-            is_duckdb: is("dialect", "duckdb", 2),
-            is_postgres: spec.get("dialect").and_then(Node::text).map(|given| given == "postgres"),
+            dialect: spec.get("dialect").and_then(Node::text).and_then(SqlDialect::named),
+            default_dialect: if edition >= 2 { SqlDialect::DuckDb } else { SqlDialect::DataFusion },
             warns_of_dialect: edition < 2 && spec.get("dialect").is_none(),
             zone_follows_source: is("timeZone", "source", 2),
         }
     }
-}
-
-/// Whether [`Settings::rolls_files`] applies to a sink.
-pub(crate) fn may_roll(mode: Mode, connector: &str, config: &serde_json::Value) -> bool {
-    mode == Mode::Streaming
-        && connector == super::tables::GIVEN_CONNECTOR
-        && config["publish"].is_null()
-        && !config["rollTime"].is_null()
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
-use conveyor_model::connector::{ConnectorSpec, Registry};
+use conveyor_model::connector::{ConnectorSpec, Descriptor, Registry};
 use conveyor_model::lookup::{LookupConnector, LookupRequest};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode};
@@ -92,6 +92,7 @@ macro_rules! delegate {
 impl SourceConnector for Proxy<dyn SourceConnector> {
     delegate! {
         fn spec() -> &'static ConnectorSpec;
+        fn descriptor() -> Descriptor;
         fn service(config: &Value) -> Option<ServiceRef>;
         fn reads(config: &Value, product: &str) -> bool;
         fn states_columns() -> bool;
@@ -145,6 +146,7 @@ impl TransformConnector for Proxy<dyn TransformConnector> {
 impl LookupConnector for Proxy<dyn LookupConnector> {
     delegate! {
         fn spec() -> &'static ConnectorSpec;
+        fn descriptor() -> Descriptor;
         fn service(config: &Value) -> Option<ServiceRef>;
         fn settings_needing_upgrade(config: &Value) -> Vec<String>;
         fn is_only_transform() -> bool;
@@ -172,6 +174,7 @@ impl LookupConnector for Proxy<dyn LookupConnector> {
 impl SinkConnector for Proxy<dyn SinkConnector> {
     delegate! {
         fn spec() -> &'static ConnectorSpec;
+        fn descriptor() -> Descriptor;
         fn service(config: &Value) -> Option<ServiceRef>;
         fn delivery() -> Delivery;
         fn delivery_with(config: &Value) -> Delivery;

@@ -11,7 +11,7 @@ use crate::sql::TableName;
 
 /// Writes to a ClickHouse table: appends rows, upserts them by key, or applies CDC changes.
 #[derive(Settings)]
-#[setting(connector = "clickhouse", validate = Self::validate)]
+#[setting(connector = "clickhouse", since = 4, validate = Self::validate)]
 pub(crate) struct Config {
     #[setting(flatten)]
     pub(super) server: Server,
@@ -22,7 +22,7 @@ pub(crate) struct Config {
     #[setting(default = "append")]
     pub(super) mode: WriteMode,
     /// Makes the job a rebuild that replaces all rows of the table, or of the partitions that get rows, also those of other writers.
-    #[setting(operational)]
+    #[setting(operational, since = 5)]
     pub(super) existing: Option<Existing>,
     /// The sorting key of a created table, and the key of `upsert` and `changes`. For `upsert`, by default the table's sorting key.
     #[setting(default)]
@@ -34,7 +34,7 @@ pub(crate) struct Config {
     #[setting(default = false)]
     pub(super) null_as_default: bool,
     /// Reads a time without a zone in the zone of its column, as in `DateTime('Europe/Berlin')`. Otherwise it counts as UTC. On by default in edition 2.
-    #[setting(default = false)]
+    #[setting(default = false, since = 5, edition2(default = true))]
     pub(super) use_column_zone: bool,
     /// The table that records which checkpoints are written. By default `conveyor_ledger` in the database of `table`.
     #[setting(operational)]

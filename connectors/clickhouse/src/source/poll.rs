@@ -23,11 +23,12 @@ use crate::types::Type;
 
 /// Reads the result of a ClickHouse query, once or incrementally.
 #[derive(Settings)]
-#[setting(connector = "clickhouse")]
+#[setting(connector = "clickhouse", since = 4)]
 pub(crate) struct Config {
     #[setting(flatten)]
     pub(super) selected: Selected,
     /// A column that grows with new rows. Each poll, or run of a job, reads the rows after its last value.
+    #[setting(purpose = Incremental)]
     pub(super) incremental: Option<String>,
     /// With `incremental`: how long to wait for slower inserts after the greatest value was noted.
     #[setting(default = "5s", operational)]

@@ -8,6 +8,7 @@ use conveyor_connector_sdk::settings::{ConnectorSettings as _, Setting, Settings
 use conveyor_formats::sniff::help_for_extension;
 use conveyor_formats::{CsvOptions, DateOrder, Multiline, TextFormat};
 use conveyor_model::connector::FieldKind;
+use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
 use conveyor_model::{Error, Result};
 use serde::Serialize;
@@ -152,28 +153,28 @@ struct TextSettings {
     #[setting(shown_default = "\"", inferred)]
     quote: Option<String>,
     /// CSV: the character that escapes a quote in a quoted field, in addition to doubling it: a backslash in MySQL and Hive exports.
-    #[setting(inferred)]
+    #[setting(inferred, since = 2)]
     escape: Option<String>,
     /// CSV: number of lines to skip before the header, such as a title. Detected automatically when unambiguous.
-    #[setting(shown_default = 0, max = 1_000_000, inferred)]
+    #[setting(shown_default = 0, max = 1_000_000, inferred, since = 2)]
     skip_lines: Option<usize>,
     /// CSV: the decimal separator. `,` is detected automatically when unambiguous.
-    #[setting(shown_default = ".", inferred)]
+    #[setting(shown_default = ".", inferred, since = 2)]
     decimal: Option<String>,
     /// CSV: the thousands separator: `,` `.` `'` or a space. Detected automatically when unambiguous.
-    #[setting(inferred)]
+    #[setting(inferred, since = 2)]
     thousands: Option<String>,
     /// CSV: removes spaces around values. Detected automatically when a space follows each delimiter.
-    #[setting(shown_default = false, inferred)]
+    #[setting(shown_default = false, inferred, since = 2)]
     trim: Option<bool>,
     /// CSV: whether the day or the month comes first in dates such as 01/02/2024. Detected automatically when unambiguous.
-    #[setting(inferred)]
+    #[setting(inferred, since = 2)]
     date_order: Option<DateOrderSetting>,
     /// Encoding of text files: `windows-1252`, `utf-16le` and others. UTF-16 is detected automatically.
-    #[setting(shown_default = "utf-8", inferred)]
+    #[setting(shown_default = "utf-8", inferred, since = 2)]
     encoding: Option<String>,
     /// Line breaks: `lf` accepts \n and \r\n, `cr` the \r of classic Mac OS. Detected automatically.
-    #[setting(shown_default = "lf", inferred)]
+    #[setting(shown_default = "lf", inferred, since = 2)]
     line_ends: Option<LineEnds>,
     /// JSON: `true` reads an array of objects, or objects that span lines. CSV: whether quoted fields may contain line breaks; `true`
     /// reads each file in one piece, `false` takes each line as a record. Detected automatically.
@@ -197,7 +198,7 @@ impl Setting for Paths {
 ///
 /// The lookup has the same settings, except those that are marked for the source.
 #[derive(Debug, Clone, Settings)]
-#[setting(connector = "file")]
+#[setting(connector = "file", since = 1)]
 pub struct SourceConfig {
     /// Local path or URL (file, s3, gs, az, https). It may be a glob with `*`, `?`, `[..]` and `**`; a name such as `data [1].csv` also
     /// matches itself. A folder means all files in it and its subfolders.
@@ -212,7 +213,7 @@ pub struct SourceConfig {
     #[setting(default = "auto")]
     compression: CompressionSetting,
     /// Reads Hive partitions: a subfolder `column=value` adds that column, and overrides a column of the same name in its files.
-    #[setting(default = true)]
+    #[setting(default = true, since = 2)]
     pub(crate) folder_columns: bool,
     #[setting(flatten)]
     pub(crate) file_columns: FileColumns,
@@ -244,26 +245,27 @@ pub struct SourceConfig {
     #[setting(kind = Duration, default = "1s", only = Source, operational)]
     pub(crate) poll_interval: u64,
     /// Streaming from S3: learns of new objects from the bucket's event notifications, instead of listing it all the time.
-    #[setting(only = Source, operational)]
+    #[setting(only = Source, operational, since = 4)]
     pub(crate) notifications: Option<super::notifications::Notifications>,
     /// Reads text that is appended to files, like `tail -F`. Each run of a job reads the complete lines that they have gained.
-    #[setting(default = false, only = Source)]
+    #[setting(default = false, only = Source, purpose = Incremental)]
     pub(crate) follow: bool,
     /// What happens when a file that was read is overwritten with other content. `error` stops the pipeline; `read` reads all of it as
     /// a new file, as an inbox needs that gets the same name every day.
-    #[setting(default = "error", only = Source, operational)]
+    #[setting(default = "error", only = Source, operational, since = 3)]
     pub(crate) on_replace: OnReplace,
     /// Drops the values of keys and columns that the inferred schema lacks, instead of stopping or making dead letters.
-    #[setting(default = false, only = Source, operational)]
+    #[setting(default = false, only = Source, operational, since = 4)]
     pub(crate) drop_unknown: bool,
     /// In a job, fails unless `path` and each of `paths` match a file. Scripts set it.
-    #[setting(default = false, only = Source, operational)]
+    #[setting(default = false, only = Source, operational, since = 5)]
     pub(crate) require_each_path: bool,
     /// Stops at a CSV file that lacks a column which the pipeline uses, instead of reading nulls. It is the default in edition 2 and in scripts.
-    #[setting(default = false, only = Source, operational)]
+    #[setting(default = false, only = Source, operational, since = 5)]
+    #[setting(edition2(default = true, note = "a CSV file that lacks a used column would stop the run", note_when = may_read_csv))]
     pub(crate) require_columns: bool,
     /// With `requireColumns`: the columns that a file may lack.
-    #[setting(default, only = Source, operational)]
+    #[setting(default, only = Source, operational, since = 5)]
     pub(crate) optional_columns: Vec<String>,
     /// With `requireColumns`: the columns that the first file lacks.
     #[setting(default, hidden, inferred, operational)]
@@ -271,11 +273,11 @@ pub struct SourceConfig {
     /// How long a deleted file is remembered. If it returns later, it is read again.
     ///
     /// In milliseconds.
-    #[setting(kind = Duration, default = "30d", only = Source, operational)]
+    #[setting(kind = Duration, default = "30d", only = Source, operational, since = 3)]
     pub(crate) forget_after: u64,
     /// The answer to `files-unclear` after an upgrade from 0.2.0: doubtful files that were modified before this time were read. It has
     /// no effect after that run.
-    #[setting(only = Source, operational)]
+    #[setting(only = Source, operational, since = 3)]
     pub(crate) read_before: Option<String>,
     #[setting(flatten)]
     pub(crate) store: StoreOptions,
@@ -294,7 +296,19 @@ pub(crate) enum FileFormat {
     Avro,
 }
 
+fn may_read_csv(config: &Value, _: Mode) -> bool {
+    SourceConfig::from_config(config).is_ok_and(|config| config.may_read_csv())
+}
+
 impl SourceConfig {
+    /// Whether a path names CSV files, or has no extension, like a folder.
+    pub(crate) fn may_read_csv(&self) -> bool {
+        let may_be_csv = |path: &String| {
+            matches!(self.format_of(path), Err(_) | Ok(FileFormat::Text(TextFormat::Csv(_), _)))
+        };
+        self.patterns().unwrap_or_default().iter().any(may_be_csv)
+    }
+
     /// The patterns to list.
     /// Fails with `BadInput` if there are none.
     pub(crate) fn patterns(&self) -> Result<Vec<String>> {

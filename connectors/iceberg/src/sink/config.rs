@@ -15,7 +15,7 @@ use crate::spec::partition::Transform;
 
 /// Writes to an Iceberg table exactly once: appends rows, upserts them by key, or applies CDC changes.
 #[derive(Settings)]
-#[setting(connector = "iceberg", validate = Self::validate)]
+#[setting(connector = "iceberg", since = 4, validate = Self::validate)]
 pub(crate) struct Config {
     /// The table, as `namespace.table`; it is created if it is missing. `namespace.{_table}` or `{_table}` copies each table of the source.
     #[setting(operational)]
@@ -24,7 +24,7 @@ pub(crate) struct Config {
     #[setting(default = "append")]
     pub(super) mode: WriteMode,
     /// Makes the job a rebuild that replaces all rows of the table, or of the partitions that get rows, also those of other writers.
-    #[setting(operational)]
+    #[setting(operational, since = 5)]
     pub(super) existing: Option<Existing>,
     /// The columns that identify a row in `upsert` and `changes`. By default the table's identifier fields.
     #[setting(default)]

@@ -25,7 +25,7 @@ use crate::table::Table;
 
 /// Reads an Iceberg table: its current snapshot with deletes applied, and then the rows that later snapshots append.
 #[derive(Settings)]
-#[setting(connector = "iceberg")]
+#[setting(connector = "iceberg", since = 4)]
 pub(crate) struct Config {
     /// The table, as `namespace.table`.
     pub(super) table: String,

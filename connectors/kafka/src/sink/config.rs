@@ -14,7 +14,7 @@ use conveyor_codecs::registry::RegistryConfig;
 
 /// Writes records to a Kafka topic, exactly once for consumers with `isolation.level=read_committed`.
 #[derive(Debug, Clone, Settings)]
-#[setting(connector = "kafka", validate = Self::validate)]
+#[setting(connector = "kafka", since = 2, validate = Self::validate)]
 pub struct SinkConfig {
     /// The topic. The sink fills in one `{column}`, such as `{_topic}` or `{_table}`. With `topicColumn`, the topic for rows in which that column is null.
     #[setting(operational)]
@@ -28,17 +28,19 @@ pub struct SinkConfig {
     /// The column for the record key: its bytes if it is binary, otherwise its text. It selects the partition as the Java producer does.
     pub(super) key: Option<String>,
     /// Or a key that is a record of these columns, in `format`.
-    #[setting(default)]
+    #[setting(default, since = 3)]
     pub(super) key_columns: Vec<String>,
     /// Format of the record values. `avro` and `protobuf` require `registry`; `raw` is one column with the bytes; `record` copies whole records.
     #[setting(default = "json")]
     pub(super) format: Format,
     /// Writes a change stream as change events.
+    #[setting(since = 3)]
     pub(super) envelope: Option<Envelope>,
     /// Whether JSON change events carry their schema.
-    #[setting(default = true)]
+    #[setting(default = true, since = 3)]
     pub(super) embed_schema: bool,
     /// Protobuf with `registry.version`: the message to write. By default the first.
+    #[setting(since = 3)]
     pub(super) message: Option<String>,
     /// A schema registry with Confluent's API and wire format.
     #[setting(operational)]
@@ -50,8 +52,10 @@ pub struct SinkConfig {
     #[setting(default)]
     pub(super) header_columns: BTreeMap<String, String>,
     /// The column with a list of headers, each a `key` and a `value`.
+    #[setting(since = 3)]
     pub(super) headers_column: Option<String>,
     /// The column with each record's timestamp.
+    #[setting(since = 3)]
     pub(super) timestamp_column: Option<String>,
     /// The column with each row's topic. The topic must exist.
     pub(super) topic_column: Option<String>,

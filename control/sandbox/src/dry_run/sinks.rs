@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use conveyor_model::Result;
-use conveyor_model::connector::{ConnectorSpec, Registry};
+use conveyor_model::connector::{ConnectorSpec, Descriptor, Registry};
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::rebuild::Support;
 use conveyor_model::sink::SinkConnector;
@@ -22,6 +22,10 @@ struct Offline(Arc<dyn SinkConnector>);
 impl SinkConnector for Offline {
     fn spec(&self) -> &'static ConnectorSpec {
         self.0.spec()
+    }
+
+    fn descriptor(&self) -> Descriptor {
+        self.0.descriptor()
     }
 
     fn delivery(&self) -> Delivery {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_model::cold_sort::ColdSort as _;
-use conveyor_model::connector::{ConnectorSpec, Registry};
+use conveyor_model::connector::{ConnectorSpec, Descriptor, Registry};
 use conveyor_model::source::{
     DiscoverRequest, Discovered, FirstEventTime, Read, Source, SourceConnector, SourceContext, SourceRows,
 };
@@ -51,6 +51,10 @@ pub(super) struct Sampled {
 impl SourceConnector for Sampled {
     fn spec(&self) -> &'static ConnectorSpec {
         self.connector.spec()
+    }
+
+    fn descriptor(&self) -> Descriptor {
+        self.connector.descriptor()
     }
 
     async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {

@@ -12,7 +12,7 @@ use arrow::ipc::writer::FileWriter;
 use async_trait::async_trait;
 use conveyor_connectors::format::columnar::Columns;
 use conveyor_connectors::format::read::ReadRequest;
-use conveyor_model::connector::ConnectorSpec;
+use conveyor_model::connector::{ConnectorSpec, Descriptor};
 use conveyor_model::origin::RowIds;
 use conveyor_model::source::{DiscoverRequest, Discovered, Read, Source, SourceConnector, SourceContext};
 use conveyor_model::{Error, Position, Positions, Result, SplitState, credit};
@@ -68,6 +68,10 @@ pub(super) struct Streamed {
 impl SourceConnector for Streamed {
     fn spec(&self) -> &'static ConnectorSpec {
         self.files.spec()
+    }
+
+    fn descriptor(&self) -> Descriptor {
+        self.files.descriptor()
     }
 
     async fn discover(&self, request: &DiscoverRequest) -> Result<Discovered> {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use conveyor_model::codes::DLQ_RATIO;
 use conveyor_model::facts::message::{ErrorText, Remark};
-use conveyor_tests::source_text::{code_only, without_tests};
+use conveyor_tests::source_text::{code_only, strings_only, without_tests};
 use conveyor_tests::workspace::{files, root, short};
 
 const CODEC: &str = "model/src/facts/codec";
@@ -59,6 +59,15 @@ fn is_word_part(character: char) -> bool {
     character.is_alphanumeric() || character == '_'
 }
 
+/// The code without comments and literals, except for the quotes of strings.
+fn code_with_quotes(source: &str) -> String {
+    let mut code = code_only(source).into_bytes();
+    for (offset, _) in strings_only(source).match_indices('"') {
+        code[offset] = b'"';
+    }
+    String::from_utf8(code).expect("only spaces were replaced")
+}
+
 /// The words and the punctuation marks of `code`, each with its line number.
 fn tokens(code: &str) -> Vec<(usize, &str)> {
     let mut found = Vec::new();
@@ -90,7 +99,7 @@ fn reads_wording(tokens: &[&str]) -> bool {
         [".", method, rest @ ..] if is_among(ADAPTERS, method) => reads_wording(rest),
         [".", _, "(", "|", parameter, "|", used, rest @ ..] if parameter == used => reads_wording(rest),
         // Replacing one character only lays a text out.
-        [".", "replace", "(", "'", ..] => false,
+        [".", "replace", "(", ",", ..] => false,
         [".", method, "(", ..] => is_among(SEARCHES, method),
         ["=" | "!", "=", rest @ ..] => is_fixed_text(rest),
         ["{", "\"", "\"", "=", ">", ..] => true,
@@ -101,7 +110,7 @@ fn reads_wording(tokens: &[&str]) -> bool {
 /// The lines of a Rust file that read a message, each with the name of that message.
 fn reads(source: &str) -> Vec<(usize, String)> {
     // Testing for an empty text reads no wording.
-    let code = without_tests(&code_only(source)).replace("\"\"", "empty");
+    let code = without_tests(&code_with_quotes(source)).replace("\"\"", "empty");
     let (lines, tokens): (Vec<usize>, Vec<&str>) = tokens(&code).into_iter().unzip();
     let mut found = Vec::new();
     for (index, name) in tokens.iter().enumerate() {

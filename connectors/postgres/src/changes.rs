@@ -57,6 +57,7 @@ use super::source::Feed;
 use super::sql::list;
 use super::types::{self, Builtin, Type};
 use crate::codes;
+use crate::fault::Refusal;
 use crate::layout::Phase;
 
 /// Columns that the plan does not have, as a JSON object.
@@ -227,9 +228,10 @@ fn merged_type(field: &Field, tables: &[Table]) -> Option<String> {
 
 /// Names the tables in the server's error about text that is not UTF-8. Other errors stay as they are.
 fn name_invalid_text(error: Error, tables: &str) -> Error {
-    let Some(cause) = error.cause_text().filter(|cause| cause.contains("SQLSTATE 22021")) else {
+    if error.find_cause::<Refusal>().is_none_or(|refusal| refusal.state != "22021") {
         return error;
-    };
+    }
+    let cause = error.cause_text().unwrap_or_default();
     Error::bad_input(
         codes::POSTGRES_ENCODING,
         format!("a row of `{tables}` has text that is not valid UTF-8"),

@@ -191,10 +191,14 @@ impl Server {
         if error.code() != codes::POSTGRES_LOGIN || !self.has_logged_in.load(Relaxed) {
             return error;
         }
-        Error::unavailable(codes::POSTGRES_LOGIN_EXPIRED, "PostgreSQL no longer accepts the login")
-            .in_split(&self.place)
-            .because(error.cause_text().unwrap_or_default())
-            .help("renew the password; a secret file is read again at each attempt")
+        let expired =
+            Error::unavailable(codes::POSTGRES_LOGIN_EXPIRED, "PostgreSQL no longer accepts the login")
+                .in_split(&self.place)
+                .help("renew the password; a secret file is read again at each attempt");
+        match error.find_cause::<Refusal>() {
+            Some(refusal) => expired.because(refusal.clone()),
+            None => expired.because(error.cause_text().unwrap_or_default()),
+        }
     }
 
     /// Applies the connect timeout to one step of connecting.

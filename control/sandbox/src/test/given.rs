@@ -60,9 +60,7 @@ pub(super) async fn read(
 
 /// The diagnostic for the rows under a name.
 pub(super) fn unreadable(name: &Written, error: &Error) -> Diagnostic {
-    let text = error.to_string();
-    // A diagnostic has its own fields for the code and the help.
-    let cause = text.split(&format!(" [{}]", error.code())).next().unwrap_or_default();
+    let cause = error.description();
     name.error(
         error.code(),
         format!("these rows cannot be read: {cause}"),

@@ -29,6 +29,7 @@ pub(super) use self::login::Login;
 use self::tls::Policy;
 use self::url::Url;
 use crate::codes;
+use crate::fault::Refusal;
 
 /// The `application_name` of sessions that never write rows.
 pub(super) const READER: &str = "conveyor-reader";

@@ -24,5 +24,5 @@ pub(crate) const ROWS_AGAIN: &str = "rows-again";
 pub(crate) const ROWS_STAY: &str = "rows-stay";
 /// A removed sink does not answer, so the rows of its last checkpoint may be dropped. (warning)
 pub(crate) const SINK_ABANDONED: &str = "sink-abandoned";
-/// A target that a rebuild would replace does not answer. Apply the pipeline again. (unavailable)
+/// A target does not answer, and rows could be lost or doubled without its answer. Repeat the command. (unavailable)
 pub(crate) const TARGET_UNCHECKED: &str = "target-unchecked";

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use conveyor_model::connector::{FieldKind, FieldSpec, Registry, STORE_FIELDS};
+use conveyor_model::facts::message::StartFolder;
 use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
 use conveyor_model::transform::RemoteStep;
 use conveyor_planner::{Diagnostic, Objects};
@@ -13,24 +14,18 @@ use crate::codes;
 /// A warning that names relative paths, and the folder of this process.
 pub fn warning(objects: &Objects, plan: &Plan, registry: &Registry) -> Option<Diagnostic> {
     let paths = relative(paths(plan, registry));
-    let (first, here) = (paths.first()?, std::env::current_dir().ok()?);
+    let first = paths.first()?;
+    let here = std::env::current_dir().ok()?;
     let more =
         if paths.len() > 1 { format!(" and {} more paths are", paths.len() - 1) } else { " is".to_owned() };
-    let message = format!("`{first}`{more} relative, {}", taken_from(&here));
+    let message = format!("`{first}`{more} relative, {}", StartFolder(&here));
     let help = "use absolute paths in a folder that all of them can access, or object store URLs";
     objects.warning(&plan.pipeline, codes::RELATIVE_PATH, message, help.to_owned())
 }
 
 /// Whether a warning is irrelevant to a user in this folder, because the cluster runs in the same one.
 pub fn is_known_in(folder: &Path, code: &str, message: &str) -> bool {
-    code == codes::RELATIVE_PATH && message.ends_with(&taken_from(folder))
-}
-
-fn taken_from(folder: &Path) -> String {
-    format!(
-        "and routers and sidecars take them from the folder that they were started in: {}",
-        folder.display()
-    )
+    code == codes::RELATIVE_PATH && StartFolder(folder).is_in(message)
 }
 
 /// All paths and URLs in the settings of connectors and of the dead letters.
@@ -120,7 +115,7 @@ mod tests {
 
     #[test]
     fn whoever_works_in_the_same_folder_knows_it() {
-        let message = format!("`a` is relative, {}", taken_from(Path::new("/srv")));
+        let message = format!("`a` is relative, {}", StartFolder(Path::new("/srv")));
         assert!(is_known_in(Path::new("/srv"), codes::RELATIVE_PATH, &message));
         assert!(
             !is_known_in(Path::new("/data"), codes::RELATIVE_PATH, &message)

@@ -10,6 +10,7 @@ use conveyor_planner::params::Instance;
 use conveyor_planner::{Document, Objects, Outline};
 use conveyor_store::Store;
 
+use crate::answer::if_usable;
 use crate::codes;
 
 /// Makes the manifests name the existing instances that have their values, and no instance that has others.
@@ -48,28 +49,28 @@ fn existing_names(instance: &Instance, existing: &BTreeSet<PipelineId>) -> BTree
     choices
 }
 
-/// The instances that had the same values as `id` before the job got another parameter. Best effort.
+/// The instances that had the same values as `id` before the job got another parameter.
 pub(crate) async fn predecessors(
-    known: Option<(&dyn Log, &Store)>,
+    log: &dyn Log,
+    store: &Store,
     objects: &Objects,
     id: &PipelineId,
-) -> Vec<PipelineId> {
-    let Some((log, store)) = known else { return Vec::new() };
+) -> Result<Vec<PipelineId>> {
     let Some(instance) = objects.instances().find(|one| one.id(&one.named_by) == *id) else {
-        return Vec::new();
+        return Ok(Vec::new());
     };
     let mut found = Vec::new();
-    for names in existing_names(instance, &existing(log).await.unwrap_or_default()) {
+    for names in existing_names(instance, &existing(log).await?) {
         let other = instance.id(&names);
-        let is_part = match store.instance_values(&other).await {
-            Ok(Some(known)) => known.iter().all(|(name, value)| instance.values.get(name) == Some(value)),
+        let is_part = match if_usable(store.instance_values(&other).await)? {
+            Some(Some(known)) => known.iter().all(|(name, value)| instance.values.get(name) == Some(value)),
             // Its name would have every required parameter.
-            Ok(None) => !instance.required.is_subset(&names),
-            Err(_) => false,
+            Some(None) => !instance.required.is_subset(&names),
+            None => false,
         };
         found.extend(is_part.then_some(other));
     }
-    found
+    Ok(found)
 }
 
 /// The parameters that name the instance.
@@ -119,16 +120,22 @@ pub async fn record(
         && let Some(old) = log.read(id).await?.and_then(|state| state.committed.and(state.plan))
     {
         let old = Outline::of(&store.get_plan(&old).await?, registry);
-        let unnamed = instance.values.iter().filter(|(name, _)| !instance.named_by.contains(*name));
-        let (names, values): (Vec<_>, Vec<_>) =
-            unnamed.map(|(name, value)| (name.as_str(), value.as_str())).unzip();
-        if Outline::of(plan, registry).differs_only_in(&old, values.into_iter()) {
-            let why = format!("the job has read its input with another value of `{}`", names.join("` or `"));
-            return Err(Error::bad_input(codes::DEFAULT_CHANGED, why).in_pipeline(id).help(
-                "run or apply it once with the previous value as the default, which records it, and change the default \
-                 then; with --accept-state-loss the new value applies to new rows only",
-            ));
-        }
+        decide_defaults(instance, &old, &Outline::of(plan, registry))
+            .map_err(|error| error.in_pipeline(id))?;
     }
     store.put_instance_values(id, instance.values.clone()).await
+}
+
+/// Refuses a plan that differs from the one that has run only in the values of parameters that do not name the instance.
+fn decide_defaults(instance: &Instance, old: &Outline, new: &Outline) -> Result<()> {
+    let unnamed = instance.values.iter().filter(|(name, _)| !instance.named_by.contains(*name));
+    if !new.differs_only_in(old, unnamed.clone().map(|(_, value)| value.as_str())) {
+        return Ok(());
+    }
+    let names: Vec<_> = unnamed.map(|(name, _)| name.as_str()).collect();
+    let why = format!("the job has read its input with another value of `{}`", names.join("` or `"));
+    Err(Error::bad_input(codes::DEFAULT_CHANGED, why).help(
+        "run or apply it once with the previous value as the default, which records it, and change the \
+         default then; with --accept-state-loss the new value applies to new rows only",
+    ))
 }

@@ -1,6 +1,7 @@
 //! The I/O around the planner, for `run` and routers alike: asks connectors for their columns, and checks a new plan against stored
 //! state and the targets.
 
+mod answer;
 pub mod codes;
 pub mod folders;
 pub mod instances;
@@ -12,3 +13,5 @@ pub mod renamed;
 pub mod start;
 mod target_types;
 pub mod targets;
+#[cfg(test)]
+mod tests;

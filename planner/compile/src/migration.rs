@@ -5,7 +5,7 @@ use conveyor_epoch::reset::{loses_rows, one_time_source};
 use conveyor_model::connector::Registry;
 use conveyor_model::dropped::{Omitted, Required};
 use conveyor_model::log::{Phase, PipelineState, What};
-use conveyor_model::manifest::{Manifest, Manifests as _};
+use conveyor_model::manifest::{Manifest, Manifests as _, NamedAck};
 use conveyor_model::plan::{Forget, NodeInput, Plan};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::text::hex;
@@ -14,6 +14,7 @@ use conveyor_planner::PlanDiff;
 use conveyor_store::Store;
 use sha2::{Digest as _, Sha256};
 
+use crate::answer::if_usable;
 use crate::codes;
 
 /// The losses that the user has accepted.
@@ -82,13 +83,15 @@ async fn from_checkpoint(
 ) -> Result<Option<PlanDiff>> {
     let Some(committed) = &state.committed else { return Ok(None) };
     // A reset is the way out of a damaged checkpoint, and asks for a diff too.
-    let Ok(manifest) = store.read(&new.pipeline, &committed.manifest).await else { return Ok(None) };
+    let Some(manifest) = if_usable(store.read(&new.pipeline, &committed.manifest).await)? else {
+        return Ok(None);
+    };
     let started = state.history.iter().rev().find(|change| change.what == What::Start);
     if can_commit(state) && started.is_none_or(|start| start.version != manifest.plan_version) {
         return Ok(None);
     }
     let Some(plan) = manifest.plan.filter(|_| manifest.plan_version < state.version) else { return Ok(None) };
-    let Ok(plan) = store.get_plan(&plan).await else { return Ok(None) };
+    let Some(plan) = if_usable(store.get_plan(&plan).await)? else { return Ok(None) };
     let diff = diff_from(store, registry, state, Some(&plan), new).await?;
     Ok(diff.loses_state().is_empty().then_some(diff))
 }
@@ -124,27 +127,59 @@ pub async fn check_reset(
     };
     for task in &manifest.tasks {
         let Some((node, source)) = exposed.iter().find(|(node, _)| node.name == task.node) else { continue };
-        let (what, first) = if task.ack.status.is_some_and(|held| held.rows_held > 0) {
-            ("the state of", "write open windows first with `drain --final` or `run --final`")
-        } else if task.ack.positions.values().any(|split| split.position.0["holdsMessages"] == true) {
-            ("messages that wait in", "let it run once without a reset first")
-        } else if task.ack.status.is_some()
-            && conveyor_epoch::inbox::has_rows(&manifest, &node.name, store).await?
-        {
-            ("replayed rows that wait for", "start it without a reset first")
-        } else if (!task.ack.staged.is_empty() || manifest.has_held_rows(&node.name))
-            && !state.is_settled()
-            && !can_commit(state)
-        {
-            ("rows that may not have reached", "start it without a reset first, so that they are published")
-        } else {
-            continue;
-        };
-        return Err(loses_rows(source, &format!("{what} {}", node.name))
-            .in_pipeline(&plan.pipeline)
-            .help(format!("nothing was reset; {first}, or add --accept-state-loss")));
+        let unwritten = unwritten_rows(store, &manifest, task).await?;
+        decide_reset(state, source, &node.name, unwritten)
+            .map_err(|error| error.in_pipeline(&plan.pipeline))?;
     }
     Ok(())
+}
+
+/// Where a task has rows at a checkpoint that are not in a target.
+enum Unwritten {
+    InState,
+    InSource,
+    InInbox,
+    Staged,
+}
+
+async fn unwritten_rows(
+    store: &Store,
+    manifest: &Manifest,
+    NamedAck { node, ack }: &NamedAck,
+) -> Result<Option<Unwritten>> {
+    Ok(if ack.status.is_some_and(|held| held.rows_held > 0) {
+        Some(Unwritten::InState)
+    } else if ack.positions.values().any(|split| split.position.0["holdsMessages"] == true) {
+        Some(Unwritten::InSource)
+    } else if ack.status.is_some() && conveyor_epoch::inbox::has_rows(manifest, node, store).await? {
+        Some(Unwritten::InInbox)
+    } else if !ack.staged.is_empty() || manifest.has_held_rows(node) {
+        Some(Unwritten::Staged)
+    } else {
+        None
+    })
+}
+
+/// Refuses to discard the rows that `node` has of a source that cannot be read again.
+fn decide_reset(state: &PipelineState, source: &str, node: &str, unwritten: Option<Unwritten>) -> Result<()> {
+    let refuse = |what: &str, advice: &str| {
+        let help = format!("nothing was reset; {advice}, or add --accept-state-loss");
+        Err(loses_rows(source, &format!("{what} {node}")).help(help))
+    };
+    match unwritten {
+        None => Ok(()),
+        Some(Unwritten::InState) => {
+            refuse("the state of", "write open windows first with `drain --final` or `run --final`")
+        }
+        Some(Unwritten::InSource) => refuse("messages that wait in", "let it run once without a reset first"),
+        Some(Unwritten::InInbox) => refuse("replayed rows that wait for", "start it without a reset first"),
+        // A running pipeline is drained before its reset.
+        Some(Unwritten::Staged) if state.is_settled() || can_commit(state) => Ok(()),
+        Some(Unwritten::Staged) => refuse(
+            "rows that may not have reached",
+            "start it without a reset first, so that they are published",
+        ),
+    }
 }
 
 async fn diff_from(
@@ -216,30 +251,38 @@ pub async fn migrate(
         return Ok(Plan { forget: lossless.forgets(), ..plan });
     }
     let diff = diff_from(store, registry, state, Some(old), &plan).await?;
-    let lost = diff.loses_state();
-    if diff.requires_reset(&plan) {
-        let why = format!(
-            "results that follow changes would stay wrong, because this edit loses\n  - {}\n",
-            lost.join("\n  - ")
-        );
-        return Err(Error::bad_input(codes::RESET_REQUIRED, why).in_pipeline(&plan.pipeline).help(
-            "undo the edit; or empty the targets and reset the pipeline (`--reset`), which reads all rows again",
-        ));
-    }
-    if !lost.is_empty() && !accept.state_loss {
-        let (id, lost) = (&plan.pipeline, lost.join("\n  - "));
-        let why = format!("{id} ran here before, and under this manifest it would lose\n  - {lost}\n");
-        return Err(Error::bad_input(codes::STATE_WOULD_BE_LOST, why).in_pipeline(id).help(
-            "if this is a new pipeline, give it another name and its own target, because it then writes all rows from the start; \
-             otherwise accept the loss, or reset the pipeline",
-        ));
-    }
+    decide_edit(&diff, &plan, accept)?;
     plan.forget = diff.forgets();
     // The committed epoch may still hold state that an earlier edit discarded.
     if store.read(&plan.pipeline, &committed.manifest).await?.plan_version < state.version {
         plan.forget.extend(old.forget.clone());
     }
     Ok(plan)
+}
+
+/// Refuses an edit that loses state, unless that can be accepted and is.
+fn decide_edit(diff: &PlanDiff, plan: &Plan, accept: Accept) -> Result<()> {
+    let lost = diff.loses_state();
+    if diff.requires_reset(plan) {
+        let why = format!(
+            "results that follow changes would stay wrong, because this edit loses\n  - {}\n",
+            lost.join("\n  - ")
+        );
+        return Err(Error::bad_input(codes::RESET_REQUIRED, why).in_pipeline(&plan.pipeline).help(
+            "undo the edit; or empty the targets and reset the pipeline (`--reset`), \
+             which reads all rows again",
+        ));
+    }
+    if !lost.is_empty() && !accept.state_loss {
+        let id = &plan.pipeline;
+        let lost = lost.join("\n  - ");
+        let why = format!("{id} ran here before, and under this manifest it would lose\n  - {lost}\n");
+        return Err(Error::bad_input(codes::STATE_WOULD_BE_LOST, why).in_pipeline(id).help(
+            "if this is a new pipeline, give it another name and its own target, because it then \
+             writes all rows from the start; otherwise accept the loss, or reset the pipeline",
+        ));
+    }
+    Ok(())
 }
 
 /// Whether a source that must keep unplanned values omits others in a plan that is otherwise the same.

@@ -1,10 +1,9 @@
 //! PostgreSQL's `numeric` without digits is read as text, so that a copy keeps any value. Where a step needs a number, it is read as a decimal.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field};
-use conveyor_model::relational::{AS_TEXT, TextOf};
+use conveyor_model::facts::{SchemaFact, TextOf};
 use conveyor_planner::Catalog;
 
 use crate::target_types::Declared;
@@ -19,11 +18,7 @@ pub(crate) type Column = (String, String);
 pub(crate) fn columns(catalog: &Catalog) -> Vec<Column> {
     let mut all = Vec::new();
     for (source, found) in &catalog.sources {
-        let kinds = found
-            .schema
-            .metadata()
-            .get(AS_TEXT)
-            .and_then(|fact| serde_json::from_str::<BTreeMap<String, TextOf>>(fact).ok());
+        let kinds = SchemaFact::TEXT_COLUMNS.get(&found.schema);
         all.extend(
             kinds
                 .into_iter()

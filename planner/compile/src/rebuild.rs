@@ -4,13 +4,13 @@ use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Log, Outcome, Phase, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests};
 use conveyor_model::plan::Plan;
-use conveyor_model::plan_options::PlanOption;
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::state::StateStore as _;
 use conveyor_model::transform::RemoteStep;
 use conveyor_model::{Error, Kind, Result};
 use conveyor_store::Store;
 
+use crate::answer::{Answer, ask};
 use crate::codes;
 use crate::targets::Targets;
 
@@ -26,8 +26,9 @@ pub async fn prepare_start(
     version: u64,
 ) -> Result<bool> {
     let starts_over = start_over(log, store, targets, plan, version).await?;
-    if PlanOption::RunStart.is_set(plan) {
-        let (id, state) = (&plan.pipeline, conveyor_epoch::read(log, &plan.pipeline).await?);
+    if plan.facts().uses_run_start {
+        let id = &plan.pipeline;
+        let state = conveyor_epoch::read(log, &plan.pipeline).await?;
         let resumes =
             interrupted(store, &state, plan).await?.is_some_and(|last| last.plan_version == version);
         if !resumes || store.run_start(id).await?.is_none() {
@@ -63,7 +64,8 @@ async fn start_over(
         {
             return Ok(false);
         }
-        let (expect, at_us) = (state.incarnation, targets.clock.wall_us());
+        let expect = state.incarnation;
+        let at_us = targets.clock.wall_us();
         let reset = Command::Reset { pipeline: id.clone(), expect, expect_version: Some(version), at_us };
         if let Outcome::Refused(why) = log.propose(reset).await? {
             return Err(Error::fenced(codes::STALE_PLAN, "the pipeline was changed or started meanwhile")
@@ -109,9 +111,14 @@ async fn sinks_can_resume(
     checkpoint: &Manifest,
 ) -> bool {
     for (node, sink) in plan.sinks() {
-        let Ok(mut committer) = targets.open(plan, (node, sink), state).await else { return false };
-        if !committer.can_resume(&checkpoint.staged(&node.name)).await.unwrap_or(false) {
-            return false;
+        let question = async {
+            let mut committer = targets.open(plan, (node, sink), state).await?;
+            committer.can_resume(&checkpoint.staged(&node.name)).await
+        };
+        match ask(None, question).await {
+            Answer::Given(true) => {}
+            // Starting from the beginning costs only time.
+            Answer::Given(false) | Answer::Missing(_) => return false,
         }
     }
     true

@@ -16,6 +16,7 @@ use conveyor_store::Store;
 use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::answer::{Answer, ask, if_usable};
 use crate::targets::Targets;
 use crate::{codes, instances};
 
@@ -27,6 +28,34 @@ const AT_ONCE: usize = 32;
 /// The last plans of the pipelines that have published something, including deleted ones.
 type Earlier = BTreeMap<PipelineId, Plan>;
 
+/// What the log and the store know about the other pipelines.
+#[derive(Default)]
+struct History {
+    earlier: Earlier,
+    /// The instances that had the same values before the job got another parameter.
+    predecessors: Vec<PipelineId>,
+    /// The warning about unfinished instances.
+    unfinished: Option<Diagnostic>,
+}
+
+/// Another pipeline, or a sink of another name, that has written to a target of the plan.
+struct Writer {
+    pipeline: PipelineId,
+    sink: String,
+    place: String,
+    /// The plan's sink adds rows there, instead of overwriting them by key.
+    appends: bool,
+    /// The writer's rows are still there, and will stay.
+    keeps_rows: Answer<bool>,
+}
+
+/// A warning, and whether rows would evidently be doubled.
+#[derive(PartialEq)]
+struct Finding {
+    warning: Diagnostic,
+    doubles: bool,
+}
+
 /// A warning for each other pipeline whose rows are in a target of this plan, unless it is known to have read other sources. There are
 /// none once the pipeline has committed. `known` is `None` before there is a data directory. Best effort: errors are ignored.
 pub async fn warnings(
@@ -35,79 +64,150 @@ pub async fn warnings(
     objects: &Objects,
     plan: &Plan,
 ) -> Vec<Diagnostic> {
-    find(targets, known, objects, plan, false).await.into_iter().map(|(warning, _)| warning).collect()
+    let mut history = History::default();
+    if let Some((log, store)) = known {
+        if matches!(log.read(&plan.pipeline).await, Ok(Some(state)) if state.committed.is_some()) {
+            return Vec::new();
+        }
+        history = gather_history(targets.registry, log, store, objects, plan).await.unwrap_or_default();
+    }
+    let writers = gather_writers(targets, &history, objects, plan, false).await;
+    findings(targets.registry, objects, plan, history, writers)
+        .into_iter()
+        .map(|found| found.warning)
+        .collect()
 }
 
 /// Like [`warnings`], before a plan is registered. It also asks remote targets for their ledgers.
 ///
 /// # Errors
-/// `rows-again` if the pipeline is new and would add the same rows to a target a second time.
+/// `rows-again` if the pipeline is new and would add the same rows to a target a second time; or those of the log and the store.
 pub async fn check(
     targets: &Targets<'_>,
     known: (&dyn Log, &Store),
     objects: &Objects,
     plan: &Plan,
 ) -> Result<Vec<Diagnostic>> {
-    let is_new = known.0.read(&plan.pipeline).await?.is_none_or(|state| state.plan.is_none());
-    let found = find(targets, Some(known), objects, plan, is_new).await;
-    if let Some((Diagnostic { message, help, .. }, _)) = found.iter().find(|(_, doubles)| is_new && *doubles)
-    {
-        let help = match is_rebuild(plan) {
-            true => {
-                "to replace those rows, set `existing: replace` on the sink, or add OVERWRITE_OR_IGNORE to a script's COPY"
-            }
-            false => help.as_deref().unwrap_or_default(),
-        };
-        let help = format!("{help}; --accept-state-loss writes them again");
-        return Err(Error::bad_input(codes::ROWS_AGAIN, message.clone())
-            .in_pipeline(&plan.pipeline)
-            .help(help));
+    let (log, store) = known;
+    let state = log.read(&plan.pipeline).await?.unwrap_or_default();
+    if state.plan.is_some() || state.committed.is_some() {
+        return Ok(warnings(targets, Some(known), objects, plan).await);
     }
-    Ok(found.into_iter().map(|(warning, _)| warning).collect())
+    let history = gather_history(targets.registry, log, store, objects, plan).await?;
+    let writers = gather_writers(targets, &history, objects, plan, true).await;
+    decide(plan, findings(targets.registry, objects, plan, history, writers))
 }
 
-/// The warnings, each with whether rows would evidently be doubled.
-async fn find(
-    targets: &Targets<'_>,
-    known: Option<(&dyn Log, &Store)>,
+/// Refuses a new pipeline that would double rows, or returns its warnings.
+fn decide(plan: &Plan, findings: Vec<Finding>) -> Result<Vec<Diagnostic>> {
+    if let Some(Finding { warning, .. }) = findings.iter().find(|found| found.doubles) {
+        let help = if is_rebuild(plan) {
+            "to replace those rows, set `existing: replace` on the sink, or add OVERWRITE_OR_IGNORE to a \
+             script's COPY"
+        } else {
+            warning.help.as_deref().unwrap_or_default()
+        };
+        return Err(Error::bad_input(codes::ROWS_AGAIN, warning.message.clone())
+            .in_pipeline(&plan.pipeline)
+            .help(format!("{help}; --accept-state-loss writes them again")));
+    }
+    Ok(findings.into_iter().map(|found| found.warning).collect())
+}
+
+fn findings(
+    registry: &Registry,
     objects: &Objects,
     plan: &Plan,
-    asks_targets: bool,
-) -> Vec<(Diagnostic, bool)> {
-    let (id, outline) = (&plan.pipeline, Outline::of(plan, targets.registry));
-    let (mut earlier, mut found) = (Earlier::new(), Vec::new());
-    let predecessors = instances::predecessors(known, objects, id).await;
-    let has_other_rows = |other: &PipelineId| {
-        objects.are_instances(id, other) && objects.selects_by_params(id) && !predecessors.contains(other)
-    };
-    if let Some((log, store)) = known {
-        if log.read(id).await.ok().flatten().is_some_and(|state| state.committed.is_some()) {
-            return Vec::new();
+    history: History,
+    writers: Vec<Writer>,
+) -> Vec<Finding> {
+    let id = &plan.pipeline;
+    let outline = Outline::of(plan, registry);
+    let mut found = Vec::from_iter(history.unfinished.map(|warning| Finding { warning, doubles: false }));
+    for Writer { pipeline: other, sink, place, appends, keeps_rows } in writers {
+        match keeps_rows {
+            Answer::Given(false) => continue,
+            // The rows were written, and nothing shows that they are gone.
+            Answer::Given(true) | Answer::Missing(_) => {}
         }
-        let mut all = log.list().await.unwrap_or_default();
-        let warning = timeout(WITHIN, unfinished(&all, store, objects, id)).await.ok().flatten();
-        found.extend(warning.map(|warning| (warning, false)));
-        // A job can have more instances than are read in time.
-        all.sort_by_key(|(other, _)| has_other_rows(other));
-        earlier = earlier_plans(all, store).await;
-        // Other values can select the same rows.
-        earlier.retain(|other, theirs| {
-            !has_other_rows(other) || Outline::of(theirs, targets.registry) == outline
-        });
+        let theirs = history.earlier.get(&other);
+        let reads_same_rows = other == *id
+            || history.predecessors.contains(&other)
+            || theirs.is_some_and(|theirs| is_renamed(registry, objects, id, &outline, theirs));
+        let warning = if other == *id {
+            renamed_sink_warning(objects, id, &sink, &place)
+        } else {
+            warning(objects, id, &other, theirs.is_some(), &place)
+        };
+        let doubles = reads_same_rows && appends && !outline.inputs.is_empty();
+        found.extend(warning.map(|warning| Finding { warning, doubles }));
     }
+    found.dedup();
+    found
+}
+
+/// Whether `other` is an instance of the same job as `id` whose parameters select other rows.
+fn has_other_rows(
+    objects: &Objects,
+    id: &PipelineId,
+    predecessors: &[PipelineId],
+    other: &PipelineId,
+) -> bool {
+    objects.are_instances(id, other) && objects.selects_by_params(id) && !predecessors.contains(other)
+}
+
+async fn gather_history(
+    registry: &Registry,
+    log: &dyn Log,
+    store: &Store,
+    objects: &Objects,
+    plan: &Plan,
+) -> Result<History> {
+    let id = &plan.pipeline;
+    let outline = Outline::of(plan, registry);
+    let predecessors = instances::predecessors(log, store, objects, id).await?;
+    let mut all = log.list().await?;
+    // Only a warning depends on this answer.
+    let unfinished = timeout(WITHIN, unfinished(&all, store, objects, id)).await.ok().flatten();
+    // A job can have more instances than are read in time.
+    all.sort_by_key(|(other, _)| has_other_rows(objects, id, &predecessors, other));
+    let mut earlier = earlier_plans(all, store).await?;
+    // Other values can select the same rows.
+    earlier.retain(|other, theirs| {
+        !has_other_rows(objects, id, &predecessors, other) || Outline::of(theirs, registry) == outline
+    });
+    Ok(History { earlier, predecessors, unfinished })
+}
+
+/// Only if the pipeline `is_new` are remote targets asked for the ledgers of its other sinks.
+async fn gather_writers(
+    targets: &Targets<'_>,
+    history: &History,
+    objects: &Objects,
+    plan: &Plan,
+    is_new: bool,
+) -> Vec<Writer> {
+    let History { earlier, predecessors, .. } = history;
+    let id = &plan.pipeline;
+    let outline = Outline::of(plan, targets.registry);
+    let mut found = Vec::new();
     let end = Instant::now() + WITHIN;
+    let time_left = || Some(end.saturating_duration_since(Instant::now()));
     for (node, sink) in plan.sinks().filter(|(_, sink)| keeps_others_rows(plan, sink, targets.registry)) {
         let Some(connector) = targets.registry.sinks.get(sink.connector.as_str()) else { continue };
         let Some(place) = destination(connector.as_ref(), sink) else { continue };
-        let mut others = same_route(targets.registry, &outline, sink, &earlier);
+        let mut others = same_route(targets.registry, &outline, sink, earlier);
         let mut writers = connector.writers(&sink.config).await;
         let product = connector.product(&sink.config, &node.schema, plan.mode);
-        if asks_targets && writers.is_empty() && product.is_some() {
-            let names = timeout_at(end, other_sinks(targets, plan, (node, sink))).await.unwrap_or_default();
-            writers.extend(names.into_iter().map(|name| (id.clone(), name)));
+        if is_new && writers.is_empty() && product.is_some() {
+            match ask(time_left(), other_sinks(targets, plan, (node, sink))).await {
+                Answer::Given(names) => writers.extend(names.into_iter().map(|name| (id.clone(), name))),
+                // Nothing suggests an earlier run, and a pipeline may be created while its target is down.
+                Answer::Missing(_) => {}
+            }
         }
         for (other, name) in writers {
-            if !earlier.contains_key(&other) && !has_other_rows(&other) {
+            if !earlier.contains_key(&other) && !has_other_rows(objects, id, predecessors, &other) {
                 others.push((other, SinkPlan { name, delivery: Delivery::ExactlyOnce, ..sink.clone() }));
             }
         }
@@ -119,21 +219,17 @@ async fn find(
         let is_one_object = product.is_some_and(|product| product.only);
         for (other, theirs) in others {
             let plan = Plan { pipeline: other.clone(), ..plan.clone() };
-            let stays = timeout_at(end, keeps_rows(targets, &plan, (node, &theirs), is_one_object)).await;
-            let is_same = other == *id
-                || predecessors.contains(&other)
-                || earlier
-                    .get(&other)
-                    .is_some_and(|of| is_renamed(targets.registry, objects, id, &outline, of));
-            let warning = match stays.unwrap_or(true) {
-                false => None,
-                true if other == *id => renamed_sink_warning(objects, id, &theirs.name, &place),
-                true => warning(objects, id, &other, earlier.contains_key(&other), &place),
-            };
-            found.extend(warning.map(|warning| (warning, is_same && appends && !outline.inputs.is_empty())));
+            let keeps_rows =
+                ask(time_left(), keeps_rows(targets, &plan, (node, &theirs), is_one_object)).await;
+            found.push(Writer {
+                pipeline: other,
+                sink: theirs.name,
+                place: place.clone(),
+                appends,
+                keeps_rows,
+            });
         }
     }
-    found.dedup();
     found
 }
 
@@ -141,11 +237,8 @@ fn keeps_others_rows(plan: &Plan, sink: &SinkPlan, registry: &Registry) -> bool 
     !is_rebuild(plan) || Support::of(sink, registry) == Support::OwnOutput
 }
 
-async fn other_sinks(targets: &Targets<'_>, plan: &Plan, sink: (&Node, &SinkPlan)) -> Vec<String> {
-    let Ok(mut committer) = targets.open(plan, sink, &PipelineState::default()).await else {
-        return Vec::new();
-    };
-    committer.other_sinks().await
+async fn other_sinks(targets: &Targets<'_>, plan: &Plan, sink: (&Node, &SinkPlan)) -> Result<Vec<String>> {
+    Ok(targets.open(plan, sink, &PipelineState::default()).await?.other_sinks().await)
 }
 
 /// Whether a new pipeline selects the same rows as another. Instances, and pipelines of the same manifests, may do so on purpose
@@ -194,7 +287,8 @@ async fn unfinished(
     objects.warning(id, codes::INSTANCE_UNFINISHED, message, help.to_owned()).filter(|_| !names.is_empty())
 }
 
-async fn earlier_plans(all: Vec<(PipelineId, PipelineState)>, store: &Store) -> Earlier {
+/// The plans that can be read in time. A cluster with more of them must still be able to take a new pipeline.
+async fn earlier_plans(all: Vec<(PipelineId, PipelineState)>, store: &Store) -> Result<Earlier> {
     let mut reads = Vec::new();
     for (id, state) in all {
         if state.newest_published().is_some() && !id.is_replay() {
@@ -202,20 +296,26 @@ async fn earlier_plans(all: Vec<(PipelineId, PipelineState)>, store: &Store) -> 
         }
     }
     let mut plans = stream::iter(reads).buffer_unordered(AT_ONCE);
-    let (mut earlier, end) = (Earlier::new(), Instant::now() + WITHIN);
+    let mut earlier = Earlier::new();
+    let end = Instant::now() + WITHIN;
     while let Ok(Some(plan)) = timeout_at(end, plans.next()).await {
-        earlier.extend(plan);
+        earlier.extend(if_usable(plan)?.flatten());
     }
-    earlier
+    Ok(earlier)
 }
 
 /// The log forgets the plan of a deleted pipeline, but its last epoch names it.
-async fn last_plan(store: &Store, id: PipelineId, state: PipelineState) -> Option<(PipelineId, Plan)> {
+async fn last_plan(
+    store: &Store,
+    id: PipelineId,
+    state: PipelineState,
+) -> Result<Option<(PipelineId, Plan)>> {
     let reference = match state.plan {
-        Some(reference) => reference,
-        None => store.newest(&id).await.ok()??.1.plan?,
+        None => store.newest(&id).await?.and_then(|(_, last)| last.plan),
+        current => current,
     };
-    Some((id, store.get_plan(&reference).await.ok()?))
+    let Some(reference) = reference else { return Ok(None) };
+    Ok(Some((id, store.get_plan(&reference).await?)))
 }
 
 /// A sink's target in words. `None` for one that needs no address, such as the console, and so keeps no rows.
@@ -239,7 +339,8 @@ fn same_route(
             continue;
         }
         for (_, theirs) in other.sinks().filter(|(_, theirs)| registry.same_target(theirs, sink)) {
-            let (name, delivery) = (theirs.name.clone(), theirs.delivery);
+            let name = theirs.name.clone();
+            let delivery = theirs.delivery;
             found.push((id.clone(), SinkPlan { name, delivery, ..sink.clone() }));
         }
     }
@@ -252,14 +353,14 @@ async fn keeps_rows(
     plan: &Plan,
     sink: (&Node, &SinkPlan),
     is_one_object: bool,
-) -> bool {
-    let Ok(mut committer) = targets.open(plan, sink, &PipelineState::default()).await else { return true };
-    if let Ok(Some(Clearable::Table(0))) = committer.clearable().await {
-        return false;
+) -> Result<bool> {
+    let mut committer = targets.open(plan, sink, &PipelineState::default()).await?;
+    if if_usable(committer.clearable().await)?.flatten() == Some(Clearable::Table(0)) {
+        return Ok(false);
     }
-    let held = committer.holdings().await.ok().flatten();
+    let held = committer.holdings().await?;
     // In a folder, a pipeline replaces only its own files.
-    held.is_none_or(|held| held.rows > 0 && !(held.replaced && is_one_object))
+    Ok(held.is_none_or(|held| held.rows > 0 && !(held.replaced && is_one_object)))
 }
 
 fn renamed_sink_warning(objects: &Objects, id: &PipelineId, sink: &str, place: &str) -> Option<Diagnostic> {

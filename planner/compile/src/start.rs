@@ -1,32 +1,35 @@
 //! The checks before a pipeline starts: one list for `run`, and for `apply`, `rollback` and `resume` in a cluster.
+//!
+//! Each check gathers facts through [`Checks`], and passes them to a pure function that decides. The checks run in order, so a
+//! target is asked only what the earlier decisions have left open.
 
 mod clearing;
+mod input;
 mod into_rebuild;
 mod only_copy;
 mod redelivery;
 mod removals;
+mod request;
 mod results;
 pub mod savepoint;
 mod sink_edits;
 mod stale_targets;
+mod warnings;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use conveyor_epoch::reset::one_time_source;
 use conveyor_model::log::{Log, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests as _};
-use conveyor_model::plan::{Mode, NodeOutput, Plan};
-use conveyor_model::plan_options::PlanOption;
-use conveyor_model::rebuild::{depends_on_reset_setting, is_rebuild};
-use conveyor_model::runs::{Output, Roles, WriteMode};
+use conveyor_model::plan::{NodeOutput, Plan};
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::{Epoch, NodeId, PipelineId, Result};
 use conveyor_store::Store;
 
 use self::removals::Removals;
-use crate::codes;
-use crate::migration::{self, Accept};
-use crate::targets::{self, Targets};
+use self::request::Request;
+use crate::answer::if_usable;
+use crate::migration::Accept;
+use crate::targets::Targets;
 
 /// How long a server waits for the ledgers of a pipeline's targets.
 const TARGETS_WITHIN: Duration = Duration::from_secs(5);
@@ -58,7 +61,7 @@ pub struct Admitted {
     /// The targets that lack published rows. The user has accepted that.
     pub stale_targets: Vec<String>,
     /// A new value for [`Store::missing_input`].
-    missing_input: Option<BTreeMap<String, String>>,
+    missing_input: Option<input::MissingInput>,
     /// The nodes of the sinks whose targets are cleared before the reset.
     cleared: Vec<NodeId>,
     removals: Removals,
@@ -100,63 +103,52 @@ impl<'a> Checks<'a> {
         plan: Plan,
         accept: Accept,
     ) -> Result<Admitted> {
-        let id = &plan.pipeline.clone();
+        let admitted = self.check_all(self.request(state, old, &plan, accept)).await;
+        admitted.map_err(|error| error.in_pipeline(&plan.pipeline))
+    }
+
+    /// `given` has the flags of the command, without the reset that a rebuild implies.
+    async fn check_all(&self, given: Request<'_>) -> Result<Admitted> {
+        let Request { state, old, .. } = given;
+        let id = &given.plan.pipeline;
         conveyor_epoch::check_holder(self.store, id, state).await?;
-        let given = accept;
-        let accept = given.for_plan(self.store, state, old, &plan).await?;
-        let removals = if is_rebuild(&plan) {
-            into_rebuild::check_name(self, state, old, &plan, given).map(|()| Removals::default())
+        let accept = given.accept.for_plan(self.store, state, old, given.plan).await?;
+        let removals = if is_rebuild(given.plan) {
+            into_rebuild::check_name(given)?;
+            Removals::default()
         } else {
-            removals::list(self, state, old, &plan, given).await
+            removals::list(self, given).await?
         };
-        let removals = removals.map_err(|e| e.in_pipeline(id))?;
         if !accept.reset {
             savepoint::check_complete(id, state)?;
         }
-        let mut plan = sink_edits::migrate(self, state, old, plan, accept).await?;
-        let checked = if accept.reset {
-            results::check_reset(self, state, &plan).await
-        } else {
-            results::refill(self, state, old, &mut plan).await
-        };
-        checked.map_err(|e| e.in_pipeline(id))?;
-        let mut admitted = Admitted {
-            plan,
-            accept,
-            stale_targets: Vec::new(),
-            missing_input: None,
-            cleared: Vec::new(),
-            removals,
-        };
-        self.check_outputs(state, old, &mut admitted).await.map_err(|e| e.in_pipeline(id))?;
-        Ok(admitted)
-    }
 
-    async fn check_outputs(
-        &self,
-        state: &PipelineState,
-        old: Option<&Plan>,
-        admitted: &mut Admitted,
-    ) -> Result<()> {
-        let (plan, accept) = (&admitted.plan, admitted.accept);
-        if is_rebuild(plan) {
-            admitted.missing_input = into_rebuild::check(self, state, old, plan, accept).await?;
-            return Ok(());
-        }
+        let mut plan = sink_edits::migrate(self, Request { accept, ..given }).await?;
+        let request = self.request(state, old, &plan, accept);
         if accept.reset {
-            admitted.cleared = clearing::choose(self, state, old, plan, accept, &admitted.removals).await?;
+            results::check_reset(self, request).await?;
+        } else if let Some(refilling) = results::refill(self, request).await? {
+            plan = refilling;
+        }
+
+        let request = self.request(state, old, &plan, accept);
+        let mut cleared = Vec::new();
+        let mut stale_targets = Vec::new();
+        let missing_input = if is_rebuild(&plan) {
+            into_rebuild::check(self, request).await?
+        } else if accept.reset {
+            cleared = clearing::choose(self, request, &removals).await?;
+            let rest = without_sinks(&plan, &cleared);
+            if state.committed.is_some() || !cleared.is_empty() {
+                self.targets.check_reset(&rest, state, self.time_limit()).await?;
+            }
+            only_copy::check(self, Request { plan: &rest, ..request }, &removals).await?
         } else {
-            admitted.stale_targets = self.check_targets(state, old, plan, accept).await?;
-            redelivery::check(self, state, old, plan).await?;
-        }
-        let mut rest = plan.clone();
-        admitted.cleared.iter().for_each(|node| rest.nodes[node.0 as usize].output = NodeOutput::Edges);
-        if accept.reset && (state.committed.is_some() || !admitted.cleared.is_empty()) {
-            self.in_time(self.targets.take_reset(&rest, state)).await.unwrap_or(Ok(()))?;
-        }
-        admitted.missing_input =
-            only_copy::check(self, state, old, &rest, accept, &admitted.removals).await?;
-        Ok(())
+            stale_targets = stale_targets::check(self, request).await?;
+            redelivery::check(self, request).await?;
+            only_copy::check(self, request, &removals).await?
+        };
+        Ok(Admitted { plan, accept, stale_targets, missing_input, cleared, removals })
     }
 
     /// Clears the targets that a reset replaces, and saves what later checks need. Call it before the log takes the plan or the reset.
@@ -164,8 +156,8 @@ impl<'a> Checks<'a> {
     /// # Errors
     /// Those of the targets and the store.
     pub async fn prepare(&self, state: &PipelineState, admitted: &Admitted) -> Result<()> {
-        let (plan, after) =
-            (&admitted.plan, PipelineState { forgotten: state.newest_published(), ..state.clone() });
+        let plan = &admitted.plan;
+        let after = PipelineState { forgotten: state.newest_published(), ..state.clone() };
         for sink in plan.sinks().filter(|(node, _)| admitted.cleared.contains(&node.id)) {
             self.targets.open(plan, sink, &after).await?.clear().await.map_err(|e| e.at(&sink.1.name))?;
         }
@@ -179,7 +171,8 @@ impl<'a> Checks<'a> {
     /// # Errors
     /// Those of the log and the store.
     pub async fn save_before_edit(&self, log: &dyn Log, Admitted { plan, .. }: &Admitted) -> Result<()> {
-        let (id, mut tried) = (&plan.pipeline, None);
+        let id = &plan.pipeline;
+        let mut tried = None;
         while !is_rebuild(plan)
             && let Some(state) = log.read(id).await?
             && state.plan != Some(Store::reference_of(plan)?)
@@ -201,7 +194,7 @@ impl<'a> Checks<'a> {
     /// The store's errors.
     pub async fn purge(&self, id: &PipelineId, state: &PipelineState) -> Result<()> {
         // Without its positions, nothing else would show that its output may be the only copy.
-        if let Ok(Some((_, plan))) = only_copy::stored_checkpoint(self, id).await
+        if let Some(plan) = self.last_plan(id).await?
             && !is_rebuild(&plan)
         {
             let mut missing = self.store.missing_input(id).await?;
@@ -219,11 +212,12 @@ impl<'a> Checks<'a> {
     /// `output-gone`, or the store's errors.
     pub async fn resume(&self, state: &PipelineState, plan: &Plan) -> Result<()> {
         savepoint::check_complete(&plan.pipeline, state)?;
+        let request = self.request(state, Some(plan), plan, Accept::default());
         if is_rebuild(plan) {
-            return into_rebuild::check(self, state, Some(plan), plan, Accept::default()).await.map(drop);
+            return into_rebuild::check(self, request).await.map(drop);
         }
-        self.check_targets(state, Some(plan), plan, Accept::default()).await?;
-        redelivery::check(self, state, Some(plan), plan).await
+        stale_targets::check(self, request).await.map_err(|error| error.in_pipeline(&plan.pipeline))?;
+        redelivery::check(self, request).await
     }
 
     /// The warnings for a start of `plan`: rows that a reset writes twice, or that an edit does not reach.
@@ -237,84 +231,7 @@ impl<'a> Checks<'a> {
         plan: &Plan,
         accept: Accept,
     ) -> Result<Vec<Warning>> {
-        if is_rebuild(plan) {
-            return Ok(Vec::new());
-        }
-        if accept.for_plan(self.store, state, old, plan).await?.reset {
-            let doubled = self.in_time(self.targets.doubled(plan, old, state)).await.into_iter().flatten();
-            return Ok(doubled
-                .map(|(message, help)| Warning { code: codes::ROWS_STAY, message, help })
-                .collect());
-        }
-        let plan = &migration::aligned(old, plan.clone());
-        let mut all = self.earlier_rows(state, old, plan).await?;
-        if let Some(old) = old.filter(|_| state.committed.is_some()) {
-            all.extend(self.ignored_settings(old, plan));
-            all.extend(sink_edits::warnings(self, state, old, plan).await);
-        }
-        Ok(all)
-    }
-
-    /// Warns of edited settings that saved positions overrule.
-    fn ignored_settings(&self, old: &Plan, plan: &Plan) -> Vec<Warning> {
-        let pairs = plan.sources().filter_map(|(_, now)| {
-            let (_, was) =
-                old.sources().find(|(_, was)| (&was.name, &was.connector) == (&now.name, &now.connector))?;
-            let mut settings =
-                self.targets.registry.sources.get(now.connector.as_str())?.start_settings().iter();
-            Some((&now.name, settings.find(|setting| was.config[setting] != now.config[setting])?))
-        });
-        Vec::from_iter(pairs.map(|(source, setting)| Warning {
-  code: codes::EDITED,
-  message: format!("the source {source} continues from its saved positions; the new `{setting}` applies only where it has none"),
-  help: format!("`rollback --savepoint` returns to earlier positions, and `--reset` begins at `{setting}`"),
- }))
-    }
-
-    /// Warns of an edit that does not reach the rows that were read.
-    async fn earlier_rows(
-        &self,
-        state: &PipelineState,
-        old: Option<&Plan>,
-        plan: &Plan,
-    ) -> Result<Vec<Warning>> {
-        let roles = Roles::of(plan, self.targets.registry);
-        let mut sinks = plan.sinks().map(|(node, _)| roles.get(node.id));
-        let replaces_all =
-            sinks.all(|role| role.output() == Output::FullResult && role.write_mode != WriteMode::Append);
-        // Editing a deployed stream is routine: the change applies from then on.
-        if replaces_all || self.caller == Caller::Server && plan.mode == Mode::Streaming {
-            return Ok(Vec::new());
-        }
-        let Some((manifest, before)) = self.checkpoint(state, old).await? else { return Ok(Vec::new()) };
-        let rows = before
-            .sources()
-            .filter_map(|(node, _)| manifest.totals.get(&node.name))
-            .map(|of| of.rows_in)
-            .sum();
-        let edited = targets::edited(
-            &plan.pipeline,
-            rows,
-            &conveyor_planner::edits(&before, plan, self.targets.registry),
-        );
-        let would_double =
-            !PlanOption::ResetReplaces.is_set(plan) && depends_on_reset_setting(plan, self.targets.registry);
-        let first = if would_double {
-            ". Add `onReset: replace` to the spec first, so that they replace the earlier ones"
-        } else {
-            ""
-        };
-        Ok(Vec::from_iter(edited.map(|(message, help)| Warning {
-            code: codes::EDITED,
-            message,
-            help: match plan.sinks().find_map(|(node, _)| one_time_source(plan, node, self.targets.registry))
-            {
-                Some(source) => {
-                    format!("the source {source} cannot read those rows again, not even with `--reset`")
-                }
-                None => help + first,
-            },
-        })))
+        warnings::list(self, self.request(state, old, plan, accept)).await
     }
 
     /// The last checkpoint and its plan. `old` is the current plan.
@@ -335,38 +252,42 @@ impl<'a> Checks<'a> {
         Ok(Some((manifest, plan)))
     }
 
-    /// Refuses targets that were restored from an older copy, or returns them if that is accepted.
-    async fn check_targets(
-        &self,
-        state: &PipelineState,
-        old: Option<&Plan>,
-        plan: &Plan,
-        accept: Accept,
-    ) -> Result<Vec<String>> {
-        if self.caller == Caller::Server && migration::can_commit(state) {
-            return Ok(Vec::new());
-        }
-        let (manifest, before) = match self.checkpoint(state, old).await {
-            Ok(Some(last)) => last,
-            // The start reports a damaged checkpoint.
-            Err(error) if error.kind() != conveyor_model::Kind::Corrupt => return Err(error),
-            _ => return Ok(Vec::new()),
-        };
-        let stale = self
-            .in_time(stale_targets::find(self, &before, plan, &manifest, state))
-            .await
-            .unwrap_or_default();
-        match stale.first().filter(|_| !accept.state_loss) {
-            Some(why) => Err(stale_targets::refusal(why).in_pipeline(&plan.pipeline)),
-            None => Ok(stale),
-        }
+    /// A pipeline's newest checkpoint in the store, with its plan. The log has none after a reset or a deletion.
+    async fn stored_checkpoint(&self, id: &PipelineId) -> Result<Option<(Manifest, Plan)>> {
+        let Some((_, manifest)) = self.store.newest(id).await? else { return Ok(None) };
+        let Some(reference) = &manifest.plan else { return Ok(None) };
+        let plan = self.store.get_plan(reference).await?;
+        Ok(Some((manifest, plan)))
     }
 
-    /// `None` if the targets do not answer in time.
-    async fn in_time<T>(&self, asking: impl Future<Output = T>) -> Option<T> {
+    /// The plan of a pipeline's newest checkpoint in the store, unless either is damaged.
+    async fn last_plan(&self, id: &PipelineId) -> Result<Option<Plan>> {
+        Ok(if_usable(self.stored_checkpoint(id).await)?.flatten().map(|(_, plan)| plan))
+    }
+
+    fn request<'r>(
+        &'r self,
+        state: &'r PipelineState,
+        old: Option<&'r Plan>,
+        plan: &'r Plan,
+        accept: Accept,
+    ) -> Request<'r> {
+        Request { registry: self.targets.registry, caller: self.caller, state, old, plan, accept }
+    }
+
+    /// How long the caller waits for an answer.
+    fn time_limit(&self) -> Option<Duration> {
         match self.caller {
-            Caller::Run => Some(asking.await),
-            Caller::Server => tokio::time::timeout(TARGETS_WITHIN, asking).await.ok(),
+            Caller::Run => None,
+            Caller::Server => Some(TARGETS_WITHIN),
         }
     }
+}
+
+fn without_sinks(plan: &Plan, sinks: &[NodeId]) -> Plan {
+    let mut rest = plan.clone();
+    for node in sinks {
+        rest.nodes[node.0 as usize].output = NodeOutput::Edges;
+    }
+    rest
 }

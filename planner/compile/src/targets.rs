@@ -2,16 +2,18 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use conveyor_epoch::reset::{check_replace, one_time_source};
 use conveyor_model::connector::Registry;
 use conveyor_model::life::Holder;
 use conveyor_model::log::PipelineState;
-use conveyor_model::plan::{Node, Plan, SinkPlan};
+use conveyor_model::plan::{Delivery, Node, Plan, SinkPlan};
 use conveyor_model::rebuild::sink_config;
 use conveyor_model::sink::{Committer, Holdings, NoStaging, SinkContext};
 use conveyor_model::{Clock, Epoch, Error, Kind, PipelineId, Result};
 
+use crate::answer::{Answer, NoAnswer, ask, if_usable};
 use crate::codes;
 
 /// A target with an epoch that the log has not published: from another cluster, a `run`, or after a backup.
@@ -76,7 +78,8 @@ impl Targets<'_> {
             let mut committer = self.open(plan, (node, sink), state).await?;
             let ledger = committer.ledger().await.map_err(|e| e.at(&sink.name))?;
             if let Some(epoch) = ledger.filter(|epoch| Some(*epoch) > newest) {
-                let (place, start_over) = (committer.place(), committer.start_over());
+                let place = committer.place();
+                let start_over = committer.start_over();
                 return Ok(Some(Ahead { sink: sink.name.clone(), epoch, place, start_over }));
             }
         }
@@ -88,51 +91,55 @@ impl Targets<'_> {
     }
 
     /// Rejects a reset that would delete the only copy of rows or leave the pipeline unable to start, before anything is discarded. An unreachable
-    /// target passes, because the start waits for it.
+    /// target passes, because its task repeats these checks.
     ///
     /// # Errors
     /// The error that the start would fail with, such as `target-exists`.
     pub async fn take_reset(&self, plan: &Plan, state: &PipelineState) -> Result<()> {
-        for (node, held) in self.holdings(plan, state).await {
-            if let Some(source) = self.one_time_source(plan, &node).filter(|_| held.replaced) {
-                check_replace(source, &held.place, held.rows)?;
+        self.check_reset(plan, state, None).await
+    }
+
+    /// Like [`Self::take_reset`], with a time limit for each question.
+    pub(crate) async fn check_reset(
+        &self,
+        plan: &Plan,
+        state: &PipelineState,
+        limit: Option<Duration>,
+    ) -> Result<()> {
+        for (node, sink) in plan.sinks() {
+            if let Some(source) = one_time_source(plan, node, self.registry) {
+                let holdings = ask(limit, self.holdings_of(plan, (node, sink), state)).await;
+                decide_one_time_rows(source, holdings)?;
             }
         }
         let after = PipelineState { forgotten: state.newest_published(), committed: None, ..state.clone() };
-        match self.ahead(plan, &after).await {
-            Ok(Some(Ahead { sink, place, start_over, .. })) => {
-                let error =
-                    conveyor_epoch::reset::ledger_ahead(&format!("{start_over}; nothing was reset")).at(sink);
-                Err(match place {
-                    Some(place) => error.in_split(place),
-                    None => error,
-                })
-            }
-            Err(error) if error.kind() == Kind::BadInput => {
-                let help = error.help_text().map_or(String::new(), |help| format!("; {help}"));
-                Err(error.help(format!("nothing was reset{help}")))
-            }
-            Ok(None) | Err(_) => Ok(()),
-        }
+        decide_reset(ask(limit, self.ahead(plan, &after)).await)
     }
 
-    /// Rejects targets written by another log, where these dead letters may already exist as rows. An
-    /// unreachable target passes.
+    /// Rejects targets written by another log, where these dead letters may already exist as rows.
     ///
     /// # Errors
-    /// `target-taken`.
+    /// `target-taken`, or `target-unchecked` if a target with a ledger is unreachable.
     pub async fn take_replay(&self, plan: &Plan, state: &PipelineState) -> Result<()> {
         for (node, sink) in plan.sinks() {
-            let Ok(mut committer) = self.open(plan, (node, sink), state).await else { continue };
-            let is_foreign = committer.owner().await.ok().flatten().is_some_and(|life| life != state.life);
-            if is_foreign || committer.ledger().await.is_ok_and(|epoch| epoch > state.newest_published()) {
-                let why = "another data directory, or a newer copy of this one, has written to the target";
-                return Err(Error::fenced(codes::TARGET_TAKEN, why)
-                    .at(&sink.name)
-                    .help("nothing was replayed: use the data directory that writes there, or give the sink another target"));
-            }
+            let is_foreign = async {
+                let mut committer = self.open(plan, (node, sink), state).await?;
+                let owner = if_usable(committer.owner().await)?.flatten();
+                Ok(owner.is_some_and(|life| life != state.life)
+                    || committer.ledger().await? > state.newest_published())
+            };
+            decide_replay(sink, ask(None, is_foreign).await)?;
         }
         Ok(())
+    }
+
+    pub(crate) async fn holdings_of(
+        &self,
+        plan: &Plan,
+        sink: (&Node, &SinkPlan),
+        state: &PipelineState,
+    ) -> Result<Option<Holdings>> {
+        self.open(plan, sink, state).await?.holdings().await
     }
 
     /// Each target's newest ledger epoch and ledger location, with the sink's node name. Targets that have no
@@ -153,11 +160,7 @@ impl Targets<'_> {
     pub async fn holdings(&self, plan: &Plan, state: &PipelineState) -> Vec<(String, Holdings)> {
         let mut all = Vec::new();
         for (node, sink) in plan.sinks() {
-            let asked = async {
-                let mut committer = self.open(plan, (node, sink), state).await?;
-                committer.holdings().await
-            };
-            match asked.await {
+            match self.holdings_of(plan, (node, sink), state).await {
                 Ok(held) => all.extend(held.map(|held| (node.name.clone(), held))),
                 Err(error) => {
                     tracing::debug!(%error, sink = %sink.name, "the contents of a target cannot be checked")
@@ -195,6 +198,56 @@ impl Targets<'_> {
             }
         }
         all
+    }
+}
+
+/// Refuses to replace the rows of a source that cannot be read again.
+fn decide_one_time_rows(source: &str, holdings: Answer<Option<Holdings>>) -> Result<()> {
+    match holdings {
+        Answer::Given(Some(held)) if held.replaced => check_replace(source, &held.place, held.rows),
+        Answer::Given(_) => Ok(()),
+        // The task calls `check_replace` when it opens, before it deletes anything.
+        Answer::Missing(_) => Ok(()),
+    }
+}
+
+/// Refuses a reset after which the pipeline could not start.
+fn decide_reset(ahead: Answer<Option<Ahead>>) -> Result<()> {
+    match ahead {
+        Answer::Given(None) => Ok(()),
+        Answer::Given(Some(Ahead { sink, place, start_over, .. })) => {
+            let error =
+                conveyor_epoch::reset::ledger_ahead(&format!("{start_over}; nothing was reset")).at(sink);
+            Err(match place {
+                Some(place) => error.in_split(place),
+                None => error,
+            })
+        }
+        Answer::Missing(NoAnswer::Failed(error)) if error.kind() == Kind::BadInput => {
+            let help = error.help_text().map_or(String::new(), |help| format!("; {help}"));
+            Err(error.help(format!("nothing was reset{help}")))
+        }
+        // The task waits for the ledger and compares it, before it writes anything.
+        Answer::Missing(_) => Ok(()),
+    }
+}
+
+fn decide_replay(sink: &SinkPlan, is_foreign: Answer<bool>) -> Result<()> {
+    match is_foreign {
+        Answer::Given(false) => Ok(()),
+        Answer::Given(true) => {
+            let why = "another data directory, or a newer copy of this one, has written to the target";
+            Err(Error::fenced(codes::TARGET_TAKEN, why).at(&sink.name).help(
+                "nothing was replayed: use the data directory that writes there, or give the sink another \
+                 target",
+            ))
+        }
+        // A replay has a ledger of its own, so its task never reads that of the pipeline.
+        Answer::Missing(why) if why.is_temporary() && sink.delivery == Delivery::ExactlyOnce => {
+            Err(why.refusal(&sink.name, "another data directory has written these rows", None))
+        }
+        // The sink has no ledger, or rejects settings that a replay adjusts or reports.
+        Answer::Missing(_) => Ok(()),
     }
 }
 

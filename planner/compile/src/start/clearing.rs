@@ -1,91 +1,173 @@
 //! Chooses the targets that a reset clears: those of a lost data directory, and tables that hold only the job's earlier rows.
 
-use conveyor_model::log::PipelineState;
-use conveyor_model::plan::{Node, Plan, SinkPlan};
-use conveyor_model::plan_options::PlanOption;
-use conveyor_model::rebuild::{Clearable, Support, is_rebuild};
+use conveyor_model::plan::{Node, SinkPlan};
+use conveyor_model::rebuild::Clearable;
 use conveyor_model::{Epoch, Error, NodeId, Result};
 
-use super::only_copy::{missing_or_unknown, refusal};
+use super::input::{self, Input};
 use super::removals::Removals;
-use super::{Caller, Checks};
+use super::{Checks, Request, only_copy};
+use crate::answer::{Answer, ask, if_usable};
 use crate::codes;
-use crate::migration::{Accept, can_commit};
 
-/// The nodes of those sinks. The start refuses a target of another data directory that is not among them.
+/// What a target has.
+enum Content {
+    /// The output of another data directory.
+    Foreign(Clearable),
+    /// A table with rows, in which the reset is to replace those of the job.
+    Table {
+        rows: u64,
+        ledger: Option<Epoch>,
+    },
+    NothingToClear,
+}
+
+/// What the job has written to a table since its last reset.
+struct Written {
+    node: Node,
+    rows: u64,
+}
+
+struct Facts {
+    /// The reset holds for this target.
+    is_permitted: bool,
+    content: Answer<Content>,
+    /// Only for a [`Content::Table`] that the last checkpoint counts.
+    written: Option<Written>,
+}
+
+enum Decision {
+    Leave,
+    Clear,
+    /// The sources of this node must still have their rows.
+    ClearIfReadable(Node),
+}
+
+/// The nodes of the sinks to clear. The start refuses a target of another data directory that is not among them.
 pub(super) async fn choose(
     checks: &Checks<'_>,
-    state: &PipelineState,
-    old: Option<&Plan>,
-    plan: &Plan,
-    accept: Accept,
+    request: Request<'_>,
     removals: &Removals,
 ) -> Result<Vec<NodeId>> {
-    let was_rebuild = old.is_some_and(is_rebuild);
-    let (replaces, mut cleared) = (was_rebuild || PlanOption::ResetReplaces.is_set(plan), Vec::new());
-    for (node, sink) in plan.sinks() {
-        let replaces = replaces && Support::of(sink, checks.targets.registry).can_replace();
-        let asked = async {
-            let mut committer = checks.targets.open(plan, (node, sink), state).await?;
-            // A file sink also checks its output here, which the later checks report.
-            let epoch = committer.ledger().await.ok().flatten();
-            let is_foreign = epoch > state.newest_published()
-                || committer.owner().await?.is_some_and(|life| life != state.life);
-            let rows = if is_foreign || replaces { committer.clearable().await? } else { None };
-            Ok::<_, Error>((epoch, is_foreign, rows))
-        };
-        // If the target did not answer, the reset would double its rows.
-        let found =
-            if replaces { Some(asked.await?) } else { checks.in_time(asked).await.and_then(Result::ok) };
-        match found {
-            Some((_, true, Some(Clearable::Listed(0) | Clearable::Table(0)))) => {}
-            _ if !removals.permitted.covers(sink, checks.targets.registry) => continue,
-            Some((_, true, Some(Clearable::Listed(_)))) if accept.state_loss => {}
-            Some((epoch, false, Some(Clearable::Table(rows @ 1..)))) => {
-                let Some((earlier, written)) = written(checks, state, old, sink, epoch).await? else {
-                    if epoch > Some(Epoch(0)) && PlanOption::ResetReplaces.is_set(plan) {
-                        let why =
-                            "the job wrote to it earlier, and its last checkpoint does not count those rows";
-                        return Err(rows_again(why.to_owned()).at(&sink.name));
-                    }
-                    continue;
-                };
-                if checks.caller == Caller::Server && can_commit(state) || rows != written {
-                    return Err(shared_table(rows, written).at(&sink.name));
-                }
-                if !accept.state_loss
-                    && !was_rebuild
-                    && let Some(why) = missing_or_unknown(checks, state, old, plan, &earlier).await
-                {
-                    return Err(refusal("the table", why).at(&sink.name));
-                }
+    let mut cleared = Vec::new();
+    for (node, sink) in request.plan.sinks() {
+        let facts = gather(checks, request, (node, sink), removals).await?;
+        match decide(request, sink, facts)? {
+            Decision::Leave => continue,
+            Decision::Clear => {}
+            Decision::ClearIfReadable(writer) => {
+                require_input(sink, input::gather(checks, request, &writer).await)?
             }
-            _ => continue,
         }
         cleared.push(node.id);
     }
     Ok(cleared)
 }
 
-/// The node that has written to the target of `sink` since the last reset, and the number of its rows there. `ledger` is the target's.
+/// Whether the reset is to replace the earlier rows of this sink.
+fn replaces(request: Request<'_>, sink: &SinkPlan) -> bool {
+    (request.was_rebuild() || request.reset_replaces()) && request.can_replace(sink)
+}
+
+async fn gather(
+    checks: &Checks<'_>,
+    request: Request<'_>,
+    (node, sink): (&Node, &SinkPlan),
+    removals: &Removals,
+) -> Result<Facts> {
+    let state = request.state;
+    let replaces = replaces(request, sink);
+    let question = async {
+        let mut committer = checks.targets.open(request.plan, (node, sink), state).await?;
+        // A file sink also checks its output here, which the later checks report.
+        let ledger = if_usable(committer.ledger().await)?.flatten();
+        let is_foreign = ledger > state.newest_published()
+            || committer.owner().await?.is_some_and(|life| life != state.life);
+        let clearable = if is_foreign || replaces { committer.clearable().await? } else { None };
+        Ok(match clearable {
+            Some(rows) if is_foreign => Content::Foreign(rows),
+            Some(Clearable::Table(rows @ 1..)) => Content::Table { rows, ledger },
+            _ => Content::NothingToClear,
+        })
+    };
+    // Counting a large table takes long, and a reset that replaces it needs the count.
+    let limit = if replaces { None } else { checks.time_limit() };
+    let content = ask(limit, question).await;
+    let is_permitted = removals.permitted.covers(sink, request.registry);
+    let written = match content {
+        Answer::Given(Content::Table { ledger, .. }) if is_permitted => {
+            written(checks, request, sink, ledger).await?
+        }
+        _ => None,
+    };
+    Ok(Facts { is_permitted, content, written })
+}
+
+/// `ledger` is the newest epoch in the target of `sink`.
 async fn written(
     checks: &Checks<'_>,
-    state: &PipelineState,
-    old: Option<&Plan>,
+    request: Request<'_>,
     sink: &SinkPlan,
     ledger: Option<Epoch>,
-) -> Result<Option<(Node, u64)>> {
+) -> Result<Option<Written>> {
+    let Request { state, old, registry, .. } = request;
     let Some((last, before)) = checks.checkpoint(state, old).await? else { return Ok(None) };
-    let Some((node, _)) =
-        before.sinks().find(|(_, earlier)| checks.targets.registry.same_target(earlier, sink))
-    else {
+    let Some((node, _)) = before.sinks().find(|(_, earlier)| registry.same_target(earlier, sink)) else {
         return Ok(None);
     };
     let total = last.totals.get(&node.name).map_or(0, |totals| totals.rows_out);
     let is_published = state.is_settled() || ledger >= Some(last.epoch);
     let pending: u64 =
         last.staged(&node.name).iter().filter(|_| !is_published).map(|object| object.rows).sum();
-    Ok(Some((node.clone(), total.saturating_sub(pending))))
+    Ok(Some(Written { node: node.clone(), rows: total.saturating_sub(pending) }))
+}
+
+fn decide(request: Request<'_>, sink: &SinkPlan, facts: Facts) -> Result<Decision> {
+    let content = match facts.content {
+        Answer::Given(content) => content,
+        // The rows are to stay, and the task refuses a target of another data directory.
+        Answer::Missing(_) if !replaces(request, sink) => return Ok(Decision::Leave),
+        // No task clears a table, so the reset would double its rows.
+        Answer::Missing(why) => return Err(why.refusal(&sink.name, "it has rows to replace", None)),
+    };
+    match content {
+        Content::Foreign(Clearable::Listed(0) | Clearable::Table(0)) => Ok(Decision::Clear),
+        _ if !facts.is_permitted => Ok(Decision::Leave),
+        Content::Foreign(Clearable::Listed(_)) if request.accept.state_loss => Ok(Decision::Clear),
+        Content::Foreign(_) | Content::NothingToClear => Ok(Decision::Leave),
+        Content::Table { rows, ledger } => {
+            decide_table(request, rows, ledger, facts.written).map_err(|error| error.at(&sink.name))
+        }
+    }
+}
+
+fn decide_table(
+    request: Request<'_>,
+    rows: u64,
+    ledger: Option<Epoch>,
+    written: Option<Written>,
+) -> Result<Decision> {
+    let Some(written) = written else {
+        if ledger > Some(Epoch(0)) && request.reset_replaces() {
+            let why = "the job wrote to it earlier, and its last checkpoint does not count those rows";
+            return Err(rows_again(why.to_owned()));
+        }
+        return Ok(Decision::Leave);
+    };
+    if request.is_running() || rows != written.rows {
+        return Err(shared_table(rows, written.rows));
+    }
+    if request.accept.state_loss || request.was_rebuild() {
+        return Ok(Decision::Clear);
+    }
+    Ok(Decision::ClearIfReadable(written.node))
+}
+
+fn require_input(sink: &SinkPlan, input: Input) -> Result<()> {
+    match input.possible_loss() {
+        Some(loss) => Err(only_copy::refusal("the table", loss).at(&sink.name)),
+        None => Ok(()),
+    }
 }
 
 fn shared_table(rows: u64, written: u64) -> Error {
@@ -98,5 +180,8 @@ fn shared_table(rows: u64, written: u64) -> Error {
 fn rows_again(why: String) -> Error {
     Error::bad_input(codes::ROWS_AGAIN, "starting over would write the job's rows to the table a second time")
         .because(why)
-        .help("if no other writer needs its rows, empty the table and repeat this command. Otherwise delete the job's rows yourself, and set `onReset: keep` in the spec")
+        .help(
+            "if no other writer needs its rows, empty the table and repeat this command. Otherwise \
+             delete the job's rows yourself, and set `onReset: keep` in the spec",
+        )
 }

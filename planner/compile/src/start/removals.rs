@@ -7,21 +7,21 @@ use std::collections::BTreeSet;
 use conveyor_epoch::reset::one_time_source;
 use conveyor_model::log::PipelineState;
 use conveyor_model::plan::{Node, Plan, SinkPlan};
-use conveyor_model::rebuild::{Clearable, is_rebuild};
+use conveyor_model::rebuild::Clearable;
 use conveyor_model::reset::ResetTargets;
 use conveyor_model::state::StateStore as _;
 use conveyor_model::{Epoch, Kind, PipelineId, Result};
 
 use self::decide::{Facts, Start};
-use super::Checks;
-use crate::migration::Accept;
+use super::{Checks, Request};
+use crate::answer::{Answer, ask};
 
 /// What an incremental pipeline may remove.
 #[derive(Debug, Default)]
 pub(super) struct Removals {
     /// The sinks that may replace their output from before the reset.
     pub(super) permitted: ResetTargets,
-    /// The names of the sinks whose targets have rows that no earlier reset was to replace. Empty if the pipeline continues.
+    /// The names of the sinks whose targets may have rows that no earlier reset was to replace. Empty if the pipeline continues.
     pub(super) with_kept_rows: BTreeSet<String>,
     /// The reset whose stored targets differ from `permitted`.
     pub(super) unrecorded: Option<Epoch>,
@@ -35,16 +35,10 @@ impl Removals {
     }
 }
 
-/// The list for `plan`, which follows `old`. `given` has the flags of the command, without the reset that a rebuild implies.
-pub(super) async fn list(
-    checks: &Checks<'_>,
-    state: &PipelineState,
-    old: Option<&Plan>,
-    plan: &Plan,
-    given: Accept,
-) -> Result<Removals> {
-    let registry = checks.targets.registry;
-    let was_rebuild = old.is_some_and(is_rebuild);
+/// The list for a request that has the flags of the command, without the reset that a rebuild implies.
+pub(super) async fn list(checks: &Checks<'_>, request: Request<'_>) -> Result<Removals> {
+    let Request { state, old, plan, accept: given, registry, .. } = request;
+    let was_rebuild = request.was_rebuild();
     let start = if given.reset || old.is_none() {
         Start::Reset
     } else if was_rebuild {
@@ -66,6 +60,8 @@ pub(super) async fn list(
         sinks: plan.sinks().map(|(_, sink)| sink).collect(),
         stored: stored.as_ref(),
         with_kept_rows: BTreeSet::new(),
+        unanswered: Vec::new(),
+        was_rebuild,
     };
     if start != Start::Continues && state.forgotten.is_some() {
         let earlier = facts.earlier_reset(registry);
@@ -75,10 +71,14 @@ pub(super) async fn list(
                 continue;
             }
             let is_rebuilt = was_rebuild && facts.had_target(sink, registry);
-            // A target that does not answer gains no permission from that.
-            let answer = checks.in_time(has_kept_rows(checks, state, plan, (node, sink), is_rebuilt)).await;
-            if matches!(answer, Some(Ok(true))) {
-                facts.with_kept_rows.insert(sink.name.clone());
+            match ask(checks.time_limit(), has_kept_rows(checks, state, plan, (node, sink), is_rebuilt)).await
+            {
+                Answer::Given(true) => {
+                    facts.with_kept_rows.insert(sink.name.clone());
+                }
+                Answer::Missing(why) if request.can_replace(sink) => facts.unanswered.push((sink, why)),
+                // Only a sink that can replace its rows can count them.
+                Answer::Given(false) | Answer::Missing(_) => {}
             }
         }
     }
@@ -88,7 +88,9 @@ pub(super) async fn list(
     let differs = facts.sinks.iter().any(|sink| {
         recorded.is_none_or(|targets| targets.covers(sink, registry)) != permitted.covers(sink, registry)
     });
-    Ok(Removals { permitted, with_kept_rows: facts.with_kept_rows, unrecorded: reset.filter(|_| differs) })
+    let mut with_kept_rows = facts.with_kept_rows;
+    with_kept_rows.extend(facts.unanswered.iter().map(|(sink, _)| sink.name.clone()));
+    Ok(Removals { permitted, with_kept_rows, unrecorded: reset.filter(|_| differs) })
 }
 
 async fn stored_targets(

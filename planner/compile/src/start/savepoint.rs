@@ -6,6 +6,7 @@ mod copy;
 mod effects;
 
 use conveyor_api::savepoints::{RewindBody, Rewound, SavepointInfo};
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Command, Committed, Expected, Log, Outcome, Phase, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{Forget, NodeOutput, Plan};
@@ -17,9 +18,6 @@ use futures::future::try_join_all;
 use super::Checks;
 use crate::codes;
 use crate::migration::{self, Accept};
-
-/// Begins the reason of a pipeline between the first and the last entry of a restore. The savepoint's name follows.
-const RESTORING: &str = "restoring the savepoint ";
 
 fn refusal(why: impl Into<String>, help: &str) -> Error {
     Error::bad_input(codes::SAVEPOINT_REFUSED, why.into()).help(help)
@@ -93,13 +91,40 @@ pub async fn find(log: &dyn Log, store: &Store, id: &PipelineId, name: &str) -> 
 
 /// Fails if a restore was interrupted, since the pipeline may have the savepoint's plan without its state.
 pub fn check_complete(id: &PipelineId, state: &PipelineState) -> Result<()> {
-    let Some(name) = state.reason.strip_prefix(RESTORING) else { return Ok(()) };
+    let StopCause::Restoring { savepoint: name } = StopCause::of(state) else { return Ok(()) };
     Err(Error::bad_input(
         codes::RESTORE_UNFINISHED,
         format!("the restore of the savepoint {name} has not finished"),
     )
     .in_pipeline(id)
     .help(format!("repeat the command that has `--savepoint {name}` or `--from-savepoint {name}`")))
+}
+
+/// Refuses a savepoint that the pipeline `id` cannot continue from. `base` is the plan of `saved`, and `plan` the requested one.
+fn check_origin(
+    id: &PipelineId,
+    state: &PipelineState,
+    saved: &Manifest,
+    base: &Plan,
+    plan: Option<&Plan>,
+) -> Result<()> {
+    let is_fork = saved.pipeline != *id;
+    if is_rebuild(base) || plan.is_some_and(is_rebuild) {
+        return Err(refusal("a rebuild keeps nothing of earlier runs", "run it with the earlier manifest"));
+    }
+    if is_fork && (plan.is_none() || state.committed.is_some() && check_complete(id, state).is_ok()) {
+        return Err(refusal(
+            "only a new pipeline can start from the savepoint of another",
+            "give the manifest a new name; to continue this pipeline, leave the savepoint out",
+        ));
+    }
+    if !is_fork && Some(saved.epoch) <= state.forgotten {
+        return Err(refusal(
+            "the pipeline was reset or deleted after this savepoint",
+            "start one with another name from it, with `--from-savepoint`",
+        ));
+    }
+    Ok(())
 }
 
 /// A restore that has passed its checks.
@@ -127,8 +152,8 @@ impl Checks<'_> {
         plan: Option<Plan>,
         request: &RewindBody,
     ) -> Result<Restore> {
-        let (state, savepoint) =
-            (log.read(id).await?.unwrap_or_default(), find(log, self.store, id, &request.savepoint).await?);
+        let state = log.read(id).await?.unwrap_or_default();
+        let savepoint = find(log, self.store, id, &request.savepoint).await?;
         let saved = &savepoint.manifest;
         conveyor_epoch::check_holder(self.store, id, &state).await?;
         self.store.check_savepoint(&savepoint).await?;
@@ -137,24 +162,7 @@ impl Checks<'_> {
         })?;
         let mut base = Plan { forget: Forget::default(), ..self.store.get_plan(reference).await? };
         let is_fork = saved.pipeline != *id;
-        if is_rebuild(&base) || plan.as_ref().is_some_and(is_rebuild) {
-            return Err(refusal(
-                "a rebuild keeps nothing of earlier runs",
-                "run it with the earlier manifest",
-            ));
-        } else if is_fork
-            && (plan.is_none() || state.committed.is_some() && check_complete(id, &state).is_ok())
-        {
-            return Err(refusal(
-                "only a new pipeline can start from the savepoint of another",
-                "give the manifest a new name; to continue this pipeline, leave the savepoint out",
-            ));
-        } else if !is_fork && Some(saved.epoch) <= state.forgotten {
-            return Err(refusal(
-                "the pipeline was reset or deleted after this savepoint",
-                "start one with another name from it, with `--from-savepoint`",
-            ));
-        }
+        check_origin(id, &state, saved, &base, plan.as_ref())?;
         let mut report = effects::report(
             self,
             &conveyor_epoch::read(log, &saved.pipeline).await?,
@@ -183,8 +191,8 @@ impl Checks<'_> {
         plan: Plan,
         state_loss: bool,
     ) -> Result<Plan> {
-        let (Manifest { epoch, incarnation, plan_version, .. }, registry) =
-            (savepoint.manifest.clone(), self.targets.registry);
+        let Manifest { epoch, incarnation, plan_version, .. } = savepoint.manifest;
+        let registry = self.targets.registry;
         let committed = Some(Committed { epoch, incarnation, manifest: savepoint.reference.clone() });
         let state = PipelineState {
             version: plan_version,
@@ -192,7 +200,8 @@ impl Checks<'_> {
             committed,
             ..PipelineState::default()
         };
-        let (pipeline, plan) = (plan.pipeline.clone(), Plan { pipeline: base.pipeline.clone(), ..plan });
+        let pipeline = plan.pipeline.clone();
+        let plan = Plan { pipeline: base.pipeline.clone(), ..plan };
         let plan = migration::migrate(
             self.store,
             registry,
@@ -212,8 +221,12 @@ impl Checks<'_> {
             .because(error.message())
             .in_pipeline(&pipeline),
         })?;
-        conveyor_epoch::open_files::check(&savepoint.manifest, base, &plan, registry)
-            .map_err(|e| e.help("roll back to the savepoint, let its manifest run so that it publishes the files, and then make this edit"))?;
+        conveyor_epoch::open_files::check(&savepoint.manifest, base, &plan, registry).map_err(|e| {
+            e.help(
+                "roll back to the savepoint, let its manifest run so that it publishes the files, and \
+                 then make this edit",
+            )
+        })?;
         Ok(Plan { pipeline, ..plan })
     }
 }
@@ -229,15 +242,17 @@ impl Restore {
     /// # Errors
     /// The store's errors.
     pub async fn begin(&self, checks: &Checks<'_>) -> Result<Vec<Command>> {
-        let (state, at_us) = (&self.state, checks.targets.clock.wall_us());
+        let state = &self.state;
+        let at_us = checks.targets.clock.wall_us();
         // The restored plan may have other targets than the last reset.
         if let Some(current) = state.plan.as_ref().filter(|_| state.forgotten.is_some()) {
             let current = checks.store.get_plan(current).await?;
-            let removals =
-                super::removals::list(checks, state, Some(&current), &self.plan, Accept::default()).await?;
+            let request = checks.request(state, Some(&current), &self.plan, Accept::default());
+            let removals = super::removals::list(checks, request).await?;
             removals.record(checks, &self.plan.pipeline).await?;
         }
-        let (pipeline, plan) = (self.plan.pipeline.clone(), checks.store.put_plan(&self.plan).await?);
+        let pipeline = self.plan.pipeline.clone();
+        let plan = checks.store.put_plan(&self.plan).await?;
         let put = Command::PutPlan {
             pipeline: pipeline.clone(),
             plan,
@@ -246,7 +261,8 @@ impl Restore {
             reset: false,
             at_us,
         };
-        let pause = self.phase(state.incarnation, Phase::Paused, RESTORING, at_us);
+        let restoring = StopCause::Restoring { savepoint: self.full_name() };
+        let pause = self.phase(state.incarnation, Phase::Paused, &restoring, at_us);
         let fence = Command::NewIncarnation {
             pipeline,
             expect: state.incarnation,
@@ -263,9 +279,11 @@ impl Restore {
     /// # Errors
     /// Those of the log and the store. The pipeline then stays paused until the restore is repeated.
     pub async fn finish(&self, checks: &Checks<'_>, log: &dyn Log) -> Result<()> {
-        let (id, store, saved) = (&self.plan.pipeline, checks.store, &self.savepoint.manifest);
-        let (incarnation, at_us) =
-            (Incarnation(self.state.incarnation.0 + 1), checks.targets.clock.wall_us());
+        let id = &self.plan.pipeline;
+        let store = checks.store;
+        let saved = &self.savepoint.manifest;
+        let incarnation = Incarnation(self.state.incarnation.0 + 1);
+        let at_us = checks.targets.clock.wall_us();
         let state = conveyor_epoch::read(log, id).await?;
         let parent = state.committed.as_ref().map(|last| last.epoch);
         // The newest checkpoint needs no copy, and may still have to be published.
@@ -278,8 +296,8 @@ impl Restore {
             }
             let epoch = Epoch(state.next_epoch);
             propose(log, Command::BeginEpoch { pipeline: id.clone(), incarnation }).await?;
-            let (plan, version) =
-                (Some(store.put_plan(&self.base).await?), state.version - u64::from(self.plan != self.base));
+            let plan = Some(store.put_plan(&self.base).await?);
+            let version = state.version - u64::from(self.plan != self.base);
             let copy = Manifest {
                 plan,
                 plan_version: version,
@@ -291,7 +309,8 @@ impl Restore {
                 watermark: saved.watermark.max(state.watermark),
                 ..copy::of(store, saved, &self.base, incarnation).await?
             };
-            let (manifest, watermark) = (store.write(&copy).await?, copy.watermark);
+            let manifest = store.write(&copy).await?;
+            let watermark = copy.watermark;
             propose(
                 log,
                 Command::CommitEpoch {
@@ -316,7 +335,7 @@ impl Restore {
             self.phase(
                 incarnation,
                 if stays_paused { Phase::Paused } else { Phase::Pending },
-                "restored the savepoint ",
+                &StopCause::Restored { savepoint: self.full_name() },
                 at_us,
             ),
         )
@@ -334,13 +353,16 @@ impl Restore {
         self.finish(checks, log).await
     }
 
-    fn phase(&self, incarnation: Incarnation, phase: Phase, reason: &str, at_us: i64) -> Command {
-        let reason = format!("{reason}{}/{}", self.savepoint.manifest.pipeline.name, self.savepoint.name);
+    fn full_name(&self) -> String {
+        format!("{}/{}", self.savepoint.manifest.pipeline.name, self.savepoint.name)
+    }
+
+    fn phase(&self, incarnation: Incarnation, phase: Phase, cause: &StopCause, at_us: i64) -> Command {
         Command::SetPhase {
             pipeline: self.plan.pipeline.clone(),
             incarnation,
             phase,
-            reason,
+            reason: cause.to_string(),
             published: false,
             by_engine: false,
             expect: Expected::default(),

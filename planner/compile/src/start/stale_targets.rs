@@ -2,51 +2,118 @@
 
 use std::collections::BTreeMap;
 
-use conveyor_model::log::PipelineState;
 use conveyor_model::manifest::{Manifest, Manifests as _};
-use conveyor_model::plan::Plan;
-use conveyor_model::{Epoch, Error};
+use conveyor_model::plan::{Node, Plan, SinkPlan};
+use conveyor_model::{Epoch, Error, Kind, Result};
 use conveyor_store::Store;
+use futures::future::join_all;
 
-use super::Checks;
+use super::{Checks, Request};
+use crate::answer::{Answer, ask, if_usable};
 use crate::codes;
 
-/// The error for one of the findings of [`find`].
-pub(super) fn refusal(why: &str) -> Error {
-    Error::runtime(codes::OUTPUT_GONE, why).help(
-        "restore the newest copy; or add `--reset`, which writes all rows again; --accept-state-loss continues without the missing ones",)
+/// A target in which the pipeline has published rows, and to which it continues to write.
+struct Facts<'a> {
+    node: &'a Node,
+    sink: &'a SinkPlan,
+    /// The retained epochs that were published there, with their row counts, newest first.
+    published: Vec<(Epoch, u64)>,
+    ledger: Answer<Option<Ledger>>,
 }
 
-/// Describes each target whose ledger ends before the newest epoch published there, among the epochs that
-/// the store retains. Takes the committed epoch's plan and the one that is to run.
-pub(super) async fn find(
-    Checks { store, targets, .. }: &Checks<'_>,
-    before: &Plan,
-    now: &Plan,
-    committed: &Manifest,
-    state: &PipelineState,
-) -> Vec<String> {
-    let published = published(store, committed, state.is_settled()).await;
-    let same = |name: &str| {
-        let sink = |plan: &Plan| plan.nodes.iter().find(|n| n.name == name).and_then(|n| n.sink().cloned());
-        let refilled =
-            if now == before { Default::default() } else { conveyor_model::results::refilled(now) };
-        sink(before).zip(sink(now)).is_some_and(|(before, now)| {
-            !refilled.contains(&*now.name) && targets.registry.same_target(&now, &before)
-        })
+struct Ledger {
+    newest: Epoch,
+    place: Option<String>,
+}
+
+/// Refuses targets that were restored from an older copy, or describes them if that is accepted.
+pub(super) async fn check(checks: &Checks<'_>, request: Request<'_>) -> Result<Vec<String>> {
+    if request.is_running() {
+        return Ok(Vec::new());
+    }
+    let (last, before) = match checks.checkpoint(request.state, request.old).await {
+        Ok(Some(checkpoint)) => checkpoint,
+        Err(error) if error.kind() != Kind::Corrupt => return Err(error),
+        // The start reports a damaged checkpoint.
+        Ok(None) | Err(_) => return Ok(Vec::new()),
     };
-    let mut said = Vec::new();
-    for (name, newest, place) in targets.ledgers(before, state).await {
-        let missing: Vec<_> =
-            published.get(&name).into_iter().flatten().filter(|(epoch, _)| *epoch > newest).collect();
-        let Some((last, _)) = missing.first().filter(|_| same(&name)) else { continue };
-        let rows: u64 = missing.iter().map(|(_, rows)| rows).sum();
-        let place = place.map_or(String::new(), |place| format!(" ({place})"));
-        said.push(format!(
-            "the output of {name} is an older copy: its ledger{place} ends with epoch {newest}, but epoch {last} was published there. At least {rows} rows are missing"
+    let mut stale = Vec::new();
+    for facts in gather(checks, request, &last, &before).await? {
+        stale.extend(decide(request, facts)?);
+    }
+    Ok(stale)
+}
+
+/// Asks the targets at the same time, so that a slow one does not hide the answers of the others.
+async fn gather<'a>(
+    checks: &Checks<'_>,
+    request: Request<'_>,
+    last: &Manifest,
+    before: &'a Plan,
+) -> Result<Vec<Facts<'a>>> {
+    let mut by_node = published(checks.store, last, request.state.is_settled()).await?;
+    let mut targets = Vec::new();
+    for (node, sink) in before.sinks() {
+        let Some(published) = by_node.remove(&node.name) else { continue };
+        if !continues(request, before, node, sink) {
+            continue;
+        }
+        let question = async move {
+            let mut committer = checks.targets.open(before, (node, sink), request.state).await?;
+            let newest = committer.ledger().await?;
+            Ok(newest.map(|newest| Ledger { newest, place: committer.place() }))
+        };
+        targets.push(async move {
+            let ledger = ask(checks.time_limit(), question).await;
+            Facts { node, sink, published, ledger }
+        });
+    }
+    Ok(join_all(targets).await)
+}
+
+/// Whether the requested plan adds to the rows that this sink of `before` has written.
+fn continues(request: Request<'_>, before: &Plan, node: &Node, sink: &SinkPlan) -> bool {
+    let Request { plan, registry, .. } = request;
+    let Some((_, now)) = plan.sinks().find(|(now, _)| now.name == node.name) else { return false };
+    let is_refilled = plan != before && conveyor_model::results::refilled(plan).contains(now.name.as_str());
+    !is_refilled && registry.same_target(now, sink)
+}
+
+/// Returns what the target lacks, if the user has accepted that.
+fn decide(
+    request: Request<'_>,
+    Facts { node, sink, published, ledger }: Facts<'_>,
+) -> Result<Option<String>> {
+    let accepts_loss = request.accept.state_loss;
+    let Ledger { newest, place } = match ledger {
+        Answer::Given(Some(ledger)) => ledger,
+        Answer::Given(None) => return Ok(None),
+        // The next commit would hide the gap in the ledger.
+        Answer::Missing(why)
+            if why.is_temporary() && request.needs_check_before_start(sink) && !accepts_loss =>
+        {
+            let whether = "it still has the rows that were published there";
+            return Err(why.refusal(&sink.name, whether, None));
+        }
+        // The task reads the ledger when it opens. A router may lack the credentials for that.
+        Answer::Missing(_) => return Ok(None),
+    };
+    let missing: Vec<_> = published.iter().filter(|(epoch, _)| *epoch > newest).collect();
+    let Some((last, _)) = missing.first() else { return Ok(None) };
+    let rows: u64 = missing.iter().map(|(_, rows)| rows).sum();
+    let place = place.map_or(String::new(), |place| format!(" ({place})"));
+    let message = format!(
+        "the output of {} is an older copy: its ledger{place} ends with epoch {newest}, but epoch {last} \
+         was published there. At least {rows} rows are missing",
+        node.name
+    );
+    if !accepts_loss {
+        return Err(Error::runtime(codes::OUTPUT_GONE, message).help(
+            "restore the newest copy; or add `--reset`, which writes all rows again; --accept-state-loss \
+             continues without the missing ones",
         ));
     }
-    said
+    Ok(Some(message))
 }
 
 /// For each sink node, its epochs with their row counts, newest first. Excludes any that may be unpublished.
@@ -54,12 +121,13 @@ async fn published(
     store: &Store,
     committed: &Manifest,
     settled: bool,
-) -> BTreeMap<String, Vec<(Epoch, u64)>> {
+) -> Result<BTreeMap<String, Vec<(Epoch, u64)>>> {
     let mut found = BTreeMap::<String, Vec<(Epoch, u64)>>::new();
-    let (mut manifest, mut counts) = (committed.clone(), settled);
+    let mut manifest = committed.clone();
+    let mut is_published = settled;
     loop {
         let mut rows = BTreeMap::<&str, u64>::new();
-        for task in manifest.tasks.iter().filter(|task| counts && !task.ack.staged.is_empty()) {
+        for task in manifest.tasks.iter().filter(|task| is_published && !task.ack.staged.is_empty()) {
             *rows.entry(&task.node).or_default() +=
                 task.ack.staged.iter().map(|object| object.rows).sum::<u64>();
         }
@@ -67,12 +135,13 @@ async fn published(
             found.entry(name.to_owned()).or_default().push((manifest.epoch, rows));
         }
         // Older plans may have had other targets.
-        let Some((_, parent)) = &manifest.parent else { return found };
-        match store.read(&manifest.pipeline, parent).await {
-            Ok(earlier) if earlier.plan_version == committed.plan_version => {
-                (manifest, counts) = (earlier, true)
+        let Some((_, parent)) = &manifest.parent else { return Ok(found) };
+        match if_usable(store.read(&manifest.pipeline, parent).await)? {
+            Some(earlier) if earlier.plan_version == committed.plan_version => {
+                manifest = earlier;
+                is_published = true;
             }
-            _ => return found,
+            _ => return Ok(found),
         }
     }
 }

@@ -7,6 +7,7 @@ use conveyor_model::plan::SinkPlan;
 use conveyor_model::reset::ResetTargets;
 use conveyor_model::{Error, Result};
 
+use crate::answer::NoAnswer;
 use crate::codes;
 
 /// How an incremental pipeline starts.
@@ -32,13 +33,17 @@ pub(super) struct Facts<'a> {
     pub(super) stored: Option<&'a ResetTargets>,
     /// The names of the sinks whose targets have rows that no earlier reset was to replace.
     pub(super) with_kept_rows: BTreeSet<String>,
+    /// The sinks whose targets have not said whether they have such rows.
+    pub(super) unanswered: Vec<(&'a SinkPlan, NoAnswer)>,
+    /// The stored plan is a rebuild.
+    pub(super) was_rebuild: bool,
 }
 
 impl Facts<'_> {
     /// The sinks that may replace their earlier output.
     ///
     /// # Errors
-    /// `rows-again` if all input would be added to a target that keeps its rows.
+    /// `rows-again` if all input would be added to a target that keeps its rows, or `target-unchecked` if that is unknown.
     pub(super) fn permitted(&self, registry: &Registry) -> Result<ResetTargets> {
         let sinks = self.sinks.iter().copied();
         let has_kept_rows = |sink: &SinkPlan| self.with_kept_rows.contains(&sink.name);
@@ -51,6 +56,9 @@ impl Facts<'_> {
         if let Some(sink) = doubled.filter(|_| !self.accepts_loss) {
             return Err(rows_again().at(&sink.name));
         }
+        for (sink, why) in &self.unanswered {
+            self.check_unanswered(sink, why, registry)?;
+        }
         Ok(match self.start {
             Start::Reset => sinks.collect(),
             Start::AfterRebuild => {
@@ -58,6 +66,26 @@ impl Facts<'_> {
             }
             Start::FromBeginning | Start::Continues => self.earlier_reset(registry),
         })
+    }
+
+    /// Refuses a start that would double or delete the rows that a target may have kept. No task checks for them.
+    fn check_unanswered(&self, sink: &SinkPlan, why: &NoAnswer, registry: &Registry) -> Result<()> {
+        let whether = "it has earlier rows of this pipeline";
+        let had_target = self.had_target(sink, registry);
+        let alternative = match self.start {
+            // The answer decides between keeping and replacing the rows, so no flag can stand for it.
+            Start::AfterRebuild if had_target => None,
+            _ if self.accepts_loss => return Ok(()),
+            Start::AfterRebuild | Start::FromBeginning if !had_target => {
+                Some("--accept-state-loss adds all input to any such rows")
+            }
+            Start::Reset if self.was_rebuild => {
+                Some("--accept-state-loss lets the reset replace any such rows")
+            }
+            // The target has passed this check before, or `only_copy` assumes that it has such rows.
+            _ => return Ok(()),
+        };
+        Err(why.refusal(&sink.name, whether, alternative))
     }
 
     /// The targets for which the last reset still holds. A target that the pipeline has left may lack rows that were read since then.
@@ -136,6 +164,8 @@ mod tests {
                     sinks: vec![archive],
                     stored: stored.as_ref(),
                     with_kept_rows: BTreeSet::from_iter(has_kept_rows.then(|| archive.name.clone())),
+                    unanswered: Vec::new(),
+                    was_rebuild: start == AfterRebuild,
                 };
                 let permitted = facts.permitted(&registry).map_err(|error| error.code());
                 permitted.map(|targets| targets.covers(archive, &registry))

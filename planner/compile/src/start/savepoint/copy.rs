@@ -1,7 +1,7 @@
 //! The content of the checkpoint that a restore commits.
 
-use conveyor_epoch::inbox;
-use conveyor_model::manifest::{Manifest, NamedAck, RESTORED, STAGED_ROWS};
+use conveyor_model::facts::StateKey;
+use conveyor_model::manifest::{Manifest, NamedAck};
 use conveyor_model::plan::Plan;
 use conveyor_model::state::StateStore as _;
 use conveyor_model::{Epoch, Incarnation, Result};
@@ -16,8 +16,12 @@ pub(super) async fn of(
 ) -> Result<Manifest> {
     let mut copy = Manifest { pipeline: plan.pipeline.clone(), ..saved.clone() };
     for NamedAck { ack, .. } in &mut copy.tasks {
-        (ack.staged, ack.dead_letters, ack.counters) = Default::default();
-        ack.state.retain(|key, _| !key.starts_with(STAGED_ROWS) && !key.starts_with(RESTORED));
+        ack.staged.clear();
+        ack.dead_letters.clear();
+        ack.counters = Default::default();
+        ack.state.retain(|key, _| {
+            !matches!(StateKey::parse(key), StateKey::StagedRows(_) | StateKey::Restored(_))
+        });
     }
     // A copy may not have been published yet, so a copy of it removes the same output.
     let mut last_kept = saved.restored_epoch().unwrap_or(saved.epoch);
@@ -26,7 +30,7 @@ pub(super) async fn of(
         last_kept = Epoch(u64::MAX);
     }
     if let Some(first) = copy.tasks.first_mut() {
-        first.ack.state.insert(format!("{RESTORED}{last_kept}"), Store::inline_object(&[]));
+        first.ack.state.insert(StateKey::Restored(last_kept).to_string(), Store::inline_object(&[]));
     }
     Ok(copy)
 }
@@ -45,7 +49,7 @@ async fn detach(
             .any(|node| node.name == name && plan.outputs(node.id).all(|edge| edge.carries_dead_letters()))
     };
     for NamedAck { node, ack } in &mut copy.tasks {
-        ack.state.retain(|key, _| !is_sink(node) && !key.starts_with(inbox::PREFIX));
+        ack.state.retain(|key, _| !is_sink(node) && !matches!(StateKey::parse(key), StateKey::Inbox { .. }));
         for object in ack.state.values_mut() {
             *object = store
                 .put_rows(&plan.pipeline, incarnation, ack.task, "savepoint", store.get(object).await?)
@@ -58,7 +62,12 @@ async fn detach(
     // The state of `dedupe` counts the replays that it has merged, so those of the new pipeline have to be numbered after them.
     let mut number = 0;
     while store.replay_state(&saved.pipeline, number).await?.is_some() {
-        store.add_replay_state(&plan.pipeline, [(format!("{RESTORED}{number}"), Vec::new())].into()).await?;
+        store
+            .add_replay_state(
+                &plan.pipeline,
+                [(StateKey::Restored(Epoch(number)).to_string(), Vec::new())].into(),
+            )
+            .await?;
         number += 1;
     }
     Ok(())

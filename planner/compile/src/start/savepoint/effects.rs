@@ -14,8 +14,9 @@ use conveyor_model::{Error, Result, RowCounters};
 use conveyor_store::Savepoint;
 
 use super::refusal;
+use crate::answer::{Answer, NoAnswer, ask};
 use crate::codes;
-use crate::start::{Caller, Checks, only_copy};
+use crate::start::{Caller, Checks, input};
 
 /// What the savepoint's pipeline has done since.
 struct Since<'a> {
@@ -41,7 +42,9 @@ pub(super) async fn report(
     base: &Plan,
     plan: &Plan,
 ) -> Result<Rewound> {
-    let (store, saved, id) = (checks.store, &savepoint.manifest, &base.pipeline);
+    let store = checks.store;
+    let saved = &savepoint.manifest;
+    let id = &base.pipeline;
     let last = match &state.committed {
         Some(last) => store.read(id, &last.manifest).await?,
         None => store.newest(id).await?.map_or_else(|| saved.clone(), |(_, last)| last),
@@ -54,7 +57,8 @@ pub(super) async fn report(
     }
     let is_running = checks.caller == Caller::Server
         && !matches!(state.phase, Phase::Paused | Phase::Failed | Phase::Finished);
-    let (since, mut report) = (Since { saved, last, plans, is_running }, Rewound::default());
+    let since = Since { saved, last, plans, is_running };
+    let mut report = Rewound::default();
     report.savepoint = SavepointInfo::of(&savepoint.name, saved);
     report.missing_input = missing_input(checks, &since, plan).await;
     for sink in plan.sinks() {
@@ -79,7 +83,11 @@ pub(super) async fn report(
             "dead letters: the {failed} since the savepoint are removed, and their rows are read again"
         ));
         if store.has_replayed_since(id, saved.written_us).await? {
-            report.duplicates.push("dead letters: rows that were replayed since the savepoint are written a second time, unless they fail again".to_owned());
+            report.duplicates.push(
+                "dead letters: rows that were replayed since the savepoint are written a second time, \
+                 unless they fail again"
+                    .to_owned(),
+            );
         }
     }
     let later = Vec::from_iter(
@@ -103,11 +111,15 @@ async fn missing_input(checks: &Checks<'_>, since: &Since<'_>, plan: &Plan) -> V
             continue;
         };
         let asked = async {
-            let at = |checkpoint| only_copy::saved(checks, checkpoint, plan.mode, node, source);
+            let at = |checkpoint| input::saved(checks, checkpoint, plan.mode, node, source);
             connector.missing_since(&at(since.saved).await?, &at(&since.last).await?).await
         };
-        let found = checks.in_time(asked).await.unwrap_or_else(|| Ok(Some("it does not answer".to_owned())));
-        let found = found.unwrap_or_else(|error| Some(format!("it cannot be checked: {error}")));
+        let found = match ask(checks.time_limit(), asked).await {
+            Answer::Given(found) => found,
+            // A source that cannot be asked may lack anything.
+            Answer::Missing(NoAnswer::TimedOut) => Some("it does not answer".to_owned()),
+            Answer::Missing(NoAnswer::Failed(error)) => Some(format!("it cannot be checked: {error}")),
+        };
         all.extend(found.map(|what| format!("source {}: {what}", source.name)));
     }
     all
@@ -127,8 +139,14 @@ async fn moved_files(
     }
     // A target counts only the rows after the forgotten epoch as gone.
     let state = PipelineState { forgotten: Some(saved.epoch), ..state.clone() };
-    let held = checks.targets.open(plan, (node, sink), &state).await?.holdings().await?;
-    Ok(held.filter(|held| held.gone > 0).map(|held| format!("sink {}: the files with {} rows since the savepoint are no longer in {}, so they cannot be deleted", sink.name, held.gone, held.place)))
+    let held = checks.targets.holdings_of(plan, (node, sink), &state).await?;
+    Ok(held.filter(|held| held.gone > 0).map(|held| {
+        format!(
+            "sink {}: the files with {} rows since the savepoint are no longer in {}, \
+             so they cannot be deleted",
+            sink.name, held.gone, held.place
+        )
+    }))
 }
 
 fn add_sink(
@@ -147,7 +165,8 @@ fn add_sink(
                 .map(|(node, _)| node.name.clone()),
         )
     };
-    let (all, first) = (writers(&since.plans), writers(&since.plans[..1]));
+    let all = writers(&since.plans);
+    let first = writers(&since.plans[..1]);
     let rows: u64 = all.iter().map(|node| since.count(node, |rows| rows.rows_out)).sum();
     let written = format!(
         "the {rows}{} rows written since the savepoint",
@@ -173,10 +192,16 @@ fn add_sink(
         && since.plans.iter().any(|later| version(later) != version(&since.plans[0]))
     {
         let help = format!(
-            "use `rollback --to {}`, or `run` the earlier manifest without a savepoint: that computes the result again from the current rows",
+            "use `rollback --to {}`, or `run` the earlier manifest without a savepoint: \
+             that computes the result again from the current rows",
             since.saved.plan_version
         );
-        return Err(refusal("a later version has replaced the whole result, and the savepoint would only correct the rows that change", &help).at(&sink.name));
+        return Err(refusal(
+            "a later version has replaced the whole result, and the savepoint would only \
+             correct the rows that change",
+            &help,
+        )
+        .at(&sink.name));
     } else if is_keyed_result(&node.schema)
         || connector.write_mode(&sink.config, sink.delivery) == WriteMode::Upsert
     {
@@ -193,12 +218,15 @@ fn add_sink(
 
 pub(super) fn require_consent(report: &Rewound, request: &RewindBody) -> Result<()> {
     if !report.missing_input.is_empty() && !request.accept_state_loss {
-        let help = "nothing was changed. Restore the input or choose a later savepoint; --accept-state-loss continues with what the sources have";
+        let help = "nothing was changed. Restore the input or choose a later savepoint; \
+                    --accept-state-loss continues with what the sources have";
         return Err(refusal("the input since the savepoint cannot be read again", help)
             .because(report.missing_input.join("; ")));
     }
     if !report.duplicates.is_empty() && !request.accept_duplicates {
-        let help = "nothing was changed. Add --accept-duplicates if readers tolerate that, or after you have paused the pipeline and deleted those rows; or start a new pipeline with its own targets, with `--from-savepoint`";
+        let help = "nothing was changed. Add --accept-duplicates if readers tolerate that, or \
+                    after you have paused the pipeline and deleted those rows; or start a new \
+                    pipeline with its own targets, with `--from-savepoint`";
         return Err(Error::bad_input(
             codes::ROWS_AGAIN,
             "continuing from the savepoint would duplicate rows",

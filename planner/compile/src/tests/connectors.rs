@@ -1,0 +1,256 @@
+//! A source and a sink that give the answers that a case has chosen.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use arrow_schema::{DataType, Field, Schema, SchemaRef};
+use async_trait::async_trait;
+use conveyor_model::connector::fields::{optional, required};
+use conveyor_model::connector::{ConnectorSpec, Descriptor, FieldKind};
+use conveyor_model::manifest::StagedRef;
+use conveyor_model::plan::{Delivery, Mode};
+use conveyor_model::rebuild::{Claim, Clearable, Support};
+use conveyor_model::runs::WriteMode;
+use conveyor_model::sink::{Committer, Holdings, Product, SinkConnector, SinkContext};
+use conveyor_model::source::{
+    DiscoverRequest, Discovered, EarlierInput, Pushdown, Source, SourceCheckpoint, SourceConnector,
+    SourceContext,
+};
+use conveyor_model::{Epoch, Error, Result};
+use serde_json::{Value, json};
+
+use crate::codes;
+
+pub(super) const DOWN: &str = "down";
+pub(super) const NO_SECRET: &str = "no-secret";
+
+static SOURCE: ConnectorSpec =
+    ConnectorSpec { name: "origin", doc: "", fields: &[required("path", FieldKind::Text, "")] };
+static SINK: ConnectorSpec = ConnectorSpec {
+    name: "target",
+    doc: "",
+    fields: &[
+        required("url", FieldKind::Text, ""),
+        required("path", FieldKind::Text, ""),
+        optional("replaces", FieldKind::Bool, ""),
+        optional("key", FieldKind::List(&FieldKind::Text), ""),
+    ],
+};
+
+#[derive(Clone, Copy, Default)]
+pub(super) enum Health {
+    #[default]
+    Up,
+    /// It answers after a minute, which only `run` waits for.
+    Slow,
+    Down,
+    NoSecret,
+    /// It has output that the sink must not touch.
+    Occupied,
+}
+
+impl Health {
+    async fn answer<T>(self, answer: T) -> Result<T> {
+        match self {
+            Self::Up => {}
+            Self::Slow => tokio::time::sleep(Duration::from_secs(60)).await,
+            Self::Down => return Err(Error::unavailable(DOWN, "connection refused")),
+            Self::NoSecret => return Err(Error::bad_input(NO_SECRET, "the secret is not set")),
+            Self::Occupied => return Err(Error::bad_input(codes::TARGET_EXISTS, "it is occupied")),
+        }
+        Ok(answer)
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Origin {
+    pub(super) health: Health,
+    pub(super) delivers_once: bool,
+    pub(super) missing: Option<String>,
+}
+
+#[async_trait]
+impl SourceConnector for Origin {
+    fn spec(&self) -> &'static ConnectorSpec {
+        &SOURCE
+    }
+
+    async fn discover(&self, _: &DiscoverRequest) -> Result<Discovered> {
+        let fields = ["id", "amount"].map(|name| Field::new(name, DataType::Int64, true));
+        let schema = Arc::new(Schema::new(fields.to_vec()));
+        Ok(Discovered { schema, projection: true, predicate: Pushdown::No, notes: Vec::new() })
+    }
+
+    fn can_read_again(&self, _: &Value) -> bool {
+        !self.delivers_once
+    }
+
+    async fn input_version(&self, _: &Value) -> Option<String> {
+        Some(self.missing.clone().unwrap_or_else(|| "complete".to_owned()))
+    }
+
+    async fn missing_input(&self, _: &SourceContext, _: &EarlierInput) -> Result<Option<String>> {
+        self.health.answer(self.missing.clone()).await
+    }
+
+    async fn missing_since(&self, _: &SourceCheckpoint, _: &SourceCheckpoint) -> Result<Option<String>> {
+        self.health.answer(self.missing.clone()).await
+    }
+
+    async fn open(&self, _: SourceContext) -> Result<Box<dyn Source>> {
+        panic!("a check reads no rows")
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Target {
+    pub(super) health: Health,
+    /// Applies to the ledger alone.
+    pub(super) ledger_health: Health,
+    /// A folder knows which rows are the pipeline's. A table can only count all of them.
+    pub(super) is_folder: bool,
+    pub(super) ledger: Option<Epoch>,
+    pub(super) owner: Option<String>,
+    pub(super) rows: u64,
+    /// Those of `rows` that are from before the last reset.
+    pub(super) earlier_rows: u64,
+    pub(super) moved_rows: u64,
+    pub(super) claims: Vec<Claim>,
+    pub(super) other_sinks: Vec<String>,
+    pub(super) can_replace_result: bool,
+    /// Set from the settings with which the committer is opened.
+    pub(super) replaces: bool,
+    pub(super) requests: Arc<Mutex<Vec<&'static str>>>,
+}
+
+impl Target {
+    async fn answer<T>(&self, request: &'static str, answer: T) -> Result<T> {
+        self.requests.lock().unwrap().push(request);
+        self.health.answer(answer).await
+    }
+}
+
+#[async_trait]
+impl SinkConnector for Target {
+    fn spec(&self) -> &'static ConnectorSpec {
+        &SINK
+    }
+
+    fn descriptor(&self) -> Descriptor {
+        let mut descriptor = Descriptor::from_spec(&SINK);
+        descriptor.abilities.needs_check_before_start = self.is_folder;
+        descriptor
+    }
+
+    fn delivery(&self) -> Delivery {
+        Delivery::ExactlyOnce
+    }
+
+    fn check(&self, _: &Value, _: &SchemaRef, _: Mode) -> Result<()> {
+        Ok(())
+    }
+
+    fn target(&self, config: &Value) -> Value {
+        json!([config["url"], config["path"]])
+    }
+
+    fn product(&self, config: &Value, _: &SchemaRef, _: Mode) -> Option<Product> {
+        Some(Product { name: self.destination(config)?, only: false })
+    }
+
+    fn destination(&self, config: &Value) -> Option<String> {
+        config["path"].as_str().map(str::to_owned)
+    }
+
+    fn keeps_together(&self, config: &Value) -> Vec<String> {
+        serde_json::from_value(config["key"].clone()).unwrap_or_default()
+    }
+
+    fn write_mode(&self, config: &Value, _: Delivery) -> WriteMode {
+        if config["replaces"] == true {
+            WriteMode::Replace
+        } else if self.keeps_together(config).is_empty() {
+            WriteMode::Append
+        } else {
+            WriteMode::Upsert
+        }
+    }
+
+    fn rebuild_support(&self, config: &Value) -> Support {
+        match self.write_mode(config, Delivery::ExactlyOnce) {
+            WriteMode::Replace => Support::Target,
+            WriteMode::Append => Support::OwnOutput,
+            _ => Support::Never,
+        }
+    }
+
+    fn keeps_objects_open(&self, _: &Value) -> bool {
+        self.is_folder
+    }
+
+    fn can_roll_back(&self, _: &Value) -> bool {
+        self.is_folder
+    }
+
+    async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
+        let replaces =
+            context.config["replaces"] == true || conveyor_model::rebuild::reset_replaces(&context.config);
+        Ok(Box::new(Self { replaces, ..self.clone() }))
+    }
+}
+
+#[async_trait]
+impl Committer for Target {
+    async fn ledger(&mut self) -> Result<Option<Epoch>> {
+        self.ledger_health.answer(()).await?;
+        self.answer("ledger", self.ledger).await
+    }
+
+    async fn owner(&mut self) -> Result<Option<String>> {
+        self.answer("owner", self.owner.clone()).await
+    }
+
+    async fn holdings(&mut self) -> Result<Option<Holdings>> {
+        let held = Holdings {
+            place: "archive".to_owned(),
+            rows: self.rows,
+            new: self.rows - self.earlier_rows,
+            gone: self.moved_rows,
+            replaced: self.replaces,
+        };
+        self.answer("holdings", self.is_folder.then_some(held)).await
+    }
+
+    async fn clearable(&mut self) -> Result<Option<Clearable>> {
+        let rows = if self.is_folder { Clearable::Listed(self.rows) } else { Clearable::Table(self.rows) };
+        self.answer("clearable", Some(rows)).await
+    }
+
+    async fn clear(&mut self) -> Result<()> {
+        self.answer("clear", ()).await
+    }
+
+    async fn claims(&mut self) -> Result<Vec<Claim>> {
+        self.answer("claims", self.claims.clone()).await
+    }
+
+    async fn other_sinks(&mut self) -> Vec<String> {
+        self.answer("other_sinks", self.other_sinks.clone()).await.unwrap_or_default()
+    }
+
+    async fn is_empty(&mut self) -> Result<Option<bool>> {
+        self.answer("is_empty", Some(self.rows == 0)).await
+    }
+
+    async fn can_replace_result(&mut self) -> Result<bool> {
+        self.answer("can_replace_result", self.can_replace_result).await
+    }
+
+    async fn can_resume(&mut self, _: &[StagedRef]) -> Result<bool> {
+        self.answer("can_resume", self.rows > 0).await
+    }
+
+    async fn commit(&mut self, _: Epoch, _: &[StagedRef], _: bool) -> Result<()> {
+        panic!("a check commits nothing")
+    }
+}

@@ -1,6 +1,6 @@
 //! Request bodies, plans and their changes, and the OpenAPI schemas of the model's types.
 
-use conveyor_model::plan::PARTIAL;
+use conveyor_model::facts::{EdgeName, EdgeRole};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
@@ -323,7 +323,10 @@ impl PlanDocument {
     /// The names of its edges, except those for combined rows.
     pub fn edge_names(&self) -> Vec<&str> {
         let edges = self.plan["edges"].as_array().into_iter().flatten();
-        edges.filter_map(|edge| edge["name"].as_str()).filter(|name| !name.ends_with(PARTIAL)).collect()
+        edges
+            .filter_map(|edge| edge["name"].as_str())
+            .filter(|name| EdgeName::parse(name).role != EdgeRole::Partial)
+            .collect()
     }
 }
 

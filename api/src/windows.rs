@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use conveyor_model::Watermark;
+use conveyor_model::facts::{RecordsSplit, StateKey};
 use conveyor_model::manifest::{Manifest, NamedAck, TaskAck};
 use conveyor_model::plan::{Node, NodeInput, Plan};
-use conveyor_model::source::RECORDS_POSITION;
 use conveyor_model::step::{Op, Step};
 use conveyor_model::windows::Join;
 use serde::{Deserialize, Serialize};
@@ -68,7 +68,7 @@ impl StepWindows {
         let step = node.steps.first().filter(|step| step.folds_rows())?;
         // An edit may have renamed the node of an unnamed step.
         let has_state =
-            |task: &&NamedAck| task.ack.state.keys().any(|key| key.split('#').next() == Some(&step.id));
+            |task: &&NamedAck| task.ack.state.keys().any(|key| StateKey::parse(key).step() == Some(&step.id));
         let (subtasks, sessions) = (epoch.tasks.iter().filter(has_state), step.has_sessions());
         let status = subtasks.filter_map(|task| task.ack.status).reduce(|a, b| a.plus(b, sessions))?;
         let time = |at: Option<Watermark>| {
@@ -146,7 +146,7 @@ fn slowest(plan: &Plan, node: &Node, epoch: &Manifest) -> Option<AwaitedInput> {
     let (source, ack) = subtasks.into_iter().min_by_key(|(_, ack)| (is_idle(ack), ack.watermark))?;
     let holding = ack.positions.iter().filter(|(split, state)| {
         let is_idle = ack.idle.as_ref().is_some_and(|idle| idle.splits.contains(*split));
-        !state.done && !is_idle && !split.starts_with(RECORDS_POSITION)
+        !state.done && !is_idle && RecordsSplit::parse(split).is_none()
     });
     let split = holding.min_by_key(|(_, state)| state.event_time_max_us).map(|(split, _)| split.clone());
     Some(AwaitedInput { source: source.clone(), split })

@@ -10,10 +10,9 @@ use conveyor_epoch::Backoff;
 use conveyor_model::credit::{FIRST_WINDOW, MIN_COST, Window};
 use conveyor_model::dead_letter::DeadLetterContext;
 use conveyor_model::edge::{ChannelId, ChannelSpec, Exchange, Inlet, Outlet};
+use conveyor_model::facts::{EdgeName, StateKey};
 use conveyor_model::plan::Mode;
-use conveyor_model::plan::{
-    Edge, EventTime, Node, NodeInput, NodeOutput, PARTIAL, Partition, Plan, Port, Retry,
-};
+use conveyor_model::plan::{Edge, EventTime, Node, NodeInput, NodeOutput, Partition, Plan, Port, Retry};
 use conveyor_model::progress::FIRST_EPOCH_ROWS;
 use conveyor_model::rebuild::Corrections;
 use conveyor_model::step::Step;
@@ -49,7 +48,7 @@ use crate::task::source::SourceTask;
 use crate::task::source::dropped::DroppedValues;
 use crate::task::stage::StageTask;
 use crate::task::worker::{Parts, Worker};
-use crate::{codes, operators, source_records, topology};
+use crate::{codes, operators, topology};
 
 pub(crate) enum Task {
     /// Reads a source.
@@ -205,7 +204,7 @@ impl Builder<'_> {
         };
         if opened.as_ref().is_some_and(|(_, source)| source.keeps_records()) {
             let continued = self.restored.record_runs(&node.name, id.subtask);
-            runs.extend(continued.map(|runs| (source_records::STEP.to_owned(), runs)));
+            runs.extend(continued.map(|runs| (StateKey::SourceRecords.to_string(), runs)));
         }
         let worker = self.worker(node, id, output, self.copies(node, id, outlets)?, chain, runs);
         match opened {
@@ -372,11 +371,13 @@ impl Builder<'_> {
             room: self.shared.config.room.clone().at_level(self.shared.level),
         };
         let (mut operators, registry) = (operators::build_chain(steps, &context)?, &self.components.registry);
-        let markers =
+        let mut facts =
             self.restored.continuation.adapt(&mut operators, node, self.part, registry, &context)?;
         let mut chain = Chain::new(operators);
-        let whole = self.restored.empty.marker(self.plan(), node).filter(|_| self.part.level >= level::FIFTH);
-        chain.set_markers(markers.into_iter().map(str::to_owned).chain(whole).collect(), id.subtask);
+        let whole =
+            self.restored.empty.whole_result(self.plan(), node).filter(|_| self.part.level >= level::FIFTH);
+        facts.extend(whole);
+        chain.set_facts(facts, id.subtask);
         chain.corrector = self
             .corrections
             .clone()
@@ -425,8 +426,9 @@ impl Builder<'_> {
         let mut edges = Vec::new();
         for (index, edge) in all.clone().filter(|(_, edge)| edge.port() != Port::Partial) {
             let mut out = open(index, edge)?;
+            let name = EdgeName::parse(&edge.name);
             if let Some((index, partial)) =
-                all.clone().find(|(_, e)| e.name.strip_suffix(PARTIAL) == Some(&edge.name))
+                all.clone().find(|(_, e)| EdgeName::parse(&e.name).accompanies(&name))
             {
                 let (partial, start) = (open(index, partial)?, self.restored.marks.greatest(edge.to));
                 let combining = Combining::new(plan, plan.node(edge.to), partial, start)?;

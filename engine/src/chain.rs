@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use conveyor_model::batch::BATCH_ROWS;
 use conveyor_model::credit::{MAX_WINDOW, cost};
+use conveyor_model::facts::{NodeFact, StateKey};
 use conveyor_model::plan::Port;
 use conveyor_model::step::Step;
 use conveyor_model::step_status::StepStatus;
@@ -73,8 +74,8 @@ pub(crate) struct Chain {
     divided: bool,
     /// Rows of the last input batch.
     last_rows: usize,
-    /// See [`Chain::set_markers`].
-    markers: Vec<(String, bool)>,
+    /// See [`Chain::set_facts`].
+    facts: Vec<(NodeFact, bool)>,
     pub(crate) corrector: Option<RowCorrector>,
 }
 
@@ -96,7 +97,7 @@ impl Chain {
             watermark: Watermark::MIN,
             divided: false,
             last_rows: 0,
-            markers: Vec::new(),
+            facts: Vec::new(),
             corrector: None,
         }
     }
@@ -115,10 +116,10 @@ impl Chain {
         }
     }
 
-    /// Adds these keys to each snapshot. Only a node's first subtask stores them; in the others they make the ack list
+    /// Adds these facts to each snapshot. Only a node's first subtask stores them; in the others they make the ack list
     /// state that has not changed.
-    pub(crate) fn set_markers(&mut self, markers: Vec<String>, subtask: u32) {
-        self.markers = markers.into_iter().map(|marker| (marker, subtask == 0)).collect();
+    pub(crate) fn set_facts(&mut self, facts: Vec<NodeFact>, subtask: u32) {
+        self.facts = facts.into_iter().map(|fact| (fact, subtask == 0)).collect();
     }
 
     /// Whether rows pass unchanged.
@@ -324,12 +325,13 @@ impl Chain {
                 .or_else(|| link.operator.snapshot().map(State::Whole))?;
             Some((link.info.id.to_string(), state))
         };
-        let markers = self.markers.iter().cloned().map(|(marker, is_stored)| {
-            let bytes = Bytes::from(marker.clone());
+        let facts = self.facts.iter().map(|&(fact, is_stored)| {
+            let key = StateKey::Fact(fact).to_string();
+            let bytes = Bytes::from(key.clone());
             let copy = StateCopy::new(move || Ok(bytes));
-            (marker, if is_stored { State::Whole(copy) } else { State::Unchanged })
+            (key, if is_stored { State::Whole(copy) } else { State::Unchanged })
         });
-        self.links.iter_mut().filter_map(state).chain(markers).collect()
+        self.links.iter_mut().filter_map(state).chain(facts).collect()
     }
 
     /// The operators with their steps, for restoring state.

@@ -9,7 +9,7 @@ use arrow::datatypes::{Field, SchemaRef};
 use arrow::json::writer::{EncoderOptions, make_encoder};
 use conveyor_model::dead_letter::{DeadRows, RowError};
 use conveyor_model::origin::RowIds;
-use conveyor_model::plan::{DEAD_LETTERS, Edge};
+use conveyor_model::plan::Edge;
 use conveyor_model::{Batch, Error, Origin, PipelineId, Result, RowRef};
 
 use crate::codes;
@@ -17,7 +17,7 @@ use crate::operator::StepInfo;
 
 /// Whether an edge carries its sender's dead letters instead of its output. The planner marks this in the edge's name.
 pub fn carries_dead_letters(edge: &Edge) -> bool {
-    edge.name.ends_with(DEAD_LETTERS)
+    edge.carries_dead_letters()
 }
 
 /// One row of `schema` for each dead letter, with the origin of the row that failed.

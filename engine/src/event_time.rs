@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arrow::array::{Array, RecordBatch};
+use conveyor_model::facts::RecordsSplit;
 use conveyor_model::origin::NO_MARK;
 use conveyor_model::plan::{EventTime, Mode};
-use conveyor_model::source::{FirstEventTime, RECORDS_POSITION};
+use conveyor_model::source::FirstEventTime;
 use conveyor_model::{Clock, Positions, Result, SplitState, Watermark, planted};
 
 use crate::operators::time_reader::{TimeReader, times};
@@ -215,7 +216,7 @@ impl EventTimes {
             if let Some(split) = self.splits.get(id.as_str()) {
                 state.event_time_max_us = split.max_us;
             }
-            if id.starts_with(RECORDS_POSITION) {
+            if RecordsSplit::parse(id).is_some() {
                 state.event_time_max_us = state.event_time_max_us.max(self.newest_us);
             }
         }

@@ -1,6 +1,6 @@
 //! Lets a job's later run continue from the input of earlier ones, or refuses it (ADR 37).
 //!
-//! Markers among the state of an ack record what a task has done, so that nothing is inferred from an earlier plan.
+//! The facts of a checkpoint record what a task has done, so that nothing is inferred from an earlier plan.
 
 mod kept;
 mod written;
@@ -8,16 +8,16 @@ mod written;
 use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::connector::Registry;
+use conveyor_model::facts::NodeFact;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Node, NodeOutput, Plan, Port, SinkPlan};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::relational::is_script;
-use conveyor_model::runs::{FULL_RESULT, Input, LaterRuns, Output, Role, Roles, WriteMode};
+use conveyor_model::runs::{Input, LaterRuns, Output, Role, Roles, WriteMode};
 use conveyor_model::step::Step;
 use conveyor_model::{Error, NodeId, Result, level};
 
 use self::kept::{AtEnd, Kept};
-pub(crate) use self::written::STATE as WRITTEN;
 use crate::codes;
 use crate::member::Portion;
 use crate::operator::{BuildContext, Operator, StepInfo};
@@ -28,43 +28,14 @@ const START_OVER: &str = "if the sources still have all input, `--reset` reads i
 
 const PORTS: [Port; 2] = [Port::Main, Port::Right];
 
-/// A fact that a task records among the state of its acks.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Marker {
-    /// The step holds all that this input has had since its state began.
-    Kept(Port),
-    /// An earlier run has finished.
-    LaterRun,
-    /// The sink receives a full result.
-    FullResult,
-}
-
-impl Marker {
-    /// Its stored form.
-    fn key(self) -> &'static str {
-        match self {
-            Self::Kept(Port::Right) => "#kept-right",
-            Self::Kept(_) => "#kept-left",
-            Self::LaterRun => "#later-run",
-            Self::FullResult => FULL_RESULT,
-        }
-    }
-
-    /// Whether a node had it at a commit.
-    pub(crate) fn is_set(self, manifest: &Manifest, node: &str) -> bool {
-        manifest.tasks.iter().any(|task| task.node == node && task.ack.state.contains_key(self.key()))
-    }
-}
-
-/// Whether a key of an ack's state is a marker.
-pub(crate) fn is_marker(key: &str) -> bool {
-    let mut all = PORTS.map(Marker::Kept).into_iter().chain([Marker::LaterRun, Marker::FullResult]);
-    all.any(|marker| marker.key() == key)
+/// The fact that a step has kept this input.
+fn kept_fact(port: Port) -> NodeFact {
+    if port == Port::Right { NodeFact::KeptRight } else { NodeFact::KeptLeft }
 }
 
 /// Whether a step had kept all of this input at a commit.
 pub fn has_kept(manifest: &Manifest, node: &str, port: Port) -> bool {
-    Marker::Kept(port).is_set(manifest, node)
+    manifest.facts().has(node, kept_fact(port))
 }
 
 /// What the last commit says of an `aggregate`, `top` or `join`.
@@ -170,7 +141,7 @@ impl Continuation {
             all.roles = Roles::under(Some(LaterRuns::Combined), plan, registry);
         }
         all.is_later = manifest.finished
-            || manifest.tasks.iter().any(|task| task.ack.state.contains_key(Marker::LaterRun.key()));
+            || manifest.facts().nodes.values().any(|facts| facts.contains(&NodeFact::LaterRun));
         match all.past.iter().find(|(node, past)| past.lacks_input(all.roles.get(**node))) {
             // A run that has begun to close windows by the watermark ends as it began.
             Some((_, past)) if past.released == Released::ByWatermark && !all.is_later => {
@@ -230,7 +201,7 @@ impl Continuation {
         }
     }
 
-    /// Adapts the operators of a task before their state is restored, and returns the markers of its acks.
+    /// Adapts the operators of a task before their state is restored, and returns the facts of its acks.
     /// Fails if the state of a sink cannot be created.
     pub(crate) fn adapt(
         &self,
@@ -239,44 +210,44 @@ impl Continuation {
         part: &Portion,
         registry: &Registry,
         context: &BuildContext<'_>,
-    ) -> Result<Vec<&'static str>> {
+    ) -> Result<Vec<NodeFact>> {
         check_lookups(&part.plan, node, context)?;
         if let Some((_, first)) = operators.first_mut() {
             first.set_upserts(Upserts::of(&part.plan, node, registry, context)?);
         }
         let (role, past) = (self.roles.get(node.id), self.past(node));
-        let markers = match self.behaviour(&part.plan, node) {
+        let facts = match self.behaviour(&part.plan, node) {
             Behaviour::Ordinary => Vec::new(),
             Behaviour::WritesFullResult(sink) => {
                 if role.write_mode == WriteMode::Upsert {
                     operators.extend(written::build(node, sink, part, registry, context)?);
                 }
-                vec![Marker::FullResult]
+                vec![NodeFact::FullResult]
             }
             Behaviour::KeepsInput => {
-                let markers = self.keep_input(operators[0].1.as_mut(), role);
+                let facts = self.keep_input(operators[0].1.as_mut(), role);
                 let at_end = if is_join(node) { AtEnd::Delegate } else { AtEnd::SaveFirst };
                 wrap_first(operators, at_end, self.repeated_rows(role), past.results);
-                markers
+                facts
             }
             Behaviour::RefusesRows(why) => {
-                let markers = self.keep_input(operators[0].1.as_mut(), role.with_inputs(past.inputs));
+                let facts = self.keep_input(operators[0].1.as_mut(), role.with_inputs(past.inputs));
                 wrap_first(operators, AtEnd::Nothing, PORTS.map(|_| Some(refused(why))), past.results);
-                markers
+                facts
             }
             Behaviour::EndedInScript => {
                 wrap_first(operators, AtEnd::Nothing, PORTS.map(|_| Some(input_grown())), Results::Written);
                 Vec::new()
             }
         };
-        Ok(markers.into_iter().map(Marker::key).collect())
+        Ok(facts)
     }
 
-    /// Tells a step which inputs to keep, and returns the markers that record this.
-    fn keep_input(&self, step: &mut dyn Operator, role: Role) -> Vec<Marker> {
+    /// Tells a step which inputs to keep, and returns the facts that record this.
+    fn keep_input(&self, step: &mut dyn Operator, role: Role) -> Vec<NodeFact> {
         step.keep_input(role, self.setting);
         let kept = PORTS.into_iter().zip(role.inputs()).filter(|(_, input)| *input == Input::Kept);
-        kept.map(|(port, _)| Marker::Kept(port)).chain(self.is_later.then_some(Marker::LaterRun)).collect()
+        kept.map(|(port, _)| kept_fact(port)).chain(self.is_later.then_some(NodeFact::LaterRun)).collect()
     }
 
     /// For each input, the error of a new row that may be a repetition of a kept one.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use conveyor_epoch::Backoff;
 use conveyor_model::connector::Registry;
 use conveyor_model::dead_letter::DeadLetterQueue;
+use conveyor_model::facts::NodeFact;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::{Manifest, StagedRef};
 use conveyor_model::plan::{Node, Plan, Retry, SinkPlan};
@@ -19,7 +20,6 @@ use futures::future::try_join_all;
 use crate::codes;
 use crate::config::EngineComponents;
 use crate::failpoints::{self, pass};
-use crate::later_runs::Marker;
 use crate::member::Portion;
 use crate::metrics::{Metrics, StageMeter};
 use crate::reload::result_epoch;
@@ -78,8 +78,9 @@ impl Target {
         let staged = manifest.staged(&self.node);
         let mut backoff = self.backoff();
         let _busy: Vec<_> = self.meters.iter().map(StageMeter::busy).collect();
-        let (restored, is_report) =
-            (manifest.restored_epoch(), Marker::FullResult.is_set(manifest, &self.node));
+        let facts = manifest.facts();
+        let restored = facts.restored;
+        let is_report = facts.has(&self.node, NodeFact::FullResult);
         // The next run replaces a report.
         while let Some(after) = restored.filter(|after| *after < manifest.epoch && !is_report)
             && let Err(error) = self.committer.remove_between(after, manifest.epoch).await

@@ -7,13 +7,11 @@ use std::sync::Arc;
 
 use conveyor_model::Epoch;
 use conveyor_model::connector::Registry;
+use conveyor_model::facts::NodeFact;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Node, Plan, SourcePlan};
 use conveyor_model::relational::{CONSOLIDATE, Incremental, TABLE, is_keyed_result};
 use conveyor_model::results::{self, ResultEpoch, SourceTable};
-
-/// Starts the marker of a sink that gets its whole result in one epoch. The number of the epoch before that one follows.
-pub(crate) const WHOLE_AFTER: &str = "#whole-after-";
 
 /// The `table` and `consolidate` steps that start without state. All members find the same ones.
 #[derive(Debug, Default)]
@@ -66,25 +64,22 @@ impl EmptySteps {
         )
     }
 
-    /// The marker of a sink whose next epoch has its whole result.
-    pub(crate) fn marker(&self, plan: &Plan, node: &Node) -> Option<String> {
+    /// The fact of a sink whose next epoch has its whole result.
+    pub(crate) fn whole_result(&self, plan: &Plan, node: &Node) -> Option<NodeFact> {
         node.sink().filter(|_| is_keyed_result(&node.schema))?;
-        self.ids.contains(&results::consolidation(plan, node)?.id).then(|| marker(self.after))
+        let is_empty = self.ids.contains(&results::consolidation(plan, node)?.id);
+        is_empty.then_some(NodeFact::WholeAfter(self.after.unwrap_or_default()))
     }
-}
-
-fn marker(after: Option<Epoch>) -> String {
-    format!("{WHOLE_AFTER}{}", after.unwrap_or(Epoch(0)))
 }
 
 /// What a checkpoint says of the result of the sink in the node with this name.
 pub(crate) fn result_epoch(plan: &Plan, node: &str, checkpoint: &Manifest) -> Option<ResultEpoch> {
     let sink = plan.nodes.iter().find(|one| one.name == node && is_keyed_result(&one.schema))?;
-    let (mut epoch, marker) =
-        (ResultEpoch::default(), marker(checkpoint.parent.as_ref().map(|parent| parent.0)));
+    let facts = checkpoint.facts();
+    let parent = checkpoint.parent.as_ref().map_or(Epoch(0), |(epoch, _)| *epoch);
+    let mut epoch = ResultEpoch::default();
     epoch.rows = results::rows(plan, sink, checkpoint);
-    epoch.is_whole = checkpoint.restored_epoch().is_none()
-        && checkpoint.tasks.iter().any(|task| task.node == node && task.ack.state.contains_key(&marker));
+    epoch.is_whole = facts.restored.is_none() && facts.has(node, NodeFact::WholeAfter(parent));
     Some(epoch)
 }
 

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use conveyor_epoch::{source_records, state_parts};
 use conveyor_model::connector::Registry;
-use conveyor_model::manifest::{HELD_ROWS, Manifest, RESTORED};
+use conveyor_model::facts::StateKey;
+use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Forget, Node, Plan};
 use conveyor_model::runs::WriteMode;
 use conveyor_model::source::SavedRecords;
@@ -16,12 +17,11 @@ use conveyor_model::{Positions, Result, TaskId, Watermark, planted};
 use crate::chain::Chain;
 use crate::config::EngineComponents;
 use crate::inbox::{self, Inbox};
-use crate::later_runs::{Continuation, WRITTEN, is_marker};
+use crate::later_runs::Continuation;
 use crate::member::Portion;
 use crate::operator::Operator;
-use crate::reload::{EmptySteps, WHOLE_AFTER};
+use crate::reload::EmptySteps;
 use crate::rewind::Rewind;
-use crate::staging::is_rows;
 use crate::start_watermarks::StartWatermarks;
 use crate::state::{StepState, is_part};
 
@@ -136,18 +136,15 @@ impl StartState {
         for task in manifest.tasks.iter().filter(|t| !forget.sources.contains(&t.node)) {
             let positions = all.positions.entry(task.node.clone()).or_default();
             positions.extend(task.ack.positions.iter().map(|(id, state)| (id.clone(), state.clone())));
-            let heads =
-                task.ack.state.keys().filter(|key| state_parts::parse_part(key).is_none() && !is_rows(key));
-            for step in heads.filter(|step| *step != source_records::STEP && !forget.steps.contains(*step)) {
-                if is_marker(step)
-                    || [conveyor_epoch::inbox::PREFIX, HELD_ROWS, RESTORED, WHOLE_AFTER]
-                        .iter()
-                        .any(|prefix| step.starts_with(prefix))
-                    || all.continuation.discarded.contains(step)
-                {
+            for step in task.ack.state.keys() {
+                let is_of_sink = match StateKey::parse(step) {
+                    StateKey::Step(_) => false,
+                    StateKey::Written(_) => true,
+                    _ => continue,
+                };
+                if forget.steps.contains(step) || all.continuation.discarded.contains(step) {
                     continue;
                 }
-                let is_of_sink = step.starts_with(WRITTEN);
                 if !is_of_sink && !plan.nodes.iter().flat_map(|n| &n.steps).any(|s| s.id == *step) {
                     if task.ack.status.is_none_or(|status| status.rows_held > 0) {
                         tracing::warn!(%step, "the plan no longer has this step; its state is not restored");
@@ -179,7 +176,7 @@ impl StartState {
         let (mut entries, mut continued) = (Vec::new(), BTreeMap::new());
         for task in tasks {
             entries.extend(source_records::read(state, &task.ack.state).await?);
-            let runs = runs(&task.ack.state, source_records::STEP);
+            let runs = runs(&task.ack.state, &StateKey::SourceRecords.to_string());
             if kept && !runs.is_empty() {
                 continued.insert(task.ack.task.subtask, runs);
             }
@@ -311,7 +308,7 @@ impl StartState {
                     .ack
                     .state
                     .iter()
-                    .filter(|(key, _)| key.starts_with(HELD_ROWS))
+                    .filter(|(key, _)| matches!(StateKey::parse(key), StateKey::HeldRows(_)))
                     .map(|(_, object)| object.clone());
                 self.held
                     .entry(TaskId { node: node.id, subtask: task.ack.task.subtask % node.parallelism })

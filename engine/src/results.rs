@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use conveyor_model::changes::CHANGE;
 use conveyor_model::connector::Registry;
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::plan::{Node, NodeInput, Plan};
-use conveyor_model::relational::{KEEPS_PREVIOUS, MARKS_REJECTED, TABLE, is_keyed_result};
+use conveyor_model::relational::{KEEPS_PREVIOUS, TABLE, is_keyed_result};
 use conveyor_model::replica::continues_result;
 use conveyor_model::results::{refilled, reloadable};
 use conveyor_model::step::Step;
@@ -32,7 +33,7 @@ pub(crate) fn lost_change(
     }
     if let NodeInput::Source(source) = &own.input
         && is_record
-        && source.full_schema.metadata().contains_key(MARKS_REJECTED)
+        && SchemaFact::KEEPS_REJECTED.is_set(&source.full_schema)
     {
         return None;
     }

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use conveyor_epoch::plan_json;
 use conveyor_expr::dialect::clock;
 use conveyor_model::plan::Plan;
-use conveyor_model::plan_options::PlanOption;
 use conveyor_model::{Error, Result};
 
 use crate::{EngineComponents, codes};
 
 /// The plan with the start of the run in its expressions. Replays, tests and dry runs record none, and run in one process.
 pub(crate) async fn filled(plan: &Arc<Plan>, components: &EngineComponents) -> Result<Arc<Plan>> {
-    if !PlanOption::RunStart.is_set(plan) && !plan.pipeline.is_replay() {
+    if !plan.facts().uses_run_start && !plan.pipeline.is_replay() {
         return Ok(plan.clone());
     }
     let time_us =

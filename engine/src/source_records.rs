@@ -6,7 +6,6 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, StringArray};
 use arrow::datatypes::{DataType, Field, Schema};
 use conveyor_epoch::source_records::FORM;
-pub(crate) use conveyor_epoch::source_records::STEP;
 use conveyor_model::Result;
 use conveyor_model::source::RecordChange;
 
@@ -42,6 +41,7 @@ pub(crate) fn state(changes: &[RecordChange], budget: &MemoryBudget) -> Result<S
 
 #[cfg(test)]
 mod tests {
+    use conveyor_epoch::source_records::STEP;
     use conveyor_epoch::source_records::read;
     use conveyor_epoch::state_parts::part_key;
     use conveyor_epoch::testing::MemoryStore;

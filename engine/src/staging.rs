@@ -13,15 +13,13 @@ use arrow::ipc::reader::StreamDecoder;
 use arrow::ipc::writer::StreamWriter;
 use async_trait::async_trait;
 use conveyor_model::credit::column_cost;
+use conveyor_model::facts::StateKey;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::Staging;
 use conveyor_model::state::{StateRef, StateStore};
 use conveyor_model::{Error, Incarnation, PipelineId, Result, TaskId};
 
 use crate::codes;
-
-/// Prefix of a staged-rows reference; the object reference follows as JSON.
-const MARK: &str = conveyor_model::manifest::STAGED_ROWS;
 
 /// Keeps the rows of one subtask of a sink.
 pub(crate) struct Rows {
@@ -33,17 +31,8 @@ pub(crate) struct Rows {
 
 /// The objects that hold staged rows, keyed for the manifest's state map.
 pub(crate) fn objects(staged: &[StagedRef]) -> BTreeMap<String, StateRef> {
-    let all = staged.iter().filter_map(object);
-    all.map(|object| (format!("{MARK}{}", object.key), object)).collect()
-}
-
-/// Whether a key in the state map refers to staged rows.
-pub(crate) fn is_rows(step: &str) -> bool {
-    step.starts_with(MARK)
-}
-
-fn object(staged: &StagedRef) -> Option<StateRef> {
-    serde_json::from_str(staged.staged.strip_prefix(MARK)?).ok()
+    let all = staged.iter().filter_map(StagedRef::store_object);
+    all.map(|object| (StateKey::StagedRows(&object.key).to_string(), object)).collect()
 }
 
 #[async_trait]
@@ -51,22 +40,17 @@ impl Staging for Rows {
     async fn put(&self, rows: &[RecordBatch]) -> Result<StagedRef> {
         let bytes = written(rows)
             .map_err(|e| Error::runtime(codes::STAGED_ROWS, "rows cannot be staged").because(e))?;
+        // The objects are named after the common start of their keys.
+        let series = StateKey::StagedRows("").to_string();
         let object =
-            self.store.put_rows(&self.pipeline, self.incarnation, self.task, MARK, bytes.into()).await?;
-        let name = serde_json::to_string(&object)
-            .map_err(|e| Error::runtime(codes::STAGED_ROWS, "a reference cannot be written").because(e))?;
+            self.store.put_rows(&self.pipeline, self.incarnation, self.task, &series, bytes.into()).await?;
         let count = rows.iter().map(|batch| batch.num_rows() as u64).sum();
-        Ok(StagedRef {
-            staged: format!("{MARK}{name}"),
-            publish: object.key,
-            rows: count,
-            bytes: object.bytes,
-        })
+        Ok(StagedRef::in_store(object, count))
     }
 
     async fn get(&self, staged: &StagedRef) -> Result<Vec<RecordBatch>> {
         let damaged = || Error::corrupt(codes::STAGED_ROWS, "staged rows cannot be read");
-        let object = object(staged).ok_or_else(|| damaged().in_split(&staged.staged))?;
+        let object = staged.store_object().ok_or_else(|| damaged().in_split(&staged.staged))?;
         let bytes = self.store.get(&object).await?;
         read(Buffer::from(bytes)).map_err(|e| damaged().in_split(&object.key).because(e))
     }

@@ -6,6 +6,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use arrow::datatypes::Schema;
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::facts::SchemaFact;
+pub use conveyor_model::markers::ELSEWHERE;
 use parking_lot::Mutex;
 
 /// Maximum names reported per schema. If keys are data, each record has new ones.
@@ -14,8 +16,6 @@ pub(crate) const MOST: usize = 20;
 const SCHEMAS: usize = 4096;
 /// Maximum characters reported of a name.
 const LONGEST: usize = 128;
-/// Schema metadata key: further planned columns, one per line, whose values do not come from the records.
-pub const ELSEWHERE: &str = "conveyor.elsewhere";
 
 /// Global, because readers live only as long as their files.
 static TOLD: Mutex<BTreeMap<u64, Vec<String>>> = Mutex::new(BTreeMap::new());
@@ -74,5 +74,5 @@ pub(crate) fn names(planned: &Schema) -> impl Iterator<Item = &str> {
 
 /// The planned columns whose values do not come from the records.
 pub(crate) fn elsewhere(planned: &Schema) -> impl Iterator<Item = &str> {
-    planned.metadata().get(ELSEWHERE).into_iter().flat_map(|names| names.lines())
+    SchemaFact::OUTSIDE_COLUMNS.names(planned)
 }

@@ -1,20 +1,12 @@
 //! Values in a source's records for which the planned schema has no place.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use arrow_schema::{Schema, SchemaRef};
 use serde::{Deserialize, Serialize};
 
 use crate::connector::Registry;
+pub use crate::markers::COMPLETE;
 use crate::plan::{Mode, SourcePlan};
-
-/// In [`Omitted::members_of`] of a stream: the planner has listed all that no sink needs. Stored plans without it only count
-/// dropped values.
-pub const COMPLETE: &str = "#complete";
-
-/// The key of [`Required`] in the metadata of a schema.
-const REQUIRED: &str = "conveyor.required";
 
 /// Counts the values that a read left out because the source's full schema lacks them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -82,24 +74,12 @@ impl Required {
     /// `None` if a source may drop them all.
     pub fn of(source: &SourcePlan, mode: Mode, registry: &Registry) -> Option<Self> {
         let connector = registry.sources.get(source.connector.as_str())?;
-        let is_known = mode == Mode::Job || source.omitted.members_of.contains(COMPLETE);
+        let is_known = mode == Mode::Job || source.omitted.is_complete();
         // A change that is replayed later has lost its place in the order.
         let has_changes = connector.replica().is_some_and(|replica| replica.reads_changes(&source.config));
         (is_known && connector.must_keep_unplanned(&source.config)).then(|| Self {
             except: source.omitted.clone(),
             rejects: mode == Mode::Streaming && !has_changes,
         })
-    }
-
-    /// The full schema to open the source with.
-    pub fn attach(&self, schema: &Schema) -> SchemaRef {
-        let mut schema = schema.clone();
-        schema.metadata.insert(REQUIRED.to_owned(), serde_json::json!(self).to_string());
-        Arc::new(schema)
-    }
-
-    /// What [`Self::attach`] has added to a schema.
-    pub fn attached_to(schema: &Schema) -> Option<Self> {
-        serde_json::from_str(schema.metadata.get(REQUIRED)?).ok()
     }
 }

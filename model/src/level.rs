@@ -19,7 +19,7 @@ pub const THIRD: u32 = 3;
 /// Plans may use format 4; `docs/storage.md` lists the other formats of this version.
 pub const FOURTH: u32 = 4;
 
-/// Plans may use format 5, which has [options](crate::plan_options) such as that of a rebuild.
+/// Plans may use format 5, which has [facts](crate::facts::PlanFacts) such as being a rebuild.
 pub const FIFTH: u32 = 5;
 
 /// The newest formats that this build reads and writes.

@@ -28,6 +28,7 @@ pub mod dropped;
 pub mod edge;
 pub mod epoch;
 pub mod error;
+pub mod facts;
 pub mod floats;
 pub mod frame;
 #[doc(hidden)]
@@ -48,7 +49,6 @@ pub mod memory;
 pub mod nested;
 pub mod origin;
 pub mod plan;
-pub mod plan_options;
 pub mod planted;
 pub mod position;
 pub mod predicate;
@@ -89,6 +89,9 @@ pub use clock::Clock;
 pub use columns::Columns;
 pub use counters::RowCounters;
 pub use error::{Error, Kind, Place, Result};
+#[doc(hidden)]
+pub use facts::codec::markers;
+pub use facts::codec::plan_options;
 pub use frame::{Frame, Watermark};
 pub use ids::{Epoch, Incarnation, NodeId, PipelineId, TaskId};
 pub use life::Life;

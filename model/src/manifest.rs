@@ -8,19 +8,13 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use crate::life::Holder;
+pub use crate::markers::{HELD_ROWS, RESTORED, STAGED_ROWS};
 use crate::state::StateRef;
 use crate::step_status::StepStatus;
 use crate::{Epoch, Incarnation, PipelineId, Positions, Result, RowCounters, TaskId, Watermark};
 
 /// The manifest format version. Readers reject versions they do not know.
 pub const FORMAT: u32 = 1;
-
-/// Begins the keys of [`TaskAck::state`] whose objects hold a sink's staged rows.
-pub const STAGED_ROWS: &str = "staged-rows:";
-/// Begins the keys whose objects hold the rows of a sink's open files; see [`Sink::open_for`](crate::sink::Sink::open_for).
-pub const HELD_ROWS: &str = "#held-rows:";
-/// Begins the key that marks a checkpoint as a copy of a savepoint. The savepoint's epoch follows.
-pub const RESTORED: &str = "#restored:";
 
 /// An object that holds rows of an epoch and is not yet visible to readers of the target.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -48,7 +42,7 @@ pub struct TaskAck {
     /// The positions cover all of the task's splits; see [`crate::source::Source::positions_are_whole`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub whole: bool,
-    /// Uploaded state by step id; stateful steps only.
+    /// Uploaded state, by [`StateKey`](crate::facts::StateKey).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub state: BTreeMap<String, StateRef>,
     /// Output staged since the last committed epoch; sinks only. The manifest of a rebuild lists that of the whole run.
@@ -135,25 +129,6 @@ impl Manifest {
     /// What the subtasks of a sink's node have staged.
     pub fn staged(&self, node: &str) -> Vec<StagedRef> {
         self.tasks.iter().filter(|task| task.node == node).flat_map(|task| task.ack.staged.clone()).collect()
-    }
-
-    /// If this is a copy of a savepoint: the last epoch whose output stays.
-    pub fn restored_epoch(&self) -> Option<Epoch> {
-        self.tasks
-            .first()?
-            .ack
-            .state
-            .keys()
-            .find_map(|key| key.strip_prefix(RESTORED)?.parse().ok().map(Epoch))
-    }
-
-    /// Whether a sink's node has rows in files that are still open.
-    pub fn has_held_rows(&self, node: &str) -> bool {
-        self.tasks
-            .iter()
-            .filter(|task| task.node == node)
-            .flat_map(|task| task.ack.state.keys())
-            .any(|key| key.starts_with(HELD_ROWS))
     }
 
     /// Where all sources resume after this epoch.

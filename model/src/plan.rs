@@ -6,9 +6,9 @@ use std::time::Duration;
 use arrow_schema::{FieldRef, SchemaRef};
 use serde::{Deserialize, Serialize};
 
-use crate::credit::Capacity;
 use crate::credit::{MAX_DRAIN_TIME, MIN_DRAIN_TIME};
 use crate::dropped::Omitted;
+pub use crate::markers::{BRANCH, DEAD_LETTERS, PARTIAL, RIGHT};
 use crate::predicate::Predicate;
 use crate::step::Step;
 use crate::{NodeId, PipelineId};
@@ -76,7 +76,7 @@ pub struct Plan {
     #[serde(default, skip_serializing_if = "Wishes::are_none")]
     pub placement: Wishes,
     /// The versions of named schemas that it was checked against. Only a record: their columns are in the nodes.
-    /// Keys that begin with `#` are [options](crate::plan_options).
+    /// The map also stores [`Plan::facts`]; [`Plan::named_schemas`] leaves those out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub schemas: BTreeMap<String, BTreeSet<u64>>,
 }
@@ -367,18 +367,6 @@ pub struct Edge {
     pub window_bytes: u64,
 }
 
-/// The suffix that [`Edge::branch`] appends to an edge's name.
-pub const BRANCH: &str = ".when";
-
-/// Ends the name of an edge that carries its sender's dead letters to the sink of `dlq.sink`.
-pub const DEAD_LETTERS: &str = "#dead-letters";
-
-/// Ends the name of an edge to [`Port::Right`].
-pub const RIGHT: &str = "#right";
-
-/// Follows the name of an edge into an `aggregate` to name the edge to [`Port::Partial`] that accompanies it.
-pub const PARTIAL: &str = "#partial";
-
 /// Which input of the first step of a node an edge leads to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Port {
@@ -388,33 +376,6 @@ pub enum Port {
     Right,
     /// Rows for an `aggregate` that their sender has combined.
     Partial,
-}
-
-impl Edge {
-    /// Whether it leads to the pipeline's `dlq.sink`.
-    pub fn carries_dead_letters(&self) -> bool {
-        self.name.ends_with(DEAD_LETTERS)
-    }
-
-    /// The limit of each channel that follows from its receiver's `capacity`.
-    pub fn capacity(&self) -> Option<Capacity> {
-        self.name.split('#').skip(1).find_map(Capacity::from_tag)
-    }
-
-    /// The input that it leads to.
-    pub fn port(&self) -> Port {
-        match &self.name {
-            name if name.ends_with(RIGHT) => Port::Right,
-            name if name.ends_with(PARTIAL) => Port::Partial,
-            _ => Port::Main,
-        }
-    }
-
-    /// The dead-letter name for rows whose edge condition raised an error; they still take all other matching
-    /// edges. Older dead letters use the plain edge name, and their rows took no edge at all.
-    pub fn branch(&self) -> String {
-        format!("{}{BRANCH}", self.name)
-    }
 }
 
 /// A lookup table of a plan.

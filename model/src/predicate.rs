@@ -5,7 +5,6 @@
 
 use std::fmt;
 
-use arrow_schema::Schema;
 use serde::{Deserialize, Serialize};
 
 /// Conditions that a source gets only if it declares them. Its [`Pushdown`](crate::source::Pushdown) covers all others.
@@ -14,24 +13,6 @@ use serde::{Deserialize, Serialize};
 pub enum OptionalConditions {
     /// Comparisons of a timestamp without a zone. Their [`Literal::TimestampUs`] is the same wall-clock time in UTC.
     LocalTimes,
-}
-
-impl OptionalConditions {
-    /// Records in a discovered schema that its source takes these conditions.
-    pub fn declare(self, schema: &mut Schema) {
-        schema.metadata.insert(self.key().to_owned(), true.to_string());
-    }
-
-    /// Whether the source of a discovered schema takes these conditions.
-    pub fn are_declared(self, schema: &Schema) -> bool {
-        schema.metadata.contains_key(self.key())
-    }
-
-    fn key(self) -> &'static str {
-        match self {
-            Self::LocalTimes => "conveyor.conditions.local-times",
-        }
-    }
 }
 
 /// A constant in a predicate.

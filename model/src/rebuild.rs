@@ -4,23 +4,19 @@
 //! objects of the whole run, and only if the run has succeeded. A later start never repeats that call, so the sink needs no ledger.
 
 use arrow_array::RecordBatch;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::connector::Registry;
+pub use crate::facts::Rebuild;
+use crate::facts::{ConfigFact, PlanKind};
 use crate::life::Holder;
 use crate::plan::{Mode, Plan, SinkPlan};
-use crate::plan_options::PlanOption;
 use crate::runs::WriteMode;
 use crate::{PipelineId, Result, RowRef};
 
-/// The keys that [`sink_config`] adds.
-const REBUILD: &str = "#rebuild";
-const RESET_REPLACES: &str = "#resetReplaces";
-
 /// Whether a plan is a rebuild.
 pub fn is_rebuild(plan: &Plan) -> bool {
-    PlanOption::Rebuild.is_set(plan)
+    plan.facts().kind == PlanKind::Rebuild
 }
 
 /// How a sink with given settings takes part in a rebuild.
@@ -54,28 +50,16 @@ impl Support {
     }
 }
 
-/// What the writers and the committer of a sink learn about a rebuild.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Rebuild {
-    /// The current start of the pipeline.
-    pub by: Holder,
-    /// The settings of the sources and lookups that use the same connector. Their input must not be replaced.
-    pub inputs: Vec<Value>,
-    /// The name and the settings of each other sink of the same connector.
-    pub siblings: Vec<(String, Value)>,
-}
-
 impl Rebuild {
     /// Reads it from [`SinkContext::config`](crate::sink::SinkContext::config); `None` outside a rebuild.
     pub fn of(config: &Value) -> Option<Self> {
-        Self::deserialize(config.get(REBUILD)?).ok()
+        ConfigFact::REBUILD.get(config)
     }
 }
 
 /// Whether [`SinkContext::config`](crate::sink::SinkContext::config) is that of a job with `onReset: replace`.
 pub fn reset_replaces(config: &Value) -> bool {
-    config[RESET_REPLACES] == true
+    ConfigFact::RESET_REPLACES.get(config) == Some(true)
 }
 
 /// Whether a plan has a sink whose earlier rows a reset replaces only with `onReset: replace`.
@@ -89,7 +73,8 @@ pub fn depends_on_reset_setting(plan: &Plan, registry: &Registry) -> bool {
 
 /// The settings with which a sink is opened. Only a sink that can replace rows gets further keys.
 pub fn sink_config(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder) -> Value {
-    let (mut config, can_replace) = (sink.config.clone(), Support::of(sink, registry).can_replace());
+    let mut config = sink.config.clone();
+    let can_replace = Support::of(sink, registry).can_replace();
     if can_replace && is_rebuild(plan) {
         let sources = plan.sources().map(|(_, source)| (&source.connector, &source.config));
         let all = sources.chain(plan.lookups.values().map(|lookup| (&lookup.connector, &lookup.config)));
@@ -97,9 +82,9 @@ pub fn sink_config(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder
         let siblings =
             plan.sinks().filter(|(_, other)| other.name != sink.name && other.connector == sink.connector);
         let siblings = siblings.map(|(_, other)| (other.name.clone(), other.config.clone())).collect();
-        config[REBUILD] = json!(Rebuild { by, inputs: inputs.collect(), siblings });
-    } else if can_replace && PlanOption::ResetReplaces.is_set(plan) {
-        config[RESET_REPLACES] = true.into();
+        ConfigFact::REBUILD.set(&mut config, &Rebuild { by, inputs: inputs.collect(), siblings });
+    } else if can_replace && plan.facts().reset_replaces {
+        ConfigFact::RESET_REPLACES.set(&mut config, &true);
     }
     config
 }

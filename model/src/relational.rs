@@ -4,7 +4,9 @@ use arrow_schema::Schema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::changes::CHANGE;
+use crate::facts::ResultKind;
+pub use crate::facts::TextOf;
+pub use crate::markers::{AS_TEXT, BY_KEY, KEYS, MARKS_REJECTED, ONLY_TABLES, RESULT, SCRIPT, TIME_ZONE};
 use crate::plan::{Plan, Port};
 use crate::step::{FIRST, NamedExpr, Op};
 use crate::windows::Grouping;
@@ -23,63 +25,25 @@ pub const HEAD: &str = "head";
 /// The [mark](crate::Origin::marks) of a row that retracts an equal one. Changes have no event time, so no other marks.
 pub const RETRACTION: i64 = i64::MAX;
 
-/// The key in the metadata of the column `_change` that [`is_result`] looks for.
-pub const RESULT: &str = "conveyor.result";
-
-/// In the metadata of a discovered schema: a JSON object with the [`TextOf`] of each column that has one.
-pub const AS_TEXT: &str = "conveyor.as-text";
-/// In the metadata of a discovered schema: the time zone in which its database computes days.
-pub const TIME_ZONE: &str = "conveyor.time-zone";
-/// In the metadata of a discovered schema of changes: a JSON list of each table's key, which is empty if it has none.
-pub const KEYS: &str = "conveyor.keys";
-/// In the metadata of a planned source's schema: only `table` steps get its changes, so an update may come as a delete and an insert.
-pub const ONLY_TABLES: &str = "conveyor.only-tables";
-/// In the same metadata: a change that the source rejects also stays in its batch, as [`REJECTED`].
-pub const MARKS_REJECTED: &str = "conveyor.marks-rejected";
 /// The `_change` of a row that is a dead letter. Its unreadable values are null, and `table` deletes its key.
 pub const REJECTED: &str = crate::changes::REJECTED;
 /// Among the settings of `table`: true if a change that fails before it may leave the previous row.
 pub const KEEPS_PREVIOUS: &str = "keepsPrevious";
 
-/// Ends the names of the edges into the sinks of an SQL script.
-pub const SCRIPT: &str = "#script";
-
-/// The value of [`RESULT`] if the rows update and delete by key, and are not a log of whole rows.
-pub const BY_KEY: &str = "by-key";
-
 /// Whether a sink's rows are the changes of a query's result.
 pub fn is_result(schema: &Schema) -> bool {
-    schema.field_with_name(CHANGE).is_ok_and(|field| field.metadata().contains_key(RESULT))
+    ResultKind::of(schema).is_some()
 }
 
 /// Whether they update and delete by key, which may be the whole row. The target must then start empty and take every row, and null is
 /// an ordinary key.
 pub fn is_keyed_result(schema: &Schema) -> bool {
-    schema
-        .field_with_name(CHANGE)
-        .is_ok_and(|field| field.metadata().get(RESULT).is_some_and(|of| of == BY_KEY))
-}
-
-/// The kind of a database's type that is read as text, but does not compare as text does.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub enum TextOf {
-    /// Only the order differs, as for an enum.
-    Label,
-    /// Only a literal can be spelled in another way.
-    Uuid,
-    /// Trailing spaces do not count. All values have this many characters, if that is known.
-    Padded(Option<usize>),
-    /// A number with more digits than a decimal holds.
-    Number,
-    /// Equal values can have different texts, as intervals do.
-    Other,
+    ResultKind::of(schema) == Some(ResultKind::ByKey)
 }
 
 /// Whether a plan was made from an SQL script.
 pub fn is_script(plan: &Plan) -> bool {
-    plan.edges.iter().any(|edge| edge.name.ends_with(SCRIPT))
+    plan.facts().is_script
 }
 
 /// The settings of `sort` and `over`.

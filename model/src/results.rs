@@ -2,58 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use arrow_schema::Schema;
-use serde::{Deserialize, Serialize};
-
 use crate::codes;
 use crate::error::Error;
+use crate::facts::Refill;
+pub use crate::facts::SourceTable;
 use crate::ids::{Epoch, NodeId};
 use crate::manifest::Manifest;
+pub use crate::markers::QUERIED;
 use crate::plan::{Node, Plan};
 use crate::relational::{CONSOLIDATE, TABLE};
 use crate::step::Step;
-
-/// Among the settings of a discovery: the names in `FROM` that may be tables of the source. Only the planner sets it.
-pub const QUERIED: &str = "queriedTables";
-/// The key of [`SourceTable::all`] in the metadata of a source's schema.
-const TABLES: &str = "conveyor.tables";
-/// Starts an entry of `plan.forget.steps` that stands for a sink whose target is filled again.
-const REFILL: &str = "#refill ";
-
-/// A table that its source can read again at any time.
-///
-/// A discovery lists each with all its columns. A plan lists those that it uses, and only if all their rows go to `table` steps.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct SourceTable {
-    /// The value of `_table` in its rows.
-    pub name: String,
-    /// Its name in the SQL of its database.
-    pub sql: String,
-    /// The names of [`QUERIED`] that mean it.
-    pub queried_as: Vec<String>,
-    /// What the names of its columns start with in the source's rows.
-    pub prefix: String,
-    /// The columns that identify a row.
-    pub key: Vec<String>,
-    /// Each column, with a text that changes when the column would be planned with another type.
-    pub columns: BTreeMap<String, String>,
-    /// In a plan: the ids of the `table` steps that may get its rows.
-    pub steps: BTreeSet<String>,
-}
-
-impl SourceTable {
-    /// Those of a source with this schema.
-    pub fn all(schema: &Schema) -> Vec<Self> {
-        schema.metadata().get(TABLES).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
-    }
-
-    /// Adds tables to a source's schema.
-    pub fn store(all: &[Self], schema: &mut Schema) {
-        schema.metadata.insert(TABLES.to_owned(), serde_json::json!(all).to_string());
-    }
-}
 
 /// The ids of the `table` steps whose sources can fill them again, each with the name of that source.
 pub fn reloadable(plan: &Plan) -> BTreeMap<String, &str> {
@@ -114,20 +72,15 @@ pub fn rows(plan: &Plan, sink: &Node, checkpoint: &Manifest) -> u64 {
 /// Has the target of a sink filled again when the plan starts. `after` makes the plan differ from an earlier one that did so.
 pub fn refill(plan: &mut Plan, sink: NodeId, after: Epoch) {
     let node = plan.node(sink);
-    let entries = [
-        consolidation(plan, node).map(|step| step.id.clone()),
-        node.sink().map(|of| format!("{REFILL}{after} {}", of.name)),
-    ];
-    plan.forget.steps.extend(entries.into_iter().flatten());
+    let step = consolidation(plan, node).map(|step| step.id.clone());
+    let refill = node.sink().map(|sink| Refill { sink: sink.name.clone(), after });
+    plan.forget.steps.extend(step);
+    plan.update_facts(|facts| facts.refills.extend(refill));
 }
 
 /// The names of the sinks for which [`refill`] was called.
 pub fn refilled(plan: &Plan) -> BTreeSet<&str> {
-    plan.forget
-        .steps
-        .iter()
-        .filter_map(|entry| Some(entry.strip_prefix(REFILL)?.split_once(' ')?.1))
-        .collect()
+    plan.refills().map(|(sink, _)| sink).collect()
 }
 
 /// What a committer has to know about the next epoch of a result.

@@ -9,19 +9,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
 use crate::connector::Registry;
-use crate::plan::{DEAD_LETTERS, Edge, Mode, Node, NodeInput, NodeOutput, Plan, Port};
+pub use crate::markers::{CODE, FULL_RESULT};
+use crate::plan::{Edge, Mode, Node, NodeInput, NodeOutput, Plan, Port};
 use crate::step::{Op, Step};
 use crate::windows::{Aggregate, Emit, Join, JoinType, TimeCondition, WINDOW_END, WINDOW_START};
 
 /// The key of [`LaterRuns`] in a manifest, and in the stored settings of each `aggregate`, `top` and `join`.
 pub const SETTING: &str = "laterRuns";
-
-/// The key of a hash of a transform's script: in the metadata of the output that it describes, and in the stored settings of its
-/// step if the job keeps input.
-pub const CODE: &str = "conveyor.code";
-
-/// In the state of a sink's ack: the sink receives a full result.
-pub const FULL_RESULT: &str = "#full-result";
 
 /// What a user has said about the later runs of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -263,7 +257,7 @@ fn has_final_groups(node: &Node) -> bool {
 
 /// The edges that bring a node its rows.
 fn inputs<'p>(plan: &'p Plan, node: &Node) -> impl Iterator<Item = &'p Edge> + use<'p> {
-    plan.inputs(node.id).filter(|edge| !edge.name.ends_with(DEAD_LETTERS))
+    plan.inputs(node.id).filter(|edge| !edge.carries_dead_letters())
 }
 
 fn merged<'p>(edges: impl Iterator<Item = &'p Edge>, outputs: &[Content]) -> Content {

@@ -2,11 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use arrow_schema::Schema;
 use serde::{Deserialize, Serialize};
-
-/// Their key in the metadata of a discovered schema.
-const KEY: &str = "conveyor.statistics";
 
 /// What discovery has learned about all rows of a source.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -23,14 +19,4 @@ pub struct Statistics {
 impl Statistics {
     /// Joins of smaller tables take milliseconds in any order.
     pub const LARGE_ROWS: f64 = 100_000.0;
-
-    /// Those that a discovered schema has.
-    pub fn of(schema: &Schema) -> Option<Self> {
-        serde_json::from_str(schema.metadata().get(KEY)?).ok()
-    }
-
-    /// Adds them to a discovered schema.
-    pub fn attach(&self, schema: &mut Schema) {
-        schema.metadata.insert(KEY.to_owned(), serde_json::json!(self).to_string());
-    }
 }

@@ -234,13 +234,11 @@ fn own_fields(plan: &Plan) -> Json {
     if !plan.placement.are_none() {
         own["placement"] = json!(plan.placement);
     }
-    for (name, versions) in &plan.schemas {
-        match conveyor_model::plan_options::PlanOption::setting(name)
-            .map(|text| text.split_once(": ").unwrap_or((text, "set")))
-        {
-            Some((setting, value)) => own[setting] = value.into(),
-            None => own["schemas"][name] = json!(versions),
-        }
+    for (setting, value) in plan.facts().setting_values() {
+        own[setting] = value.into();
+    }
+    for (name, versions) in plan.named_schemas() {
+        own["schemas"][name] = json!(versions);
     }
     own
 }

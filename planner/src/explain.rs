@@ -5,8 +5,8 @@ use std::fmt::Write;
 use arrow_schema::Schema;
 
 use conveyor_model::Columns;
+use conveyor_model::facts::PlanKind;
 use conveyor_model::plan::{Delivery, Edge, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Port};
-use conveyor_model::plan_options::PlanOption;
 use conveyor_model::step::Op;
 use conveyor_model::units::{show_duration, show_size};
 
@@ -65,7 +65,7 @@ fn write_plan(out: &mut String, plan: &Plan, schemas: Schemas) -> std::fmt::Resu
         delivery(plan.delivery),
         show_duration(plan.checkpoint_interval_ms)
     )?;
-    for (name, versions) in plan.schemas.iter().filter(|(name, _)| PlanOption::setting(name).is_none()) {
+    for (name, versions) in plan.named_schemas() {
         writeln!(out, "  schema {name}: version {}", list(versions.iter().map(u64::to_string)))?;
     }
     for node in &plan.nodes {
@@ -231,7 +231,7 @@ fn dead_letters(plan: &Plan) -> String {
     let sink = plan.edges.iter().find(|edge| edge.carries_dead_letters());
     let also = sink.map_or_else(String::new, |edge| format!(", and to the sink {}", plan.node(edge.to).name));
     let percent = plan.dlq.max_ratio * 100.0;
-    if PlanOption::Rebuild.is_set(plan) {
+    if plan.facts().kind == PlanKind::Rebuild {
         return format!(
             "dead letters: {place}{also}; nothing is replaced if more than {percent} % of the rows fail"
         );

@@ -20,7 +20,7 @@ use crate::codes;
 use crate::diagnostic::{At, Diagnostics, Located, did_you_mean};
 use crate::graph::schemas::{Bound, bind};
 use crate::manifest::defs::{LookupDef, Named, PipelineDef, SinkDef, SourceDef, StepDef};
-use crate::manifest::defs::{ObjectId, Shared, is_tap};
+use crate::manifest::defs::{ObjectId, Shared};
 use crate::manifest::edition;
 use crate::steps::merge::MERGE;
 use crate::steps::{Definition, Link};
@@ -167,7 +167,7 @@ pub(crate) fn resolve(def: &PipelineDef, objects: &Shared, diags: &mut Diagnosti
     sources.extend(r.effects(def));
     let (lookups, used) = (std::mem::take(&mut r.lookups), std::mem::take(&mut r.used));
     let (steps, mut sinks) = r.finish(sinks);
-    let own = sinks.iter().take_while(|sink| !is_tap(&sink.def)).count();
+    let own = sinks.iter().take_while(|sink| !sink.def.is_tap).count();
     otherwise::expand(&mut sinks[..own], &steps, diags);
     let mut graph = Graph {
         enabled: def.enabled,

@@ -1,10 +1,11 @@
 //! The later runs of a job: their setting, what `plan` says of them, and the edits that would make their results wrong.
 
 use conveyor_model::connector::Registry;
+use conveyor_model::facts::{ConfigFact, SchemaFact};
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Mode, Node, NodeOutput, Plan, Port, SourcePlan};
 use conveyor_model::rebuild::is_rebuild;
-use conveyor_model::runs::{CODE, Input, LaterRuns, Output, Role, Roles, SETTING};
+use conveyor_model::runs::{Input, LaterRuns, Output, Role, Roles, SETTING};
 use conveyor_model::step::{Op, Step};
 use conveyor_model::transform::RemoteStep;
 use conveyor_model::windows::{Aggregate, Emit};
@@ -34,22 +35,20 @@ pub(crate) fn store_code(plan: &mut Plan, registry: &Registry) {
     let keeps_input = Roles::of(plan, registry).keeps_input();
     for step in plan.nodes.iter_mut().flat_map(|node| &mut node.steps) {
         if let Ok(Some(mut remote)) = RemoteStep::of(&step.op)
-            && let Some(code) = remote.config.as_object_mut().and_then(|all| all.shift_remove(CODE))
+            && let Some(code) = ConfigFact::CODE_HASH.take(&mut remote.config)
         {
-            if let Some(code) = code.as_str().filter(|_| keeps_input) {
+            if keeps_input {
                 // Earlier releases reject a new key of the settings themselves.
-                std::sync::Arc::make_mut(&mut remote.output)
-                    .metadata
-                    .insert(CODE.to_owned(), code.to_owned());
+                SchemaFact::CODE_HASH.set(std::sync::Arc::make_mut(&mut remote.output), &code);
             }
             step.op = remote.into();
         }
     }
 }
 
-fn code(step: &Step) -> Option<&serde_json::Value> {
-    let Op::Extension(extension) = &step.op else { return None };
-    extension.settings["output"]["metadata"].get(CODE)
+fn code(step: &Step) -> Option<String> {
+    let remote = RemoteStep::of(&step.op).ok().flatten()?;
+    SchemaFact::CODE_HASH.get(&remote.output)
 }
 
 /// Notes what each step of a job covers, and warns of later runs that will be refused or may surprise.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use conveyor_model::PipelineId;
 use conveyor_model::connector::Registry;
 use conveyor_model::dead_letter::REPLAY;
+use conveyor_model::facts::ConfigFact;
 use conveyor_model::lookup::LookupRequest;
 use conveyor_model::source::DiscoverRequest;
 
@@ -178,7 +179,7 @@ impl Objects {
                 registered.descriptor().apply_edition(graph.settings.edition, graph.mode, &mut config);
             }
             if !s.queried.is_empty() {
-                config[conveyor_model::results::QUERIED] = s.queried.clone().into();
+                ConfigFact::QUERIED_TABLES.set(&mut config, &s.queried);
             }
             let request = DiscoverRequest {
                 name: Arc::from(s.name.value.as_str()),

@@ -12,7 +12,7 @@ pub(crate) use self::read::SPEC;
 use crate::codes;
 use crate::diagnostic::{At, Diagnostic, Diagnostics, Files, Located, did_you_mean};
 use crate::graph::resolve;
-use crate::manifest::defs::{ConnectorDef, Named, PipelineDef, SinkDef, TAP, Unchecked};
+use crate::manifest::defs::{ConnectorDef, Named, PipelineDef, SinkDef, Unchecked};
 use crate::objects::Objects;
 use crate::yaml::shown;
 
@@ -155,7 +155,9 @@ impl Objects {
 fn tap(step: Located<String>) -> Named<SinkDef> {
     Named::Inline(SinkDef {
         capacity: None,
-        connector: Some(ConnectorDef { name: TAP.to_owned(), config: Json::Null, at: step.at.clone() }),
+        is_tap: true,
+        // The test replaces the connectors of all sinks.
+        connector: Some(ConnectorDef { name: String::new(), config: Json::Null, at: step.at.clone() }),
         from: vec![step.clone()],
         name: step,
         refers: None,

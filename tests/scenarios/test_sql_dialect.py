@@ -106,6 +106,14 @@ def test_a_correction_and_a_window_have_the_rules_of_their_pipeline(job, other):
     assert [row["window_start"] for row in other.rows()] == ["2026-03-01T15:00:00Z"]
 
 
+@pytest.mark.parametrize("dialect, half", [("postgres", 3), ("duckdb", 3.5)])
+def test_a_correction_divides_as_its_pipeline_does(dialect, half, job):
+    job.add([{"n": 7, "x": -1.5}])
+    job.define(steps=[{"validate": {"rules": ["x > 0"]}}, {"compute": {"half": "n / 2"}}], dialect=dialect).run()
+    job.run("dlq", "replay", "--correct", "x = n / 2")
+    assert job.rows() == [{"n": 7, "x": half, "half": half}]
+
+
 @pytest.mark.parametrize("later_runs", ["rebuild", "incremental"])
 def test_now_is_the_start_of_the_run_also_after_a_kill(later_runs, job):
     def times():

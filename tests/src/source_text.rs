@@ -1,15 +1,4 @@
-//! A minimal Rust lexer, for measuring functions and finding words outside comments and literals.
-
-/// A function found in a file.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Function {
-    /// Its name.
-    pub name: String,
-    /// Line of `fn`, from 1.
-    pub line: usize,
-    /// Lines from `fn` to the closing brace.
-    pub lines: usize,
-}
+//! A minimal Rust lexer, for finding functions and words outside comments and literals.
 
 /// The text with comments and the insides of string and character literals replaced by spaces, line ends kept.
 pub fn code_only(text: &str) -> String {
@@ -136,8 +125,8 @@ fn character(bytes: &[u8], at: usize) -> usize {
     }
 }
 
-/// Every function with a body, nested ones too. `code` comes from [`code_only`].
-pub fn functions(code: &str) -> Vec<Function> {
+/// The name of every function with a body, nested ones too. `code` comes from [`code_only`].
+pub fn functions(code: &str) -> Vec<String> {
     let bytes = code.as_bytes();
     let mut found = Vec::new();
     let mut from = 0;
@@ -151,9 +140,8 @@ pub fn functions(code: &str) -> Vec<Function> {
         if name.is_empty() {
             continue;
         }
-        if let Some(end) = body_end(bytes, from) {
-            let line = 1 + code[..at].matches('\n').count();
-            found.push(Function { name, line, lines: 1 + code[at..end].matches('\n').count() });
+        if body_end(bytes, from).is_some() {
+            found.push(name);
         }
     }
     found
@@ -207,10 +195,9 @@ mod tests {
     }
 
     #[test]
-    fn functions_are_measured() {
+    fn functions_with_bodies_are_found() {
         let code = code_only("fn a(x: [u8; 2]) {\n  if x {\n  }\n}\ntrait T { fn b(); fn c() {} }\n");
-        let lengths: Vec<_> = functions(&code).into_iter().map(|f| (f.name, f.line, f.lines)).collect();
-        assert_eq!(lengths, [("a".into(), 1, 4), ("c".into(), 5, 1)]);
+        assert_eq!(functions(&code), ["a", "c"]);
     }
 
     #[test]

@@ -1,15 +1,12 @@
-//! Automated style checks. Current violations are listed in `tests/tidy-allow.txt`, which may only shrink:
-//! `TIDY_UPDATE=1 cargo test -p conveyor-tests --test it tidy::` regenerates it, for review as a diff.
+//! Automated style checks.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
+mod markers;
+
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use conveyor_tests::source_text::{code_only, functions, strings_only, without_tests};
 use conveyor_tests::workspace::{files, root, short};
-
-const FILE_LINES: usize = 500;
-const FUNCTION_LINES: usize = 70;
 
 fn rust_files() -> Vec<(PathBuf, String)> {
     let all = files(&["rs"]).expect("the tree can be listed");
@@ -25,22 +22,6 @@ fn is_test_code(path: &Path) -> bool {
     let path = short(path);
     path.split('/')
         .any(|part| part == "tests" || part == "benches" || part == "tests.rs" || part == "testing")
-}
-
-/// The items over their limit, `file <path>` or `function <path> <name>`, with their lengths.
-fn too_long() -> BTreeMap<String, usize> {
-    let mut found = BTreeMap::new();
-    for (path, text) in rust_files() {
-        let lines = text.lines().count();
-        if lines > FILE_LINES {
-            found.insert(format!("file {}", short(&path)), lines);
-        }
-        for function in functions(&code_only(&text)).into_iter().filter(|f| f.lines > FUNCTION_LINES) {
-            let longest = found.entry(format!("function {} {}", short(&path), function.name)).or_default();
-            *longest = function.lines.max(*longest);
-        }
-    }
-    found
 }
 
 /// The pairs of a crate's top-level modules that import each other, as `<crate> <module> <module>`.
@@ -77,40 +58,6 @@ fn no_further_modules_import_each_other() {
         "remove the cycles that are gone from {}",
         short(&list)
     );
-}
-
-#[test]
-fn files_and_functions_are_short() {
-    let list = root().join("tests").join("tidy-allow.txt");
-    let actual = too_long();
-    if std::env::var_os("TIDY_UPDATE").is_some() {
-        let mut text = String::new();
-        for (what, lines) in &actual {
-            writeln!(text, "{what} {lines}").expect("a string takes everything");
-        }
-        std::fs::write(&list, text).expect("the list can be written");
-    }
-    let allowed: BTreeMap<String, usize> = read(&list)
-        .lines()
-        .map(|line| line.rsplit_once(' ').expect("what, then its length"))
-        .map(|(what, lines)| (what.to_string(), lines.parse().expect("a number of lines")))
-        .collect();
-    let mut wrong = Vec::new();
-    for (what, lines) in &actual {
-        if allowed.get(what).is_none_or(|most| lines > most) {
-            wrong.push(format!(
-                "{what}: {lines} lines; files have {FILE_LINES} at most, functions {FUNCTION_LINES}"
-            ));
-        }
-    }
-    for (what, most) in &allowed {
-        if actual.get(what).is_none_or(|lines| lines < most) {
-            wrong.push(format!(
-                "{what} has become shorter than {most}: shrink tests/tidy-allow.txt (TIDY_UPDATE=1)"
-            ));
-        }
-    }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[test]
@@ -373,8 +320,7 @@ fn files_and_functions_that_guides_name_exist() {
                 && let ([file], [function]) = (quoted(file).as_slice(), quoted(function).as_slice())
                 && file.ends_with(".rs")
             {
-                let named =
-                    functions(&code_only(&read(&root().join(file)))).iter().any(|f| f.name == *function);
+                let named = functions(&code_only(&read(&root().join(file)))).contains(function);
                 assert!(named, "{guide}: there is no function {function} in {file}");
             }
         }

@@ -9,8 +9,8 @@ use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use conveyor_connector_sdk::settings::{Settings, invalid};
 use conveyor_formats::columnar::Columns;
 use conveyor_formats::read::{Piece, ReadRequest};
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::origin::RowIds;
-use conveyor_model::relational::AS_TEXT;
 use conveyor_model::{Error, Result};
 
 use crate::client::{Client, Server, broken};
@@ -147,13 +147,14 @@ impl Relation {
         Ok(Arc::new(Schema::new(Vec::from_iter(fields))))
     }
 
-    /// The schema with [`AS_TEXT`], for the planner.
+    /// The schema with [`SchemaFact::TEXT_COLUMNS`], for the planner.
     pub(crate) fn discovered(&self, declared: &[FieldRef]) -> Result<SchemaRef> {
         let inferred =
             self.columns.iter().filter(|(name, _)| declared.iter().all(|field| field.name() != name));
-        let texts = inferred.filter_map(|(name, kind)| Some((name, Type::parse(kind).text_of()?)));
-        let fact = (AS_TEXT.to_owned(), serde_json::json!(BTreeMap::from_iter(texts)).to_string());
-        Ok(Arc::new(Schema::new_with_metadata(self.schema(declared)?.fields().clone(), [fact].into())))
+        let texts = inferred.filter_map(|(name, kind)| Some((name.clone(), Type::parse(kind).text_of()?)));
+        let mut schema = Schema::new(self.schema(declared)?.fields().clone());
+        SchemaFact::TEXT_COLUMNS.set(&mut schema, &BTreeMap::from_iter(texts));
+        Ok(Arc::new(schema))
     }
 
     /// A query for these columns, to which clauses can be added. It has no aliases, since those would hide the columns from them.

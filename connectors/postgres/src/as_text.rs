@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 use arrow::datatypes::FieldRef;
 use conveyor_model::Result;
-use conveyor_model::relational::{AS_TEXT, TextOf};
+use conveyor_model::relational::TextOf;
 
 use crate::catalog::Table;
 use crate::connection::Connection;
 use crate::server::Server;
 use crate::types::{Builtin, Type};
 
-/// The entry [`AS_TEXT`] for these columns. A declared one is what its declaration says.
+/// The columns that are read as text, but compare otherwise. A declared one is what its declaration says.
 pub(super) async fn fact(
     server: &Arc<Server>,
     columns: &[(String, Type)],
     declared: &[FieldRef],
-) -> Result<(String, String)> {
+) -> Result<BTreeMap<String, TextOf>> {
     let mut enums = Vec::new();
     if columns.iter().any(|(_, kind)| kind.builtin() == Builtin::UNKNOWN) {
         let connection = Connection::open_with(server, &[]).await?;
@@ -33,8 +33,7 @@ pub(super) async fn fact(
             *known = Some(TextOf::Other);
         }
     }
-    all.retain(|_, of| of.is_some());
-    Ok((AS_TEXT.to_owned(), serde_json::json!(all).to_string()))
+    Ok(all.into_iter().filter_map(|(name, kind)| Some((name.clone(), kind?))).collect())
 }
 
 /// The columns of these tables, but an array of a user's type does not count as an array of text.

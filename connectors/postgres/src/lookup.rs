@@ -9,6 +9,7 @@ use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::typed::TypedLookup;
 use conveyor_model::batch::BATCH_ROWS;
 use conveyor_model::connector::Probe;
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::lookup::{KeyedTable, LookupRequest};
 use conveyor_model::{Error, Result};
 use parking_lot::Mutex;
@@ -171,7 +172,9 @@ impl TypedLookup for PostgresLookup {
     async fn discover(&self, config: &Config, request: &LookupRequest) -> Result<SchemaRef> {
         let Relation { server, columns, schema, .. } = Relation::open(config, request, &[]).await?;
         let fact = crate::as_text::fact(&server, &columns, &request.declared).await?;
-        Ok(Arc::new(Schema::new_with_metadata(schema.fields().clone(), [fact].into())))
+        let mut schema = Schema::new(schema.fields().clone());
+        SchemaFact::TEXT_COLUMNS.set(&mut schema, &fact);
+        Ok(Arc::new(schema))
     }
 
     async fn load(&self, config: Config, request: &LookupRequest) -> Result<Vec<RecordBatch>> {

@@ -12,8 +12,7 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::settings::{Setting as _, Settings, names};
 use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
 use conveyor_model::connector::Probe;
-use conveyor_model::relational::{KEYS, TIME_ZONE};
-use conveyor_model::results::QUERIED;
+use conveyor_model::facts::{ConfigFact, SchemaFact};
 use conveyor_model::settings::ConnectorSettings;
 use conveyor_model::source::{
     DiscoverRequest, EarlierInput, Examined, Rereader, Source, SourceCheckpoint, SourceContext, Survival,
@@ -53,7 +52,7 @@ enum ReadMode {
 impl Config {
     fn validate(&mut self, written: &Value) -> Result<()> {
         let has = |setting: &str| written.get(setting).is_some();
-        if has(QUERIED) && !has("tables") {
+        if ConfigFact::QUERIED_TABLES.get(written).is_some() && !has("tables") {
             let mut all = written.clone();
             all["tables"] = json!(["*.*"]);
             return Self::from_config(&all).map(|config| *self = config);
@@ -130,7 +129,7 @@ impl TypedSource for PostgresSource {
         if let Some((of, names)) = config
             .changes
             .as_ref()
-            .zip(Vec::<String>::parse(&request.config[QUERIED]).ok().filter(|names| !names.is_empty()))
+            .zip(ConfigFact::QUERIED_TABLES.get(&request.config).filter(|names| !names.is_empty()))
         {
             return of.examine_queried(&Connection::open(&server).await?, request, &names).await;
         }
@@ -148,13 +147,14 @@ impl TypedSource for PostgresSource {
         let as_text =
             as_text::fact(&server, &as_text::with_own_arrays(&columns, &tables), &request.declared).await?;
         let keys = Vec::from_iter(tables.iter().map(|table| match table.key() {
-            [] => table.deferrable_key().unwrap_or_default(),
-            key => key,
+            [] => table.deferrable_key().unwrap_or_default().to_vec(),
+            key => key.to_vec(),
         }));
-        let zone = (TIME_ZONE.to_owned(), Connection::open(&server).await?.zone);
-        let facts = [as_text, zone, (KEYS.to_owned(), Value::from(keys).to_string())].into();
-        let mut schema =
-            Schema::new_with_metadata([types::fields(&columns, &request.declared)?, added].concat(), facts);
+        let zone = Connection::open(&server).await?.zone;
+        let mut schema = Schema::new([types::fields(&columns, &request.declared)?, added].concat());
+        SchemaFact::TEXT_COLUMNS.set(&mut schema, &as_text);
+        SchemaFact::DATABASE_ZONE.set(&mut schema, &zone);
+        SchemaFact::TABLE_KEYS.set(&mut schema, &keys);
         config.changes.iter().for_each(|of| of.offer(&tables, request, &mut schema));
         let is_text =
             |name: &str| schema.field_with_name(name).is_ok_and(|field| !field.data_type().is_numeric());

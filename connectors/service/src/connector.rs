@@ -8,10 +8,10 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::staged::HELD_BYTES;
 use conveyor_model::Result;
 use conveyor_model::connector::{ConnectorSpec, Descriptor, Probe};
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::lookup::{KeyedTable, LookupConnector, LookupRequest};
 use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::runs::CODE;
 use conveyor_model::service::ServiceRef;
 use conveyor_model::settings::{Role, Table};
 use conveyor_model::sink::{Committer, Held, Sink, SinkConnector, SinkContext, SinkRequest, Staging};
@@ -102,17 +102,17 @@ impl TransformConnector for Connector {
         let described = protocol.adapter().describe_transform(&service, request).await?;
         by_key::check(&service.settings, &described.reads)?;
         let mut output = described.output.as_ref().clone();
-        if service.settings.step.per.is_some() && !output.metadata.contains_key(CODE) {
+        if service.settings.step.per.is_some() && !SchemaFact::CODE_HASH.is_set(&output) {
             return Err(invalid(format!("{service} does not support `per`, `groupBy` and `takes`"))
                 .help("remove these settings, or serve it with the Python SDK of this release"));
         }
         if let Some(script) = request.config["file"].as_str().and_then(|path| std::fs::read(path).ok()) {
-            output.metadata.insert(CODE.to_owned(), format!("{:016x}", fnv1a(script)));
+            SchemaFact::CODE_HASH.set(&mut output, &format!("{:016x}", fnv1a(script)));
         }
         let mut config = planned(described.config, protocol);
         // As a setting, a new hash is an edit like any other.
         if service.settings.step.per.is_some() {
-            config["code"] = output.metadata.remove(CODE).into();
+            config["code"] = SchemaFact::CODE_HASH.take(&mut output).into();
         }
         Ok(Described { config, output: output.into(), ..described })
     }

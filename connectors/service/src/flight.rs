@@ -12,8 +12,8 @@ mod source;
 mod split;
 pub(crate) mod transform;
 
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::facts::message::Remark;
-use conveyor_model::runs::CODE;
 use std::sync::Arc;
 
 use arrow::datatypes::{Field, FieldRef, Schema, SchemaRef};
@@ -47,7 +47,7 @@ impl Adapter for Flight {
         let description = client.description().await?;
         let mut output = output_schema(service, &description, &request.declared)?;
         if let Some((_, code)) = description.version.rsplit_once(CODE_MARK) {
-            Arc::make_mut(&mut output).metadata.insert(CODE.to_owned(), code.to_owned());
+            SchemaFact::CODE_HASH.set(Arc::make_mut(&mut output), &code.to_owned());
         }
         let reads = transform::reads(service, &description, &request.input)?;
         Ok(Described { config: request.config.clone(), reads, output, notes: notes(&description) })

@@ -8,9 +8,9 @@ use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_model::connector::{ConnectorSpec, Registry};
 use conveyor_model::dead_letter::{DeadLetterContext, DeadLetterQueue, DeadLetters, DeadRows, RowError};
+use conveyor_model::facts::PlanFacts;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::{Delivery, Mode, NodeOutput, Plan};
-use conveyor_model::plan_options::PlanOption;
 use conveyor_model::sink::{Committer, Refused, Sink, SinkConnector, SinkContext};
 use conveyor_model::{Batch, Epoch, Error, Incarnation, Life, PipelineId, Result, RowRef};
 use parking_lot::Mutex;
@@ -68,7 +68,11 @@ impl Capture {
     pub fn replace_sinks(&self, plan: &mut Plan, registry: &mut Registry) {
         registry.add_sink(self.clone());
         // There is no earlier output to replace or protect, so rows are shown even if others fail.
-        plan.schemas.retain(|key, _| PlanOption::setting(key).is_none());
+        plan.update_facts(|facts| {
+            let is_script = facts.is_script;
+            *facts = PlanFacts::default();
+            facts.is_script = is_script;
+        });
         for node in &mut plan.nodes {
             if let NodeOutput::Sink(sink) = &mut node.output {
                 (sink.connector, sink.delivery) = (SPEC.name.to_owned(), Delivery::ExactlyOnce);

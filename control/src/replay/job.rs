@@ -18,6 +18,7 @@ use conveyor_engine::{Metrics, Summary, SystemClock};
 use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::connector::Registry;
 use conveyor_model::dead_letter::REPLAY;
+use conveyor_model::facts::FailedAt;
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::{NodeOutput, Plan};
 use conveyor_model::{Clock as _, Error, PipelineId, Result};
@@ -365,11 +366,11 @@ impl Replay<'_> {
         // A step that is gone is reported when it is the group's turn.
         let entry = Entry::find(self.plan, operator, raw).ok();
         let plan = entry.as_ref().map(|entry| self.plan_from(entry)).transpose()?;
-        let refusal = match operator.strip_suffix(select::EITHER_INPUT) {
-            Some(join) => Some(into_state::closed(format!(
+        let refusal = match FailedAt::parse(operator) {
+            FailedAt::EitherInput(join) => Some(into_state::closed(format!(
                 "dead letters of the join `{join}` do not tell which of its inputs they came from, and their source leads to both"
             ))),
-            None => plan.and_then(|plan| {
+            _ => plan.and_then(|plan| {
                 into_state::splits_group(&plan, wanted.apart).or_else(|| {
                     wanted.apart.then(|| apart::refusal(self.plan, &plan, operator, self.registry))?
                 })

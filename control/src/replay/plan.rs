@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use arrow::datatypes::{Schema, SchemaRef};
-use conveyor_engine::{carries_dead_letters, input_name};
+use conveyor_engine::carries_dead_letters;
 use conveyor_model::connector::Registry;
 use conveyor_model::credit::MAX_WINDOW;
 use conveyor_model::dropped::{Omitted, Required};
+use conveyor_model::facts::{EdgeName, EdgeRole, FailedAt};
 use conveyor_model::plan::{
-    BRANCH, Edge, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Port, RIGHT, Retry, SourcePlan,
+    Edge, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Port, Retry, SourcePlan,
 };
 use conveyor_model::transform::RemoteStep;
 use conveyor_model::{Error, NodeId, PipelineId, Result};
@@ -42,7 +43,7 @@ impl Entry {
             return Ok(entry);
         }
         for node in &plan.nodes {
-            if operator.strip_suffix(RIGHT) == Some(&node.name)
+            if FailedAt::parse(operator) == FailedAt::RightInput(&node.name)
                 && let Some(edge) = plan.inputs(node.id).find(|edge| edge.port() == Port::Right)
             {
                 return Ok(Self {
@@ -103,9 +104,9 @@ impl Entry {
         let exact = plan.edges.iter().position(|edge| edge.branch() == operator || edge.name == operator);
         let index = exact.or_else(|| similar(plan, operator))?;
         let entry = Self::after(plan.node(plan.edges[index].from));
-        Some(match operator.ends_with(BRANCH) {
-            true => Self { branch: Some((index, operator.to_owned())), ..entry },
-            false => entry,
+        Some(match FailedAt::parse(operator) {
+            FailedAt::Condition(_) => Self { branch: Some((index, operator.to_owned())), ..entry },
+            _ => entry,
         })
     }
 
@@ -117,10 +118,18 @@ impl Entry {
     }
 }
 
+/// The edge in whose condition a row has failed. Older dead letters have its name as their operator id.
+fn edge_name(operator: &str) -> &str {
+    match FailedAt::parse(operator) {
+        FailedAt::Condition(edge) => edge,
+        _ => operator,
+    }
+}
+
 /// Finds the same branch after an upstream edit: the only edge to it, or the only one from the same step.
 fn similar(plan: &Plan, operator: &str) -> Option<usize> {
-    let (from, to) = operator.strip_suffix(BRANCH).unwrap_or(operator).split_once("->")?;
-    let to = to.split_once('#').map_or(to, |(to, _)| to);
+    let name = EdgeName::parse(edge_name(operator));
+    let (from, to) = name.ends()?;
     let leads_there = |edge: &Edge| plan.node(edge.to).name == to && edge.port() != Port::Partial;
     let there: Vec<usize> = (0..plan.edges.len()).filter(|&e| leads_there(&plan.edges[e])).collect();
     let mut same = there.iter().copied().filter(|&e| {
@@ -232,7 +241,9 @@ fn detach_source(plan: &mut Plan, schema: &SchemaRef, port: Port) {
         schema: schema.clone(),
     };
     let edge = Edge {
-        name: format!("{}->{}", source.name, input_name(&first.name, port)),
+        name: EdgeName::new(&source.name, &first.name)
+            .with_role(if port == Port::Right { EdgeRole::Right } else { EdgeRole::Main })
+            .to_string(),
         from: source.id,
         to: first.id,
         partition: Partition::Forward,
@@ -257,7 +268,7 @@ fn below(plan: &Plan, first: Node, branch: Option<&(usize, String)>) -> Plan {
     taken.retain(|edge| edge.port() != Port::Partial);
     if let (Some((_, kept_as)), Some(edge)) = (branch, taken.iter_mut().find(|edge| edge.from == start)) {
         // A row that fails there again is the same dead letter.
-        kept_as.strip_suffix(BRANCH).unwrap_or(kept_as).clone_into(&mut edge.name);
+        edge_name(kept_as).clone_into(&mut edge.name);
     }
     let mut numbers = BTreeMap::from([(start, NodeId(0))]);
     let mut nodes = vec![Node { id: NodeId(0), ..first }];

@@ -1,6 +1,6 @@
 //! Applies `dlq.maxRatio` to the results of a job's `aggregate`, `top` and `join`, of which few may stand for many rows.
 
-use conveyor_model::plan::{DEAD_LETTERS, Plan};
+use conveyor_model::plan::Plan;
 use conveyor_model::step::Step;
 use conveyor_model::{Error, RowCounters};
 
@@ -12,11 +12,8 @@ pub fn check(plan: &Plan, counters: impl Fn(&str) -> RowCounters) -> Option<Erro
     let mut outputs: Vec<(u64, u64)> = Vec::new();
     for node in &plan.nodes {
         let own = counters(&node.name);
-        let mut senders: Vec<_> = plan
-            .inputs(node.id)
-            .filter(|edge| !edge.name.ends_with(DEAD_LETTERS))
-            .map(|edge| edge.from)
-            .collect();
+        let mut senders: Vec<_> =
+            plan.inputs(node.id).filter(|edge| !edge.carries_dead_letters()).map(|edge| edge.from).collect();
         senders.dedup();
         let inputs = senders.iter().filter_map(|from| outputs.get(from.0 as usize));
         let (results, failed) = inputs.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));

@@ -2,27 +2,27 @@
 //!
 //! Replays append numbered records to the pipeline's store. Each checkpoint has the number of the first record that is not in its state.
 
+use conveyor_model::facts::{FailedAt, StateKey};
 use conveyor_model::manifest::Manifest;
-use conveyor_model::plan::{Port, RIGHT};
+pub use conveyor_model::markers::INBOX as PREFIX;
+use conveyor_model::plan::Port;
 use conveyor_model::state::{StateRef, StateStore};
 use conveyor_model::{Epoch, Error, PipelineId, Result};
 
 use crate::codes;
-
-/// Begins the key of an inbox, in records and in the state of an ack.
-pub const PREFIX: &str = "#inbox:";
 
 /// The inputs that a step can have.
 pub const PORTS: [Port; 2] = [Port::Main, Port::Right];
 
 /// The name of a step's input, which is also the operator id of the rows that its inbox rejects.
 pub fn input_name(step: &str, port: Port) -> String {
-    format!("{step}{}", if port == Port::Right { RIGHT } else { "" })
+    let input = if port == Port::Right { FailedAt::RightInput(step) } else { FailedAt::Stage(step) };
+    input.to_string()
 }
 
 /// The key of an input's inbox. A reset, which forgets an epoch, starts new ones.
 pub fn key(input: &str, forgotten: Option<Epoch>) -> String {
-    format!("{PREFIX}{}:{input}", forgotten.unwrap_or_default().0)
+    StateKey::Inbox { reset: forgotten.unwrap_or_default(), input }.to_string()
 }
 
 /// A position in an inbox.

@@ -3,13 +3,9 @@
 use conveyor_model::Result;
 use conveyor_model::connector::{Purpose, Registry};
 use conveyor_model::manifest::{Manifest, Manifests};
+pub use conveyor_model::markers::abandoned;
 use conveyor_model::plan::{Node, Plan, SinkPlan};
 use conveyor_model::sink::Committer;
-
-/// The entry of [`Forget::steps`](conveyor_model::plan::Forget::steps) that allows dropping the last checkpoint of a removed sink.
-pub fn abandoned(sink: &str) -> String {
-    conveyor_model::markers::abandoned(sink)
-}
 
 /// The sinks of `now` that have the name and connector of one in `before`, and whose target differs only in its address.
 ///

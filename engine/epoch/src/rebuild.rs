@@ -2,9 +2,9 @@
 //!
 //! The decision depends only on the totals of that checkpoint, so every process makes the same one.
 
-use conveyor_model::manifest::{Manifest, NamedAck, STAGED_ROWS, TaskAck};
+use conveyor_model::facts::StateKey;
+use conveyor_model::manifest::{Manifest, NamedAck, TaskAck};
 use conveyor_model::plan::{Node, Plan};
-use conveyor_model::plan_options::PlanOption;
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::relational::{SORT, is_script};
 use conveyor_model::{Error, RowCounters};
@@ -57,8 +57,8 @@ fn too_many(plan: &Plan, sink: &Node, totals: impl Fn(&str) -> RowCounters) -> O
 
 /// Finds rows of strict sources that are missing from the input of a step whose results depend on many rows.
 fn incomplete(plan: &Plan, totals: impl Fn(&str) -> RowCounters) -> Option<Error> {
-    let is_strict =
-        |node: &&Node| upstream(plan, node).iter().any(|one| PlanOption::StrictSources.covers(plan, one.id));
+    let strict = plan.facts().strict_sources;
+    let is_strict = |node: &&Node| upstream(plan, node).iter().any(|one| strict.contains(&one.id));
     plan.nodes.iter().find_map(|folding| {
         folding.steps.first().filter(|step| step.folds_rows() && step.op.keyword() != SORT)?;
         let before_it = |node: &Node| match totals(&node.name) {
@@ -83,6 +83,7 @@ pub(crate) fn unpublished(plan: &Plan, checkpoint: Option<&Manifest>) -> Vec<Nam
 pub(crate) fn carry(unpublished: &[NamedAck], next: &mut TaskAck) {
     if let Some(NamedAck { ack, .. }) = unpublished.iter().find(|earlier| earlier.ack.task == next.task) {
         next.staged.splice(..0, ack.staged.iter().cloned());
-        next.state.extend(ack.state.clone().into_iter().filter(|(key, _)| key.starts_with(STAGED_ROWS)));
+        let is_staged = |key: &str| matches!(StateKey::parse(key), StateKey::StagedRows(_));
+        next.state.extend(ack.state.clone().into_iter().filter(|(key, _)| is_staged(key)));
     }
 }

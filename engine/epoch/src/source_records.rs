@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use arrow::array::AsArray as _;
 use arrow::ipc::reader::StreamReader;
+use conveyor_model::facts::StateKey;
+pub use conveyor_model::markers::SOURCE_RECORDS as STEP;
 use conveyor_model::state::{StateRef, StateStore};
 use conveyor_model::{Error, Result};
 
 use crate::{codes, state_parts};
 
-/// What stands for the step's id among a source task's states.
-pub const STEP: &str = "source-records:";
 /// Kind and version of the stored parts.
 pub const FORM: &str = "source-records/1";
 
@@ -25,7 +25,8 @@ pub async fn read(
     states: &BTreeMap<String, StateRef>,
 ) -> Result<Vec<(Arc<str>, Vec<u8>)>> {
     let (mut seen, mut entries) = (HashSet::<Arc<str>>::new(), Vec::new());
-    let newest_first: Vec<_> = state_parts::runs(states, STEP).into_iter().rev().flatten().collect();
+    let newest_first: Vec<_> =
+        state_parts::runs(states, &StateKey::SourceRecords.to_string()).into_iter().rev().flatten().collect();
     for object in newest_first {
         let bytes = store.get(&object).await?;
         let batches = StreamReader::try_new(&bytes[..], None).map_err(damaged)?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use conveyor_model::facts::StateKey;
 use conveyor_model::state::StateRef;
 
 /// The key of the kind and version, such as `dedupe/1`, in the metadata of an object.
@@ -10,15 +11,15 @@ pub const FORM_KEY: &str = "conveyor.state";
 /// The ack key of a state object, from its run (counted from the newest) and its index in the run. The last
 /// object of the newest run uses the plain step id, as a full snapshot does.
 pub fn part_key(step: &str, age: usize, number: usize) -> String {
-    format!("{step}#{age:06}.{number:06}")
+    StateKey::Part { head: step, age, number }.to_string()
 }
 
 /// The inverse of [`part_key`].
 pub fn parse_part(key: &str) -> Option<(&str, usize)> {
-    let (step, place) = key.rsplit_once('#')?;
-    let (age, number) = place.split_once('.')?;
-    let is_number = |text: &str| text.len() >= 6 && text.bytes().all(|b| b.is_ascii_digit());
-    (is_number(age) && is_number(number)).then_some((step, age.parse().ok()?))
+    match StateKey::parse(key) {
+        StateKey::Part { head, age, .. } => Some((head, age)),
+        _ => None,
+    }
 }
 
 /// The objects of each run of a step, the oldest run first.

@@ -135,7 +135,7 @@ fn unopened_splits_hold_the_watermark_and_unlisted_ones_still_count() {
         times.set_unopened(Some(first));
         assert_eq!(times.watermark(0, false).0, wanted);
     }
-    let mut positions = Positions::from([(format!("{RECORDS_POSITION}0"), state(true, None))]);
+    let mut positions = Positions::from([(RecordsSplit::new(0).to_string(), state(true, None))]);
     times.sync(&positions, 0);
     times.set_unopened(None);
     assert_eq!(times.watermark(0, true).0, Watermark(8000));

@@ -8,6 +8,7 @@ use arrow::datatypes::Schema;
 use bytes::Bytes;
 use conveyor_expr::Select;
 use conveyor_model::connector::Registry;
+use conveyor_model::facts::StateKey;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::{Node, Plan, SinkPlan};
 use conveyor_model::runs::LaterRuns;
@@ -23,8 +24,6 @@ use crate::partition::{KeyEncoder, hash_key};
 use crate::state::{Changes, StateKind, StepState, ValueKey};
 use crate::{codes, publish};
 
-/// The start of the state's id. A hash of the target and the key follows.
-pub(crate) const STATE: &str = "#written-";
 const FORM: &str = "written/1";
 /// Chunks with each key once, so that their number is known after a change of parallelism.
 const KEYS: usize = 0;
@@ -66,7 +65,7 @@ pub(super) fn build(
     let schema = Arc::new(node.schema.project(&key_columns).map_err(kernel)?);
     let types: Vec<_> = schema.fields().iter().map(|field| type_name(field.data_type())).collect();
     let identity = serde_json::json!([sink.name, connector.target(&sink.config), key, types]);
-    let id = format!("{STATE}{:016x}", fnv1a(identity.to_string()));
+    let id = StateKey::Written(fnv1a(identity.to_string())).to_string();
     let kinds = [("keys", schema), ("rows", Arc::new(Schema::empty()))].map(|(name, schema)| StateKind {
         name: name.to_owned(),
         schema,

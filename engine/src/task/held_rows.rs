@@ -11,7 +11,7 @@ use arrow::compute::concat_batches;
 use bytes::Bytes;
 use conveyor_epoch::{Backoff, store_wait};
 use conveyor_model::dead_letter::RowError;
-use conveyor_model::manifest::HELD_ROWS;
+use conveyor_model::facts::StateKey;
 use conveyor_model::origin::RowIds;
 use conveyor_model::progress::Report;
 use conveyor_model::sink::Sink;
@@ -119,7 +119,9 @@ impl HeldRows {
     /// The log, for the state of an ack.
     pub(super) fn objects(&self) -> BTreeMap<String, StateRef> {
         let all = self.log.iter().flat_map(|log| log.objects.iter().chain(&log.tail));
-        all.enumerate().map(|(number, object)| (format!("{HELD_ROWS}{number:06}"), object.clone())).collect()
+        all.enumerate()
+            .map(|(number, object)| (StateKey::HeldRows(number).to_string(), object.clone()))
+            .collect()
     }
 
     async fn upload(&mut self) -> Result<()> {

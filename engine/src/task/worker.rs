@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use conveyor_model::facts::PlanKind;
 use conveyor_model::plan::Port;
 use conveyor_model::progress::Progress;
-use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::source::RecordChange;
 use conveyor_model::{Batch, Epoch, Frame, Kind, Result, RowCounters, TaskId, Watermark, planted};
 use tokio::sync::watch;
@@ -338,7 +338,8 @@ impl Worker {
 
     /// Tells the join of a rebuild that one of its inputs is complete.
     pub(crate) fn end_input(&mut self, port: Port) -> Result<()> {
-        let Some((info, join)) = self.chain.operators().next().filter(|_| is_rebuild(&self.shared.plan))
+        let Some((info, join)) =
+            self.chain.operators().next().filter(|_| self.shared.facts.kind == PlanKind::Rebuild)
         else {
             return Ok(());
         };

@@ -8,8 +8,9 @@ use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
 use conveyor_model::credit::cost;
 use conveyor_model::edge::Watchers;
+use conveyor_model::facts::{EdgeName, EdgeRole};
 use conveyor_model::mask::unmasked_edges;
-use conveyor_model::plan::{DEAD_LETTERS, Plan};
+use conveyor_model::plan::Plan;
 use conveyor_model::{Error, PipelineId, Result};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -67,7 +68,7 @@ impl Taps {
 
     /// Whether watching an edge needs the dead-letter permission.
     pub(crate) fn is_protected(&self, pipeline: &PipelineId, edge: &str) -> bool {
-        edge.ends_with(DEAD_LETTERS)
+        EdgeName::parse(edge).role == EdgeRole::DeadLetters
             || self.unmasked.lock().get(pipeline).is_some_and(|all| all.contains(edge))
     }
 

@@ -23,19 +23,6 @@ impl Capacity {
             Self::Bytes(all) => Self::Bytes((all / channels.max(1)).max(1)),
         }
     }
-
-    /// Its stored form, which follows a `#` in the name of an edge.
-    pub fn tag(self) -> String {
-        match self {
-            Self::Rows(rows) => format!("{rows}-rows"),
-            Self::Bytes(bytes) => format!("{bytes}-bytes"),
-        }
-    }
-
-    pub(crate) fn from_tag(tag: &str) -> Option<Self> {
-        let number = |unit| tag.strip_suffix(unit)?.parse().ok().filter(|number| *number > 0);
-        number("-rows").map(Self::Rows).or_else(|| number("-bytes").map(Self::Bytes))
-    }
 }
 
 impl fmt::Display for Capacity {

@@ -4,12 +4,6 @@
 
 use std::sync::Arc;
 
-/// Prefix of the one position that a subtask with records reports in place of their splits; its number follows.
-///
-/// The position is `done`, and the engine keeps the subtask's greatest event time in it. Releases that know no
-/// records take it for a split that has disappeared, and stop instead of reading everything again.
-pub const RECORDS_POSITION: &str = "requires-a-newer-version-of-conveyor#";
-
 /// A key with its new value, or `None` if it was removed.
 pub type RecordChange = (Arc<str>, Option<Vec<u8>>);
 

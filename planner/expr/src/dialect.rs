@@ -23,8 +23,8 @@ use std::collections::BTreeSet;
 
 use arrow_schema::{DataType, SchemaRef};
 use conveyor_model::advice::literal;
+use conveyor_model::facts::SqlDialect;
 use conveyor_model::plan::Plan;
-use conveyor_model::plan_options::{PlanOption, time_zone};
 use conveyor_model::step::NamedExpr;
 use conveyor_sql::ast::{Expr, GroupByExpr, Ident, SelectItem, SetExpr, Value};
 use conveyor_sql::parse;
@@ -39,6 +39,8 @@ use crate::{Aggregates, ExprError, synonyms};
 type Result<T> = std::result::Result<T, ExprError>;
 
 /// What a pipeline's SQL means. By default, it means what it would in a stored plan.
+///
+/// The first two fields are the released form of one [`SqlDialect`]: set them with `From`, and read them with [`Dialect::sql`].
 #[derive(Debug, Clone, Default)]
 pub struct Dialect {
     /// DuckDB's rules apply where they differ from DataFusion's.
@@ -53,19 +55,37 @@ pub struct Dialect {
     pub warns: bool,
 }
 
-impl Dialect {
-    /// That of SQL which is given later for the rows of a plan.
-    pub fn of(plan: &Plan) -> Self {
+impl From<SqlDialect> for Dialect {
+    fn from(sql: SqlDialect) -> Self {
         Self {
-            is_duckdb: PlanOption::DuckDbDialect.is_set(plan),
-            zone: time_zone(plan).map_or(Zone::Utc, Zone::named),
+            is_duckdb: sql.has_duckdb_rules(),
+            is_postgres: sql == SqlDialect::Postgres,
             ..Self::default()
+        }
+    }
+}
+
+impl Dialect {
+    /// The dialect of SQL that is given later for the rows of a plan.
+    pub fn of(plan: &Plan) -> Self {
+        let facts = plan.facts();
+        Self { zone: facts.zone.as_deref().map_or(Zone::Utc, Zone::named), ..Self::from(facts.dialect) }
+    }
+
+    /// Whose rules apply.
+    pub fn sql(&self) -> SqlDialect {
+        if self.is_postgres {
+            SqlDialect::Postgres
+        } else if self.is_duckdb {
+            SqlDialect::DuckDb
+        } else {
+            SqlDialect::DataFusion
         }
     }
 
     /// Whether it has the rules of releases up to 0.3.0, whose steps must keep their text.
     pub fn is_released(&self) -> bool {
-        !self.is_duckdb && self.zone == Zone::Utc
+        self.sql() == SqlDialect::DataFusion && self.zone == Zone::Utc
     }
 }
 
@@ -170,7 +190,7 @@ impl<'a> Translator<'a> {
             if self.dialect.has_clock {
                 clock::rewrite(node)?;
             }
-            if self.dialect.is_duckdb {
+            if self.dialect.sql().has_duckdb_rules() {
                 self.resolve_as_duckdb(node)?;
             }
             self.count_local_days(node)
@@ -193,21 +213,21 @@ impl<'a> Translator<'a> {
     }
 
     fn is_standard(&self) -> bool {
-        self.in_query || self.dialect.is_duckdb
+        self.in_query || self.dialect.sql().has_duckdb_rules()
     }
 
     /// Rewrites a node whose operands are done. Returns whether its value depends on the time zone.
     fn adapt(&self, node: &mut Expr) -> Result<bool> {
         let is_zoned = self.in_zone(node)?;
-        if self.dialect.is_postgres && self.as_postgres(node)?
-            || self.dialect.is_duckdb && self.round_exactly(node)?
+        if self.dialect.sql() == SqlDialect::Postgres && self.as_postgres(node)?
+            || self.dialect.sql().has_duckdb_rules() && self.round_exactly(node)?
         {
             return Ok(is_zoned);
         }
         if self.is_standard() {
             self.exact_operands(node)?;
         }
-        if self.dialect.is_duckdb {
+        if self.dialect.sql().has_duckdb_rules() {
             self.as_duckdb(node)?;
         }
         if !self.dialect.is_released() {

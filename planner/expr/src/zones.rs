@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use arrow_schema::{DataType, SchemaRef, TimeUnit};
+use conveyor_model::facts::SchemaFact;
 use datafusion_common::DFSchema;
 use datafusion_common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion_expr::{Cast, Expr as Logical};
@@ -13,18 +14,17 @@ use datafusion_functions::datetime::to_local_time;
 
 use crate::times;
 
-/// Key in the metadata of an input schema: zones are only labels.
-const LABELS: &str = "conveyor.zone-labels";
-
 /// An input over which expressions compile as they did up to 0.2.0, where `AT TIME ZONE` always gave an instant. For
 /// stored plans, whose state and outputs have that type.
 pub fn with_released_zones(input: &SchemaRef) -> SchemaRef {
-    Arc::new(input.as_ref().clone().with_metadata([(LABELS.to_owned(), String::new())].into()))
+    let mut schema = arrow_schema::Schema::new(input.fields().clone());
+    SchemaFact::ZONE_LABELS.declare(&mut schema);
+    Arc::new(schema)
 }
 
 /// Whether the input is one of [`with_released_zones`].
 pub(crate) fn are_labels(schema: &DFSchema) -> bool {
-    schema.metadata().contains_key(LABELS)
+    SchemaFact::ZONE_LABELS.is_set(schema.as_arrow())
 }
 
 /// Rewrites `AT TIME ZONE`, and a `to_char` that shows the zone. Other nodes are unchanged.

@@ -1,7 +1,8 @@
 //! Divides a step's `capacity` among the channels that lead to it.
 
 use conveyor_model::credit::Capacity;
-use conveyor_model::plan::{PARTIAL, Partition, Plan, RIGHT};
+use conveyor_model::facts::EdgeName;
+use conveyor_model::plan::{Partition, Plan};
 
 use super::flow::Vertex;
 
@@ -21,8 +22,9 @@ pub(super) fn apply(plan: &mut Plan, flow: &[Vertex], notes: &mut Vec<String>) {
         });
         let share = capacity.divided(senders.sum::<u64>() * u64::from(vertex.parallelism));
         for edge in plan.edges.iter_mut().filter(|edge| edge.to == node) {
-            let before_port = edge.name.trim_end_matches(PARTIAL).trim_end_matches(RIGHT).len();
-            edge.name.insert_str(before_port, &format!("#{}", share.tag()));
+            let mut name = EdgeName::parse(&edge.name);
+            name.capacity = Some(share);
+            edge.name = name.to_string();
             if let Capacity::Bytes(bytes) = share {
                 edge.window_bytes = edge.window_bytes.min(bytes);
             }

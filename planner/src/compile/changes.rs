@@ -6,9 +6,9 @@ use std::sync::Arc;
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_expr::Expr;
 use conveyor_model::changes::{CHANGE, LSN, SEQ, TABLE};
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::plan::{Edge, Node, NodeInput, Plan};
 use conveyor_model::predicate::{Comparison, Condition, Literal};
-use conveyor_model::relational::{MARKS_REJECTED, ONLY_TABLES};
 use conveyor_model::replica::{INSERTS_ONLY, applies_changes, unchanged_columns};
 use conveyor_model::step::{OnFail, Op, Rule};
 use conveyor_model::windows::TimeCondition;
@@ -194,9 +194,7 @@ pub(super) fn pass_unchanged(plan: &mut Plan, catalog: &Catalog) {
         let replica =
             registry.sources.get(source.connector.as_str()).and_then(|connector| connector.replica());
         if only_tables && is_unread && replica.is_some_and(|of| of.marks_rejected(&source.config)) {
-            Arc::make_mut(&mut source.full_schema)
-                .metadata
-                .insert(MARKS_REJECTED.to_owned(), "true".to_owned());
+            SchemaFact::KEEPS_REJECTED.declare(Arc::make_mut(&mut source.full_schema));
         }
         // In a test the rows are given, and no connector has examined the source.
         if !catalog.settings.contains_key(&source.name)
@@ -207,7 +205,7 @@ pub(super) fn pass_unchanged(plan: &mut Plan, catalog: &Catalog) {
         }
         add(&mut source.full_schema);
         if only_tables {
-            Arc::make_mut(&mut source.full_schema).metadata.insert(ONLY_TABLES.to_owned(), "true".to_owned());
+            SchemaFact::FEEDS_ONLY_TABLES.declare(Arc::make_mut(&mut source.full_schema));
         }
         if is_direct {
             source.projection.push(column.name().clone());

@@ -1,9 +1,8 @@
 //! Finds the dialect and the time zone of a pipeline, and stores what a running plan needs of them.
 
 use conveyor_expr::dialect::{Dialect, Zone, clock};
+use conveyor_model::facts::{SchemaFact, SqlDialect};
 use conveyor_model::plan::{Mode, Plan};
-use conveyor_model::plan_options::{PlanOption, set_time_zone};
-use conveyor_model::relational::TIME_ZONE;
 use conveyor_model::results::SourceTable;
 
 use super::Catalog;
@@ -14,28 +13,31 @@ use crate::graph::Graph;
 
 pub(super) fn of(graph: &Graph, catalog: &Catalog) -> Dialect {
     let mut tables = catalog.sources.values().flat_map(|found| SourceTable::all(&found.schema));
-    let is_postgres =
-        graph.settings.is_postgres.unwrap_or_else(|| tables.any(|table| !table.queried_as.is_empty()));
+    let default = if tables.any(|table| !table.queried_as.is_empty()) {
+        SqlDialect::Postgres
+    } else {
+        graph.settings.default_dialect
+    };
+    let sql = graph.settings.dialect.unwrap_or(default);
     let zone = match &graph.time_zone {
-        None if is_postgres => zone_of_sources(catalog),
+        None if sql == SqlDialect::Postgres => zone_of_sources(catalog),
         _ if graph.settings.zone_follows_source => zone_of_sources(catalog),
         given => given.as_ref().map_or(Zone::Utc, |name| Zone::named(&name.value)),
     };
     Dialect {
-        is_duckdb: graph.settings.is_duckdb || is_postgres,
-        is_postgres,
         zone,
         has_clock: graph.mode == Mode::Job,
-        warns: graph.settings.warns_of_dialect && !is_postgres,
+        warns: graph.settings.warns_of_dialect && sql != SqlDialect::Postgres,
+        ..Dialect::from(sql)
     }
 }
 
 fn zone_of_sources(catalog: &Catalog) -> Zone {
     let mut names = Vec::from_iter(
-        catalog.sources.values().filter_map(|found| Some(found.schema.metadata().get(TIME_ZONE)?.as_str())),
+        catalog.sources.values().filter_map(|found| SchemaFact::DATABASE_ZONE.get(&found.schema)),
     );
     names.dedup_by_key(|name| Zone::named(name));
-    match names[..] {
+    match &names[..] {
         [] => Zone::Utc,
         // PostgreSQL counts such an offset westwards.
         [only] if !only.starts_with(['+', '-']) => Zone::named(only),
@@ -72,17 +74,18 @@ pub(super) fn check(flow: &[Vertex], graph: &Graph, catalog: &Catalog, diags: &m
 
 pub(super) fn store(plan: &mut Plan, graph: &Graph, catalog: &Catalog, notes: &mut Vec<String>) {
     let dialect = of(graph, catalog);
-    if dialect.is_duckdb {
-        PlanOption::DuckDbDialect.set(plan, &[]);
-    }
     let mut steps = plan.nodes.iter().flat_map(|node| &node.steps);
-    if steps.any(|step| clock::is_used(&step.op)) || plan.edges.iter().any(|edge| clock::is_used(&edge.when))
-    {
-        PlanOption::RunStart.set(plan, &[]);
-    }
+    let uses_run_start = steps.any(|step| clock::is_used(&step.op))
+        || plan.edges.iter().any(|edge| clock::is_used(&edge.when));
+    plan.update_facts(|facts| {
+        facts.dialect = dialect.sql();
+        facts.uses_run_start = uses_run_start;
+        if let Zone::Named(name) = &dialect.zone {
+            facts.zone = Some(name.to_string());
+        }
+    });
     match (&dialect.zone, zone_of_sources(catalog)) {
         (Zone::Named(name), _) => {
-            set_time_zone(plan, name);
             notes.push(format!("SQL and windows have the days of the time zone {name}"));
         }
         (_, Zone::Named(name)) if graph.time_zone.is_none() => notes

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, Schema, SchemaRef, TimeUnit};
-use conveyor_model::plan::{DEAD_LETTERS, Edge, Node, Partition};
+use conveyor_model::facts::{EdgeName, EdgeRole};
+use conveyor_model::plan::{Edge, Node, Partition};
 
 /// The largest window of such an edge. Dead letters are few, and every subtask has a channel for them.
 const WINDOW_BYTES: u64 = 1 << 20;
@@ -33,7 +34,7 @@ pub(crate) fn schema() -> SchemaRef {
 /// The edge from a node to the sink, which needs its rows partitioned by `keys`, if any.
 pub(crate) fn edge(from: &Node, sink: &Node, keys: Option<Vec<String>>, window_bytes: u64) -> Edge {
     Edge {
-        name: format!("{}->{}{DEAD_LETTERS}", from.name, sink.name),
+        name: EdgeName::new(&from.name, &sink.name).with_role(EdgeRole::DeadLetters).to_string(),
         from: from.id,
         to: sink.id,
         partition: keys.map_or(Partition::RoundRobin, Partition::Hash),

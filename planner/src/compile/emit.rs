@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_model::dropped::Omitted;
+use conveyor_model::facts::{EdgeName, EdgeRole};
 use conveyor_model::plan::{
-    Edge, FORMAT, Forget, LookupPlan, Node, NodeInput, NodeOutput, PARTIAL, Partition, Plan, RIGHT, SinkPlan,
-    SourcePlan,
+    Edge, FORMAT, Forget, LookupPlan, Node, NodeInput, NodeOutput, Partition, Plan, SinkPlan, SourcePlan,
 };
 use conveyor_model::step::{Op, Partitioning, Step};
 use conveyor_model::transform::RemoteStep;
@@ -86,6 +86,9 @@ pub(crate) fn emit(
         placement: graph.placement.clone(),
         schemas: graph.schemas.numbers(),
     };
+    if let Some(Link::Query(query)) = graph.steps.first().map(|step| step.body.link()) {
+        plan.update_facts(|facts| facts.is_script = query.is_script);
+    }
     super::dialect::store(&mut plan, graph, catalog, notes);
     super::capacity::apply(&mut plan, &flow, notes);
     super::incremental::store(&mut plan, &flow, graph, catalog);
@@ -270,7 +273,7 @@ impl Emitter<'_> {
                 && !vertex.is_incremental()
                 && let Some(schema) = aggregate::partial_schema(step, &input)
             {
-                let name = format!("{}{PARTIAL}", edge.name);
+                let name = EdgeName::parse(&edge.name).with_role(EdgeRole::Partial).to_string();
                 self.edges.push(Edge { name, when: None, projection: None, schema, ..edge });
             }
         }
@@ -293,22 +296,12 @@ impl Emitter<'_> {
     fn edge(&self, vertex: &Vertex, port: &Port, columns: &[String], keys: Option<Vec<String>>) -> Edge {
         let (sent, from) = (&self.out[port.from], &self.nodes[self.node_of[port.from]]);
         let to = NodeId(self.nodes.len() as u32);
-        let is_same = |e: &&Edge| {
-            e.from == from.id && !e.name.ends_with(PARTIAL) && e.name.ends_with(RIGHT) == port.right
-        };
-        let number = match self.edges.iter().filter(|e| e.to == to).filter(is_same).count() {
-            0 => String::new(),
-            same => format!("#{}", same + 1),
-        };
-        let suffix = match (&vertex.kind, self.graph.steps.first().map(|step| step.body.link())) {
-            _ if port.right => RIGHT,
-            (Kind::Sink(_), Some(Link::Query(query))) if query.is_script => {
-                conveyor_model::relational::SCRIPT
-            }
-            _ => "",
-        };
+        let role = if port.right { EdgeRole::Right } else { EdgeRole::Main };
+        let is_parallel = |edge: &&Edge| edge.from == from.id && edge.to == to && edge.role() == role;
+        let mut name = EdgeName::new(&from.name, &vertex.id).with_role(role);
+        name.number += self.edges.iter().filter(is_parallel).count();
         Edge {
-            name: format!("{}->{}{number}{suffix}", from.name, vertex.id),
+            name: name.to_string(),
             from: from.id,
             to,
             partition: match keys {

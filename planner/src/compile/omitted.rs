@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use arrow_schema::{DataType, FieldRef, Schema, SchemaRef};
-use conveyor_model::dropped::{COMPLETE, Omitted};
+use conveyor_model::dropped::Omitted;
 use conveyor_model::plan::Mode;
 use conveyor_model::step::Op;
 use conveyor_model::transform::RemoteStep;
@@ -47,7 +47,7 @@ pub(super) fn omitted(flow: &[Vertex], graph: &Graph, catalog: &Catalog) -> Vec<
                 true => field.data_type().is_nested(),
                 false => !needed.contains(at) && with_probes(field, *at) != **field,
             });
-        let mut members_of: BTreeSet<_> = closed.map(|(_, field)| field.name().clone()).collect();
+        let members_of: BTreeSet<_> = closed.map(|(_, field)| field.name().clone()).collect();
         let is_checked = def.connector.as_ref().is_some_and(|def| {
             catalog
                 .registry
@@ -55,10 +55,11 @@ pub(super) fn omitted(flow: &[Vertex], graph: &Graph, catalog: &Catalog) -> Vec<
                 .get(def.name.as_str())
                 .is_some_and(|of| of.must_keep_unplanned(&def.config))
         });
+        let mut omitted = Omitted { columns: !needed.contains(&fields.len()), members_of };
         if is_checked && graph.mode == Mode::Streaming && !needed.is_empty() {
-            members_of.insert(COMPLETE.to_owned());
+            omitted.set_complete();
         }
-        Some(Omitted { columns: !needed.contains(&fields.len()), members_of })
+        Some(omitted)
     };
     flow.iter().enumerate().filter_map(of_source).collect()
 }

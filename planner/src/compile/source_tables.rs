@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use conveyor_model::NodeId;
 use conveyor_model::changes::{self, CHANGE, LSN, MISSING, SEQ, TIME};
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::plan::{NodeInput, Plan};
-use conveyor_model::relational::{MARKS_REJECTED, TABLE};
+use conveyor_model::relational::TABLE;
 use conveyor_model::results::{SourceTable, can_recompute, starts_with};
 
 use super::Catalog;
@@ -23,10 +24,8 @@ pub(super) fn store(plan: &mut Plan, catalog: &Catalog) {
 
 /// The tables and columns that a source delivers; `None` if reading them again would affect anything but its own `table` steps.
 fn used(plan: &Plan, node: NodeId, catalog: &Catalog) -> Option<Vec<SourceTable>> {
-    let source = plan
-        .node(node)
-        .source()
-        .filter(|source| source.full_schema.metadata().contains_key(MARKS_REJECTED))?;
+    let source =
+        plan.node(node).source().filter(|source| SchemaFact::KEEPS_REJECTED.is_set(&source.full_schema))?;
     let mut tables = SourceTable::all(&catalog.sources.get(&source.name)?.schema);
     // Such a column, as `_extra`, may depend on all others.
     let is_unknown = |name: &String| {

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::changes;
-use conveyor_model::relational::{KEYS, TABLE};
+use conveyor_model::facts::SchemaFact;
+use conveyor_model::relational::TABLE;
 
 use super::Catalog;
 use super::flow::{Kind, Vertex};
@@ -17,11 +18,9 @@ pub(super) fn check(flow: &[Vertex], catalog: &Catalog, diags: &mut Diagnostics)
         return;
     }
     for (start, source) in flow.iter().enumerate().filter(|(_, of)| matches!(of.kind, Kind::Source(_))) {
-        let keys: Vec<BTreeSet<String>> = catalog
-            .sources
-            .get(&source.id)
-            .and_then(|found| serde_json::from_str(found.schema.metadata().get(KEYS)?).ok())
-            .unwrap_or_default();
+        let keys =
+            catalog.sources.get(&source.id).and_then(|found| SchemaFact::TABLE_KEYS.get(&found.schema));
+        let keys: Vec<BTreeSet<String>> = keys.into_iter().flatten().map(BTreeSet::from_iter).collect();
         // For each vertex, its columns that are copies of the source's keys, or of `_change`: a table may have no key.
         let kind = changes::CHANGE.to_owned();
         let mut all = vec![BTreeMap::new(); flow.len()];

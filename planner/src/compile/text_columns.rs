@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_schema::{Schema, SchemaRef};
-use conveyor_model::relational::{AS_TEXT, CONSOLIDATE, TABLE, TextOf};
+use conveyor_model::facts::SchemaFact;
+use conveyor_model::relational::{CONSOLIDATE, TABLE, TextOf};
 use conveyor_model::step::{Flatten, LookupResult, NamedExpr, Op};
 use conveyor_query::text_values::{Text, TextUses, Use, either};
 
@@ -63,14 +64,14 @@ pub(super) fn check(flow: &[Vertex], catalog: &Catalog, diags: &mut Diagnostics)
 
 /// A lookup's schema as a plan has it.
 pub(super) fn without_facts(schema: &SchemaRef) -> SchemaRef {
-    let mut metadata = schema.metadata().clone();
-    metadata.remove(AS_TEXT);
-    Arc::new(Schema::new_with_metadata(schema.fields().clone(), metadata))
+    let mut schema = Schema::clone(schema);
+    SchemaFact::TEXT_COLUMNS.take(&mut schema);
+    Arc::new(schema)
 }
 
 fn read_by(reader: &str, schema: Option<&SchemaRef>) -> Columns {
     let fact: Option<BTreeMap<String, TextOf>> =
-        schema.and_then(|schema| serde_json::from_str(schema.metadata().get(AS_TEXT)?).ok());
+        schema.and_then(|schema| SchemaFact::TEXT_COLUMNS.get(schema));
     let text = |(column, of): (String, _)| (column.clone(), Text { of, column, reader: reader.to_owned() });
     fact.into_iter().flatten().map(text).collect()
 }

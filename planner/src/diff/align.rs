@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_model::NodeId;
+use conveyor_model::facts::EdgeName;
 use conveyor_model::plan::{Partition, Plan, Port};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::step::{Op, Step};
@@ -51,11 +52,7 @@ fn rename(plan: &mut Plan, node: NodeId, id: &str) {
     let name = |of: NodeId| nodes[of.0 as usize].name.as_str();
     for edge in edges {
         let [from, to] = [edge.from, edge.to].map(|end| if end == node { id } else { name(end) });
-        edge.name = edge.name.replacen(
-            &format!("{}->{}", name(edge.from), name(edge.to)),
-            &format!("{from}->{to}"),
-            1,
-        );
+        edge.name = EdgeName::parse(&edge.name).with_ends(from, to).to_string();
     }
     let node = &mut nodes[node.0 as usize];
     (node.name, node.steps[0].id, node.steps[0].name) = (id.to_owned(), id.to_owned(), id.to_owned());

@@ -50,6 +50,8 @@ pub(crate) struct SinkDef {
     pub(crate) when: Option<Located<String>>,
     /// The location of `otherwise`, if the sink takes the rows that no other sink does.
     pub(crate) otherwise: Option<At>,
+    /// A test has added the sink for the rows of a step. It takes no rows away from a sink with `otherwise`.
+    pub(crate) is_tap: bool,
     pub(crate) capacity: Option<Capacity>,
     pub(crate) parallelism: Option<u32>,
     pub(crate) retry: Option<Retry>,
@@ -156,14 +158,6 @@ pub(crate) struct Unchecked {
     pub(crate) namespace: String,
     pub(crate) name: Located<String>,
     pub(crate) spec: Node,
-}
-
-/// The connector of the sinks that are added for the rows of steps. No manifest can name it.
-pub(crate) const TAP: &str = "#tap";
-
-/// Whether a sink was added for a test. It takes no rows away from a sink with `otherwise`.
-pub(crate) fn is_tap(sink: &SinkDef) -> bool {
-    sink.connector.as_ref().is_some_and(|connector| connector.name == TAP)
 }
 
 /// Definitions by namespace and name.

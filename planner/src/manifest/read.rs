@@ -197,6 +197,7 @@ pub(crate) fn source(cx: &mut Checker<'_>, name: Located<String>, node: &Node) -
 
 pub(crate) fn sink(cx: &mut Checker<'_>, name: Located<String>, node: &Node) -> SinkDef {
     SinkDef {
+        is_tap: false,
         name,
         connector: connector(cx, node, &tables::SINK_ALL, Role::Sink),
         schema_ref: reference(node),

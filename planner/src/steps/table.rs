@@ -1,7 +1,8 @@
 //! `table` turns a table's changes into additions and retractions, and `consolidate` turns those into changes for a sink.
 
 use conveyor_model::changes::{self, CHANGE, LSN, MISSING, SEQ, TIME};
-use conveyor_model::relational::{BY_KEY, CONSOLIDATE, Incremental, RESULT, TABLE};
+use conveyor_model::facts::ResultKind;
+use conveyor_model::relational::{CONSOLIDATE, Incremental, TABLE};
 use conveyor_model::windows::{Emit, Grouping, Retention};
 use serde::{Deserialize, Serialize};
 
@@ -133,9 +134,13 @@ pub(crate) fn consolidate(key: Vec<String>, by_whole_row: bool, input: &SchemaRe
 
 impl Operation for Consolidate {
     fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
-        let kind = if self.grouping.key.is_empty() && !self.by_whole_row { "log" } else { BY_KEY };
-        let change = arrow_schema::Field::new(CHANGE, DataType::Utf8View, true)
-            .with_metadata([(RESULT.to_owned(), kind.to_owned())].into());
+        let kind = if self.grouping.key.is_empty() && !self.by_whole_row {
+            ResultKind::Log
+        } else {
+            ResultKind::ByKey
+        };
+        let mut change = arrow_schema::Field::new(CHANGE, DataType::Utf8View, true);
+        kind.attach(&mut change);
         schema_of(input.schema.fields().iter().cloned().chain([Arc::new(change)]))
     }
 

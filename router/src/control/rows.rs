@@ -3,9 +3,10 @@
 use conveyor_api::row_request::{RowOperation, RowRequest};
 use conveyor_api::rows::ReplayStatus;
 use conveyor_model::facts::message::Remark;
+use conveyor_model::facts::{EdgeName, EdgeRole};
 use conveyor_model::log::{Phase, PipelineState};
 use conveyor_model::mask::unmasked_edges;
-use conveyor_model::plan::{DEAD_LETTERS, Plan};
+use conveyor_model::plan::Plan;
 use conveyor_model::{Error, Incarnation, PipelineId, Result};
 
 use super::Control;
@@ -80,7 +81,9 @@ impl Control {
             .help("the pipeline's `graph` lists the ids of its links"));
         }
         let is_fused = plan.edges.iter().all(|edge| edge.name != link);
-        Ok(is_fused || link.ends_with(DEAD_LETTERS) || unmasked_edges(&plan).contains(link))
+        Ok(is_fused
+            || EdgeName::parse(link).role == EdgeRole::DeadLetters
+            || unmasked_edges(&plan).contains(link))
     }
 }
 

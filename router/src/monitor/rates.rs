@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use conveyor_api::activity::{Backlog, Figures, LinkActivity, NodeWait, StageActivity};
 use conveyor_model::Watermark;
 use conveyor_model::cold_sort::ColdSort as _;
-use conveyor_model::plan::{NodeInput, NodeOutput, PARTIAL, Plan};
+use conveyor_model::facts::EdgeName;
+use conveyor_model::plan::{NodeInput, NodeOutput, Plan};
 use conveyor_proto::v1;
 
 use super::{Measured, Reports};
@@ -65,7 +66,10 @@ pub(super) fn measure(plan: &Plan, reports: &Reports, earlier: &VecDeque<Reports
                     edges.get(link.id.as_str()).and_then(|members| rate(members, |edge| edge.rows as f64)),
                     sum(plan
                         .outputs(edge.from)
-                        .filter(|one| one.name.trim_end_matches(PARTIAL) == edge.name)
+                        .filter(|one| {
+                            one.name == edge.name
+                                || EdgeName::parse(&one.name).accompanies(&EdgeName::parse(&edge.name))
+                        })
                         .map(|one| starved(&one.name, plan.node(edge.from).parallelism)))
                     .map(share),
                 ),

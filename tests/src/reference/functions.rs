@@ -9,6 +9,7 @@ use arrow::datatypes::Int64Type;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use conveyor_expr::Expr;
 use conveyor_expr::dialect::{Dialect, Translator};
+use conveyor_model::facts::SqlDialect;
 
 const START: &str = "# Functions\n\nEvery step, condition, query and correction can call these functions, in both editions. The results are those of scripts and of\n\
     edition 2. See also the [aggregate functions](steps/aggregate.md), and [`now()` and `current_date`](../sql.md#days-and-times).\n";
@@ -51,7 +52,7 @@ fn result(example: &str) -> Result<String> {
     let mut union = UnionBuilder::new_dense();
     union.append::<Int64Type>("long", 7)?;
     let row = RecordBatch::try_from_iter([("u", Arc::new(union.build()?) as ArrayRef)])?;
-    let dialect = Dialect { is_duckdb: true, ..Dialect::default() };
+    let dialect = Dialect::from(SqlDialect::DuckDb);
     let compile = |sql: &str| {
         Expr::compile(&Translator::new(&dialect, row.schema_ref()).expression(sql)?, row.schema_ref())
     };

@@ -7,11 +7,11 @@ use conveyor_compile::targets::Targets;
 use conveyor_compile::{instances, migration, renamed};
 use conveyor_engine::{Summary, SystemClock};
 use conveyor_model::connector::Registry;
+use conveyor_model::facts::NodeFact;
 use conveyor_model::log::{Command, Outcome, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{Mode, Plan, SinkPlan};
 use conveyor_model::rebuild::is_rebuild;
-use conveyor_model::runs::FULL_RESULT;
 use conveyor_model::sink::Holdings;
 use conveyor_model::{Clock, Error, PipelineId, Result};
 use conveyor_planner::{Diagnostic, ObjectKind, StateVerdict};
@@ -92,8 +92,7 @@ impl Accepted {
         }
         for (node, mut held) in targets.holdings(before, state).await {
             // The run writes a report again.
-            if manifest.tasks.iter().any(|task| task.node == node && task.ack.state.contains_key(FULL_RESULT))
-            {
+            if manifest.facts().has(node, NodeFact::FullResult) {
                 continue;
             }
             let sink =

@@ -15,6 +15,7 @@ use conveyor_formats::convert::typed;
 use conveyor_formats::predicate::evaluate;
 use conveyor_formats::read::{Piece, ReadRequest};
 use conveyor_model::batch::record_batch;
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::key_filter::KeyFilter;
 use conveyor_model::origin::RowIds;
 use conveyor_model::predicate::Predicate;
@@ -109,11 +110,12 @@ pub(crate) fn part(wanted: &Arc<ReadRequest>, held: &Held, url: &str) -> Result<
         wanted.predicate.all.iter().cloned().partition(|condition| is_held(condition.column()));
     let conditions = Predicate { all: on_folders };
     let pruned = excludes(&conditions, &values)?;
-    let names: Vec<&str> = values.iter().map(|(field, _)| field.name().as_str()).collect();
-    let mut metadata = wanted.full_schema.metadata().clone();
-    metadata.insert(conveyor_formats::unplanned::ELSEWHERE.to_owned(), names.join("\n"));
+    let names: Vec<String> = values.iter().map(|(field, _)| field.name().clone()).collect();
+    let metadata = wanted.full_schema.metadata().clone();
+    let mut full_schema = Schema::clone(&rest(&wanted.full_schema)).with_metadata(metadata);
+    SchemaFact::OUTSIDE_COLUMNS.set(&mut full_schema, &names);
     let inner = ReadRequest {
-        full_schema: Arc::new(Schema::clone(&rest(&wanted.full_schema)).with_metadata(metadata)),
+        full_schema: Arc::new(full_schema),
         projection: wanted.projection.iter().filter(|name| !is_held(name)).cloned().collect(),
         schema: rest(&wanted.schema),
         predicate: Predicate { all: on_file },

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use conveyor_model::facts::RecordsSplit;
 use conveyor_model::hash::fnv1a;
-use conveyor_model::source::{RECORDS_POSITION, RecordChange};
+use conveyor_model::source::RecordChange;
 use conveyor_model::{Position, Positions, SplitState};
 use serde_json::json;
 
@@ -464,7 +465,7 @@ impl Records {
             }
             let event_time_max_us = self.event_times.get(&subtask).copied();
             let state = SplitState { position, done: true, event_time_max_us };
-            positions.insert(format!("{RECORDS_POSITION}{subtask}"), state);
+            positions.insert(RecordsSplit::new(subtask).to_string(), state);
         }
         positions
     }

@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 use arrow::compute::kernels::cast_utils::string_to_timestamp_nanos;
 use arrow::temporal_conversions::timestamp_us_to_datetime;
+use conveyor_model::facts::RecordsSplit;
 use conveyor_model::hash::{fnv1a, splitmix64};
 use conveyor_model::secret::Secrets;
-use conveyor_model::source::RECORDS_POSITION;
 use conveyor_model::{Error, Position, Positions, Result, SplitState};
 use serde::Deserialize;
 use serde_json::Value;
@@ -132,7 +132,7 @@ impl Summaries {
                     done: true,
                     event_time_max_us: summary.event_time_us,
                 };
-                positions.insert(format!("{RECORDS_POSITION}{}", summary.subtask), state);
+                positions.insert(RecordsSplit::new(summary.subtask).to_string(), state);
             }
         }
         Ok(())

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use conveyor_model::facts::RecordsSplit;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
-use conveyor_model::source::{RECORDS_POSITION, SavedRecords, SourceContext};
+use conveyor_model::source::{SavedRecords, SourceContext};
 use conveyor_model::{Error, Positions, Result};
 use serde::Deserialize as _;
 
@@ -66,8 +67,8 @@ impl Restored {
             follows && state.position.0.get("log").is_some() || !is_unread(split, state)
         }) {
             all.has_expired |= state.position.0[EXPIRED] == true;
-            let reader = match split.strip_prefix(RECORDS_POSITION) {
-                Some(number) => number.parse::<u32>().unwrap_or(0) % parallelism,
+            let reader = match RecordsSplit::parse(split) {
+                Some(records) => records.subtask % parallelism,
                 None => {
                     let stored =
                         Stored::deserialize(&state.position.0).map_err(|e| unreadable(split).because(e))?;
@@ -321,7 +322,7 @@ fn wanted_files(records: &Records, listing: &[Found]) -> HashMap<u64, Arc<Source
 }
 
 fn has_records(positions: &Positions) -> bool {
-    positions.keys().any(|split| split.starts_with(RECORDS_POSITION))
+    positions.keys().any(|split| RecordsSplit::parse(split).is_some())
 }
 
 /// Whether a path that does not exist is an empty input: a prefix in an object store, or the name of a file in an

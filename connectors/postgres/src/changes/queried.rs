@@ -1,8 +1,8 @@
 //! Discovers the tables of results: those that a query names, and those whose rows go to `table` steps (ADR 50).
 
 use arrow::datatypes::Schema;
-use conveyor_model::relational::TIME_ZONE;
-use conveyor_model::results::{QUERIED, SourceTable};
+use conveyor_model::facts::{ConfigFact, SchemaFact};
+use conveyor_model::results::SourceTable;
 use conveyor_model::source::{DiscoverRequest, Examined};
 use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
@@ -114,21 +114,19 @@ impl Settings {
             (of.prefix, of.queried_as) = (prefix(name), queried_as);
             offered.push(of);
         }
-        let facts = [
-            as_text::fact(&connection.server, &texts, &request.declared).await?,
-            (TIME_ZONE.to_owned(), connection.zone.clone()),
-        ];
-        let mut schema = Schema::new_with_metadata(
-            [types::fields(&columns, &request.declared)?, self.added_fields()].concat(),
-            facts.into(),
-        );
+        let texts = as_text::fact(&connection.server, &texts, &request.declared).await?;
+        let mut schema =
+            Schema::new([types::fields(&columns, &request.declared)?, self.added_fields()].concat());
+        SchemaFact::TEXT_COLUMNS.set(&mut schema, &texts);
+        SchemaFact::DATABASE_ZONE.set(&mut schema, &connection.zone);
         SourceTable::store(&offered, &mut schema);
         let mut examined = Examined {
             warnings: super::warnings(connection, &tables, request).await?,
             ..Examined::new(request, schema.into(), Vec::new())
         };
+        ConfigFact::QUERIED_TABLES.take(&mut examined.config);
         if let Value::Object(config) = &mut examined.config {
-            config.retain(|name, _| ![QUERIED, "exclude", "separateTables"].contains(&name.as_str()));
+            config.retain(|name, _| !["exclude", "separateTables"].contains(&name.as_str()));
             config.insert("tables".to_owned(), tables.iter().map(|table| table.name.sql()).collect());
         }
         Ok(examined)

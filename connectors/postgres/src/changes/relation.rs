@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use arrow::datatypes::DataType;
 use conveyor_model::dead_letter::RowError;
-use conveyor_model::relational::MARKS_REJECTED;
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::source::SourceContext;
 use conveyor_model::{Error, Result};
 
@@ -300,7 +300,7 @@ impl Comparison<'_> {
                 // Only `table` steps get such rows, and they keep no other columns than the planned ones.
                 Err(_)
                     if self.is_obsolete(name)
-                        || context.full_schema.metadata().contains_key(MARKS_REJECTED)
+                        || SchemaFact::KEEPS_REJECTED.is_set(&context.full_schema)
                             && context.config["schemaChanges"].is_null() => {}
                 Err(_) => found.push(format!("`{name}` is new")),
                 Ok(planned) if retyped && ![base.arrow(), DataType::Utf8View].contains(planned) => {

@@ -8,8 +8,8 @@ use arrow::datatypes::SchemaRef;
 use conveyor_connector_sdk::backlog::PolledBacklog;
 use conveyor_model::changes::Migration;
 use conveyor_model::dead_letter::Rejected;
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::origin::RowIds;
-use conveyor_model::relational::MARKS_REJECTED;
 use conveyor_model::results::SourceTable;
 use conveyor_model::source::{SourceContext, SourceRows};
 use conveyor_model::{Batch, Error, Origin, Position, Result, RowRef};
@@ -143,7 +143,7 @@ impl Feed {
     ) -> Result<()> {
         let (start, len, bytes) = (self.rows, untyped.rows, untyped.bytes as u64);
         let Typed { rows, kept, rejected } =
-            match self.context.full_schema.metadata().contains_key(MARKS_REJECTED) {
+            match SchemaFact::KEEPS_REJECTED.is_set(&self.context.full_schema) {
                 true => untyped.typed_and_marked(&self.schema)?,
                 false => untyped.typed(&self.schema)?,
             };

@@ -6,7 +6,8 @@ use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
 use arrow::datatypes::Int64Type;
 use conveyor_model::Result;
 use conveyor_model::dead_letter::REPLAY;
-use conveyor_model::plan::{Forget, Node, RIGHT};
+use conveyor_model::facts::FailedAt;
+use conveyor_model::plan::{Forget, Node};
 use conveyor_store::DeadLetterReader;
 use conveyor_store::dlq::{CorrectedRecords, CorrectionNote, DeadLetterFile, Era, LetterKey, schema};
 
@@ -16,9 +17,6 @@ use crate::letters::{Condition, FieldDecoder, filtered, of_pipeline};
 use crate::replay::into_state;
 use crate::replay::plan::{Entry, derive};
 use crate::replay::source::origins;
-
-/// Follows the id of a join, for dead letters that may be of either input.
-pub(super) const EITHER_INPUT: &str = "#either";
 
 /// Dead letters that match a replay's condition and are left out.
 #[derive(Default)]
@@ -118,29 +116,29 @@ impl Replay<'_> {
             return Ok(Vec::from_iter((letters.num_rows() > 0).then(|| (operator.to_owned(), letters))));
         };
         let sources = into_state::sources(self.plan, join);
-        let suffix = |(source, code): (Option<&str>, Option<&str>)| match sources
+        let input_of = |(source, code): (Option<&str>, Option<&str>)| match sources
             .each_ref()
             .map(|all| all.contains(source.unwrap_or_default()))
         {
             // An inbox has named the input.
-            _ if code == Some(conveyor_engine::REPLAY_MISSED) => "",
-            [true, false] => "",
-            [false, true] => RIGHT,
-            _ => EITHER_INPUT,
+            _ if code == Some(conveyor_engine::REPLAY_MISSED) => FailedAt::Stage(operator),
+            [true, false] => FailedAt::Stage(operator),
+            [false, true] => FailedAt::RightInput(operator),
+            _ => FailedAt::EitherInput(operator),
         };
-        let suffixes: Vec<_> = letters[schema::SOURCE]
+        let inputs: Vec<_> = letters[schema::SOURCE]
             .as_string_view()
             .iter()
             .zip(letters[schema::CODE].as_string_view())
-            .map(suffix)
+            .map(input_of)
             .collect();
-        let part = |suffix| {
+        let part = |input: &FailedAt<'_>| {
             Ok((
-                format!("{operator}{suffix}"),
-                filtered(&letters, &suffixes.iter().map(|own| Some(own == suffix)).collect())?,
+                input.to_string(),
+                filtered(&letters, &inputs.iter().map(|own| Some(own == input)).collect())?,
             ))
         };
-        BTreeSet::from_iter(&suffixes).into_iter().map(part).collect()
+        BTreeSet::from_iter(&inputs).into_iter().map(part).collect()
     }
 
     fn group_of<'g>(

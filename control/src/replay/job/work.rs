@@ -14,6 +14,7 @@ use conveyor_engine::operators::codes::LATE;
 use conveyor_engine::{EngineComponents, Metrics, Shutdown, Summary};
 use conveyor_model::connector::Registry;
 use conveyor_model::dead_letter::REPLAY;
+use conveyor_model::facts::StateKey;
 use conveyor_model::log::{Command, Committed, Outcome};
 use conveyor_model::manifest::{Manifest, ManifestRef, Manifests};
 use conveyor_model::plan::{NodeInput, Plan};
@@ -360,9 +361,9 @@ impl Replay<'_> {
     }
 }
 
-/// The state objects of these steps: under a step's id, or that followed by `#` and the number of a part.
+/// The state objects of these steps.
 fn state_of(manifest: &Manifest, steps: &[String]) -> Vec<StateRef> {
-    let is_wanted = |key: &str| steps.iter().any(|step| key.split('#').next() == Some(step.as_str()));
+    let is_wanted = |key: &str| steps.iter().any(|step| StateKey::parse(key).step() == Some(step.as_str()));
     let all = manifest.tasks.iter().flat_map(|task| &task.ack.state);
     all.filter(|(key, _)| is_wanted(key)).map(|(_, object)| object.clone()).collect()
 }

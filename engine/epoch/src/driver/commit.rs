@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conveyor_model::facts::RunCounts;
 use conveyor_model::log::{Command, Committed, Outcome, Refusal};
 use conveyor_model::manifest::{FORMAT, Manifest, ManifestRef, NamedAck, TaskAck};
 use conveyor_model::plan::{NodeOutput, Plan, Port};
@@ -15,7 +16,7 @@ use super::{Driver, refused, there};
 use crate::backoff::Backoff;
 use crate::conserve;
 use crate::failpoints::{self, pass};
-use crate::step_ratio::{self, is_reserved};
+use crate::step_ratio::{self, is_error_code};
 
 /// How long sources may take to acknowledge the last epoch upstream.
 const ACKNOWLEDGE_WITHIN: Duration = Duration::from_secs(5);
@@ -72,7 +73,7 @@ impl Driver {
         self.unpublished = crate::rebuild::unpublished(&self.plan, Some(&manifest));
         (self.totals, self.follows_a_run) = (manifest.totals, false);
         self.rejected = manifest.rejected;
-        for (code, n) in self.state.codes.values().flatten().filter(|(code, _)| !is_reserved(code)) {
+        for (code, n) in self.state.codes.values().flatten().filter(|(code, _)| is_error_code(code)) {
             *self.state.dead_letters.entry(code.clone()).or_default() += n;
         }
         self.watermark = manifest.watermark;
@@ -97,7 +98,9 @@ impl Driver {
     fn manifest(&self, epoch: Epoch, mut acks: Vec<TaskAck>, finished: bool) -> Manifest {
         let plan = &self.plan;
         let mut totals = self.totals.clone();
-        totals.retain(|key, _| !(self.follows_a_run && is_reserved(key)));
+        if self.follows_a_run {
+            RunCounts::remove(&mut totals);
+        }
         step_ratio::add(&mut totals, plan, epoch, &acks, &self.state.codes);
         self.carried.complete(plan, &mut acks);
         for ack in &mut acks {
@@ -134,7 +137,7 @@ impl Driver {
     fn rejected_with_open(&self) -> BTreeMap<String, BTreeMap<String, u64>> {
         let mut all = self.rejected.clone();
         for (task, codes) in &self.state.codes {
-            for (code, rows) in codes.iter().filter(|(code, _)| !is_reserved(code)) {
+            for (code, rows) in codes.iter().filter(|(code, _)| is_error_code(code)) {
                 let of_node = all.entry(self.plan.node(task.node).name.clone()).or_default();
                 *of_node.entry(code.clone()).or_default() += rows;
             }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashSet};
 use arrow::array::AsArray as _;
 use arrow::datatypes::UInt64Type;
 use conveyor_model::connector::Registry;
-use conveyor_model::plan::{DEAD_LETTERS, Node, NodeOutput, Plan};
+use conveyor_model::plan::{Node, NodeOutput, Plan};
 use conveyor_model::runs::{LaterRuns, WriteMode};
 use conveyor_model::step::{Op, Step};
 use conveyor_model::transform::RemoteStep;
@@ -51,7 +51,7 @@ impl Upserts {
         };
         let (mut routes, mut open) = (Vec::new(), vec![(node, node.steps[1..].to_vec())]);
         while let Some((node, steps)) = open.pop() {
-            for edge in plan.outputs(node.id).filter(|edge| !edge.name.ends_with(DEAD_LETTERS)) {
+            for edge in plan.outputs(node.id).filter(|edge| !edge.carries_dead_letters()) {
                 let step = |op, output| Step { op, input: node.schema.clone(), output, ..first.clone() };
                 let mut steps = steps.clone();
                 steps.extend(edge.when.clone().map(|expr| step(Op::Filter { expr }, node.schema.clone())));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use conveyor_model::facts::StateKey;
 use conveyor_model::manifest::{Idle, TaskAck};
 use conveyor_model::progress::{Progress, Report};
 use conveyor_model::source::RecordChange;
@@ -56,7 +57,7 @@ impl Worker {
         states.extend(self.inboxes.snapshot());
         if let Some(changes) = self.records.take() {
             let state = source_records::state(&changes, &self.shared.config.room)?;
-            states.push((source_records::STEP.to_owned(), state));
+            states.push((StateKey::SourceRecords.to_string(), state));
         }
         let share = self.shares.close(epoch);
         let staged_rows = crate::staging::objects(&share.staged);

@@ -1,9 +1,7 @@
 //! Takes the output of a task's chain to its edges or its sink, and to the dead letters.
 
-use conveyor_epoch::step_ratio::{FAILED, REACHED};
-use conveyor_model::plan_options::PlanOption;
+use conveyor_model::facts::{PlanKind, TaskCount};
 use conveyor_model::progress::Report;
-use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::{Batch, Frame, Result, RowCounters, Watermark};
 
 use super::Worker;
@@ -41,7 +39,7 @@ impl Worker {
 
     /// Whether the rest of the input need not be read. Only a rebuild may skip it, because a later run would read it as new.
     pub(crate) fn has_enough(&self) -> bool {
-        self.chain.has_enough() && is_rebuild(&self.shared.plan)
+        self.chain.has_enough() && self.shared.facts.kind == PlanKind::Rebuild
     }
 
     /// Takes over the watermark of the chain's output; true if it has advanced.
@@ -62,12 +60,11 @@ impl Worker {
     }
 
     pub(super) async fn carry(&mut self, flow: Flow) -> Result<()> {
-        if PlanOption::RatioOfStep.is_set(&self.shared.plan) {
-            let failed = flow.failed.iter().map(|(step, rows)| (FAILED, &step.id, rows.count()));
-            for (prefix, step, rows) in
-                flow.reached.iter().map(|(step, rows)| (REACHED, step, *rows)).chain(failed)
-            {
-                *self.shares.open.codes.entry(format!("{prefix}{step}")).or_default() += rows;
+        if self.shared.facts.ratio_of_step {
+            let reached = flow.reached.iter().map(|(step, rows)| (TaskCount::Reached(step), *rows));
+            let failed = flow.failed.iter().map(|(step, rows)| (TaskCount::Failed(&step.id), rows.count()));
+            for (count, rows) in reached.chain(failed) {
+                *self.shares.open.codes.entry(count.to_string()).or_default() += rows;
             }
         }
         let Flow { batches, failed, counters: mut delta, .. } = flow;

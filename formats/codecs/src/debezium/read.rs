@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use conveyor_connector_sdk::tables::{CHANGE, Definition, TABLE};
 use conveyor_formats::DecodeOptions;
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::replica::unchanged_columns;
 use conveyor_model::{Error, Result};
 use md5::{Digest as _, Md5};
@@ -131,10 +132,7 @@ impl EventReader {
             options.full_schema.field_with_name(MISSING).is_ok_and(|field| *field == unchanged_columns());
         Ok(Self {
             is_applied,
-            splits_updates: options
-                .full_schema
-                .metadata()
-                .contains_key(conveyor_model::relational::ONLY_TABLES),
+            splits_updates: SchemaFact::FEEDS_ONLY_TABLES.is_set(&options.full_schema),
             lists_unchanged: is_applied && options.projection.iter().any(|name| name == MISSING),
             stops_at_incomplete_insert: is_applied && stops_at_incomplete_insert,
             declared: Arc::new(declared.collect()),

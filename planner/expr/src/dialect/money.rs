@@ -3,6 +3,7 @@
 //! The quotient itself stays a float, as in DuckDB, and so does the result of `round`.
 
 use arrow_schema::DataType;
+use conveyor_model::facts::SqlDialect;
 use conveyor_sql::ast::{self, BinaryOperator as Operator, ExactNumberInfo, Expr};
 use conveyor_sql::tree::{any, arguments, bare, call_of, integer, name_of, quoted, template};
 
@@ -32,7 +33,7 @@ impl Translator<'_> {
         };
         let is_decimal = |node: &Expr| {
             is(node, DataType::is_decimal)
-                || self.dialect.is_postgres && is(node, DataType::is_integer)
+                || self.dialect.sql() == SqlDialect::Postgres && is(node, DataType::is_integer)
                 || is_decimal_cast(node) && any(node, is_column)
         };
         let has_float = || {

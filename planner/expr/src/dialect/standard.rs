@@ -20,7 +20,7 @@ impl Translator<'_> {
             Expr::BinaryOp { left, op: Operator::Divide, right } => {
                 let types = [type_of(left)?, type_of(right)?];
                 let is_float = types.iter().any(DataType::is_decimal)
-                    || (self.dialect.is_duckdb && types.iter().all(DataType::is_integer));
+                    || (self.dialect.sql().has_duckdb_rules() && types.iter().all(DataType::is_integer));
                 if is_float && types.iter().all(DataType::is_numeric) {
                     *node = template("CAST($1 AS DOUBLE) / CAST($2 AS DOUBLE)", &[left, right])?;
                 }

@@ -3,6 +3,7 @@
 use arrow_schema::SchemaRef;
 use conveyor_expr::ExprError;
 use conveyor_expr::dialect::{Dialect, Translator};
+use conveyor_model::facts::SqlDialect;
 use conveyor_model::plan::Mode;
 use conveyor_model::relational::TABLE;
 use conveyor_model::statistics::Statistics;
@@ -49,7 +50,7 @@ impl Typing<'_> {
             .select(&sql.value)
             .ok()
             .flatten()
-            .filter(|text| !self.dialect.is_postgres && compiles(text, schema))
+            .filter(|text| self.dialect.sql() != SqlDialect::Postgres && compiles(text, schema))
         {
             translator
                 .warnings

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use conveyor_model::runs::CODE;
+use conveyor_model::facts::{ConfigFact, SchemaFact};
 use conveyor_model::sink::SinkRequest;
 use conveyor_model::transform::{RemoteStep, TransformRequest};
 use conveyor_model::{Columns, Error};
@@ -61,8 +61,8 @@ impl Typing<'_> {
         self.check_duplicates(&described.output, "step", id, at);
         let mut config = described.config.clone();
         // `later_runs::store_code` takes it out again.
-        if let Some(code) = described.output.metadata.get(CODE) {
-            config[CODE] = code.as_str().into();
+        if let Some(code) = SchemaFact::CODE_HASH.get(&described.output) {
+            ConfigFact::CODE_HASH.set(&mut config, &code);
         }
         (self.diags.errors() == before).then(|| RemoteStep {
             connector: connector.clone(),

@@ -105,7 +105,7 @@ impl Typing<'_> {
             follows_changes,
             may_emit_changes,
             is_query,
-            aligns_lists: self.dialect.is_duckdb
+            aligns_lists: self.dialect.sql().has_duckdb_rules()
                 || crate::rebuild::is_wanted(self.graph, self.graph.settings, &self.catalog.registry),
             mode: self.graph.mode,
             tables: &self.catalog.lookups,

@@ -10,8 +10,9 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType, Field, Float64Type, Int64Type, Schema, SchemaRef};
 use arrow::json::ReaderBuilder;
 use conveyor_engine::state::MemoryBudget;
+use conveyor_model::facts::{EdgeName, EdgeRole};
 use conveyor_model::manifest::Manifest;
-use conveyor_model::plan::{NodeOutput, PARTIAL, Plan};
+use conveyor_model::plan::{NodeOutput, Plan};
 use conveyor_sandbox::{Action, End, Run, Sandbox, Split};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -65,7 +66,10 @@ impl Script {
             let metrics = outcome.metrics.snapshot();
             spilled += run.budget.spilled_bytes();
             read += metrics.source_rows();
-            combined |= metrics.edges.iter().any(|edge| edge.name.ends_with(PARTIAL) && edge.rows > 0);
+            combined |= metrics
+                .edges
+                .iter()
+                .any(|edge| EdgeName::parse(&edge.name).role == EdgeRole::Partial && edge.rows > 0);
         }
         let mut batches = Vec::new();
         for (sink, _) in sinks(plans.values().next().context("the script has no run")?) {

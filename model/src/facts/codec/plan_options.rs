@@ -1,8 +1,6 @@
-//! Settings of a whole plan that were added after [`Plan`] was released.
-//!
-//! Users' code builds that struct, so it cannot get new fields. The options are stored in [`Plan::schemas`], under keys that no
-//! schema can have.
+//! The released interface to some of the [facts of a plan](crate::facts::PlanFacts). Prefer [`Plan::facts`].
 
+use super::markers::{self, OPTION, ZONE};
 use crate::NodeId;
 use crate::plan::Plan;
 
@@ -26,36 +24,33 @@ pub enum PlanOption {
     RunStart,
 }
 
-const PREFIX: char = '#';
-const TIME_ZONE: &str = "#timeZone: ";
-
 /// The time zone of a plan's SQL; `None` for UTC.
 pub fn time_zone(plan: &Plan) -> Option<&str> {
-    plan.schemas.keys().find_map(|key| key.strip_prefix(TIME_ZONE))
+    plan.schemas.keys().find_map(|key| key.strip_prefix(ZONE))
 }
 
 /// Stores the [`time_zone`] of a plan that has none.
 pub fn set_time_zone(plan: &mut Plan, zone: &str) {
-    plan.schemas.insert(format!("{TIME_ZONE}{zone}"), Default::default());
+    plan.schemas.insert(format!("{ZONE}{zone}"), Default::default());
 }
 
 impl PlanOption {
     /// Its stored key: the prefix, and the setting as a manifest has it.
     fn key(self) -> &'static str {
         match self {
-            Self::Rebuild => "#laterRuns: rebuild",
-            Self::ResetReplaces => "#onReset: replace",
-            Self::RefusesRedelivery => "#onRedelivery: error",
-            Self::StrictSources => "#dlq.strictSources",
-            Self::RatioOfStep => "#dlq.ratioOf: step",
-            Self::DuckDbDialect => "#dialect: duckdb",
-            Self::RunStart => "#now()",
+            Self::Rebuild => markers::REBUILD,
+            Self::ResetReplaces => markers::RESET_REPLACES,
+            Self::RefusesRedelivery => markers::REFUSES_REDELIVERY,
+            Self::StrictSources => markers::STRICT_SOURCES,
+            Self::RatioOfStep => markers::RATIO_OF_STEP,
+            Self::DuckDbDialect => markers::DUCKDB,
+            Self::RunStart => markers::RUN_START,
         }
     }
 
     /// The setting that a key of [`Plan::schemas`] stands for; `None` for the name of a schema.
     pub fn setting(key: &str) -> Option<&str> {
-        key.strip_prefix(PREFIX)
+        key.strip_prefix(OPTION)
     }
 
     /// Turns it on. Only [`Self::StrictSources`] has `nodes`.

@@ -1,0 +1,60 @@
+//! Stores facts for a connector among its settings.
+
+use std::marker::PhantomData;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::markers;
+use crate::facts::Rebuild;
+
+/// A fact of type `T` that the planner or the engine adds to a connector's settings.
+#[derive(Debug)]
+pub struct ConfigFact<T> {
+    key: &'static str,
+    value: PhantomData<T>,
+}
+
+impl ConfigFact<Vec<String>> {
+    /// For a discovery: the names in `FROM` that may be tables of the source.
+    pub const QUERIED_TABLES: Self = Self::new(markers::QUERIED);
+}
+
+impl ConfigFact<String> {
+    /// A hash of a transform's script, until the planner knows whether the plan needs it.
+    pub const CODE_HASH: Self = Self::new(markers::CODE);
+}
+
+impl ConfigFact<Rebuild> {
+    /// For a sink that can replace rows, in a rebuild.
+    pub(crate) const REBUILD: Self = Self::new(markers::SINK_REBUILD);
+}
+
+impl ConfigFact<bool> {
+    /// For a sink that can replace rows: the job has `onReset: replace`.
+    pub(crate) const RESET_REPLACES: Self = Self::new(markers::SINK_RESET_REPLACES);
+}
+
+impl<T: Serialize + DeserializeOwned> ConfigFact<T> {
+    const fn new(key: &'static str) -> Self {
+        Self { key, value: PhantomData }
+    }
+
+    /// The fact's value in these settings.
+    pub fn get(&self, config: &Value) -> Option<T> {
+        T::deserialize(config.get(self.key)?).ok()
+    }
+
+    /// Adds the fact to these settings.
+    pub fn set(&self, config: &mut Value, value: &T) {
+        config[self.key] = json!(value);
+    }
+
+    /// Removes the fact and returns its value. The other settings keep their order.
+    pub fn take(&self, config: &mut Value) -> Option<T> {
+        let value = self.get(config);
+        config.as_object_mut()?.retain(|key, _| key != self.key);
+        value
+    }
+}

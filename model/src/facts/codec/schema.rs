@@ -1,0 +1,180 @@
+//! Stores facts about rows in the metadata of their schema.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow_schema::{Field, Schema, SchemaRef};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::markers;
+use crate::changes::CHANGE;
+use crate::dropped::Required;
+use crate::facts::{ResultKind, SourceTable, TextOf};
+use crate::predicate::OptionalConditions;
+use crate::statistics::Statistics;
+
+/// A fact of type `T` that a schema may have. Each is decoded separately, because some are large.
+#[derive(Debug)]
+pub struct SchemaFact<T> {
+    key: &'static str,
+    encode: fn(&T) -> String,
+    decode: fn(&str) -> Option<T>,
+}
+
+impl<T> SchemaFact<T> {
+    /// The fact's value in this schema.
+    pub fn get(&self, schema: &Schema) -> Option<T> {
+        (self.decode)(schema.metadata.get(self.key)?)
+    }
+
+    /// Adds the fact to a schema.
+    pub fn set(&self, schema: &mut Schema, value: &T) {
+        schema.metadata.insert(self.key.to_owned(), (self.encode)(value));
+    }
+
+    /// Removes the fact and returns its value.
+    pub fn take(&self, schema: &mut Schema) -> Option<T> {
+        (self.decode)(&schema.metadata.remove(self.key)?)
+    }
+
+    /// Whether a schema has the fact. Nothing is decoded.
+    pub fn is_set(&self, schema: &Schema) -> bool {
+        schema.metadata.contains_key(self.key)
+    }
+}
+
+const fn flag(key: &'static str) -> SchemaFact<()> {
+    SchemaFact { key, encode: |()| true.to_string(), decode: |_| Some(()) }
+}
+
+const fn text(key: &'static str) -> SchemaFact<String> {
+    SchemaFact { key, encode: String::clone, decode: |text| Some(text.to_owned()) }
+}
+
+const fn json<T: Serialize + DeserializeOwned>(key: &'static str) -> SchemaFact<T> {
+    SchemaFact {
+        key,
+        encode: |value| serde_json::json!(value).to_string(),
+        decode: |text| serde_json::from_str(text).ok(),
+    }
+}
+
+impl SchemaFact<()> {
+    /// Of a planned source: only `table` steps get its changes, so an update may come as a delete and an insert.
+    pub const FEEDS_ONLY_TABLES: Self = flag(markers::ONLY_TABLES);
+    /// Of a planned source: a change that it rejects also stays in its batch, as [`REJECTED`](crate::relational::REJECTED).
+    pub const KEEPS_REJECTED: Self = flag(markers::MARKS_REJECTED);
+    /// Of the input of an expression: `AT TIME ZONE` has the meaning that older stored plans rely on.
+    pub const ZONE_LABELS: Self = Self { encode: |()| String::new(), ..flag(markers::ZONE_LABELS) };
+
+    /// Adds this fact, which has no value, to a schema.
+    pub fn declare(&self, schema: &mut Schema) {
+        self.set(schema, &());
+    }
+}
+
+impl SchemaFact<String> {
+    /// Of a discovered schema: the time zone in which its database computes days.
+    pub const DATABASE_ZONE: Self = text(markers::TIME_ZONE);
+    /// Of a transform's output: a hash of its script. A plan has it only if the job keeps input.
+    pub const CODE_HASH: Self = text(markers::CODE);
+}
+
+impl SchemaFact<BTreeMap<String, TextOf>> {
+    /// Of a discovered schema: the columns that are read as text, but do not compare as text does.
+    pub const TEXT_COLUMNS: Self = json(markers::AS_TEXT);
+}
+
+impl SchemaFact<Vec<Vec<String>>> {
+    /// Of a discovered schema of changes: each table's key, which is empty if it has none.
+    pub const TABLE_KEYS: Self = json(markers::KEYS);
+}
+
+impl SchemaFact<Vec<String>> {
+    /// Of the schema that a decoder gets: further planned columns, whose values do not come from the records.
+    pub const OUTSIDE_COLUMNS: Self = Self {
+        key: markers::ELSEWHERE,
+        encode: |names| names.join("\n"),
+        decode: |text| Some(text.lines().map(str::to_owned).collect()),
+    };
+
+    /// The names, borrowed from the schema.
+    pub fn names(self, schema: &Schema) -> impl Iterator<Item = &str> {
+        schema.metadata.get(self.key).into_iter().flat_map(|text| text.lines())
+    }
+}
+
+impl SourceTable {
+    /// The tables of a source with this schema.
+    pub fn all(schema: &Schema) -> Vec<Self> {
+        json(markers::TABLES).get(schema).unwrap_or_default()
+    }
+
+    /// Adds tables to a source's schema.
+    pub fn store(all: &[Self], schema: &mut Schema) {
+        json(markers::TABLES).set(schema, &all.to_vec());
+    }
+}
+
+impl Statistics {
+    /// The statistics that a discovered schema has.
+    pub fn of(schema: &Schema) -> Option<Self> {
+        json(markers::STATISTICS).get(schema)
+    }
+
+    /// Adds the statistics to a discovered schema.
+    pub fn attach(&self, schema: &mut Schema) {
+        json(markers::STATISTICS).set(schema, self);
+    }
+}
+
+impl Required {
+    /// The full schema to open the source with.
+    pub fn attach(&self, schema: &Schema) -> SchemaRef {
+        let mut schema = schema.clone();
+        json(markers::REQUIRED).set(&mut schema, self);
+        Arc::new(schema)
+    }
+
+    /// What [`Self::attach`] has added to a schema.
+    pub fn attached_to(schema: &Schema) -> Option<Self> {
+        json(markers::REQUIRED).get(schema)
+    }
+}
+
+impl OptionalConditions {
+    /// Records in a discovered schema that its source takes these conditions.
+    pub fn declare(self, schema: &mut Schema) {
+        self.fact().declare(schema);
+    }
+
+    /// Whether the source of a discovered schema takes these conditions.
+    pub fn are_declared(self, schema: &Schema) -> bool {
+        self.fact().is_set(schema)
+    }
+
+    fn fact(self) -> SchemaFact<()> {
+        match self {
+            Self::LocalTimes => flag(markers::LOCAL_TIMES),
+        }
+    }
+}
+
+impl ResultKind {
+    /// `None` unless rows with this schema are the changes of a query's result.
+    pub fn of(schema: &Schema) -> Option<Self> {
+        let (_, change) = schema.column_with_name(CHANGE)?;
+        let kind = change.metadata().get(markers::RESULT)?;
+        Some(if kind == markers::BY_KEY { Self::ByKey } else { Self::Log })
+    }
+
+    /// Records the kind in the column `_change` of a result.
+    pub fn attach(self, change: &mut Field) {
+        let kind = match self {
+            Self::ByKey => markers::BY_KEY,
+            Self::Log => "log",
+        };
+        change.metadata_mut().insert(markers::RESULT.to_owned(), kind.to_owned());
+    }
+}

@@ -1,0 +1,70 @@
+//! The facts that connectors and the planner pass to each other with schemas and settings.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::life::Holder;
+
+/// A table that its source can read again at any time.
+///
+/// A discovery lists each with all its columns. A plan lists those that it uses, and only if all their rows go to `table` steps.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SourceTable {
+    /// The value of `_table` in its rows.
+    pub name: String,
+    /// Its name in the SQL of its database.
+    pub sql: String,
+    /// The names in `FROM` that mean it.
+    pub queried_as: Vec<String>,
+    /// What the names of its columns start with in the source's rows.
+    pub prefix: String,
+    /// The columns that identify a row.
+    pub key: Vec<String>,
+    /// Each column, with a text that changes when the column would be planned with another type.
+    pub columns: BTreeMap<String, String>,
+    /// In a plan: the ids of the `table` steps that may get its rows.
+    pub steps: BTreeSet<String>,
+}
+
+/// The kind of a database's type that is read as text, but does not compare as text does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum TextOf {
+    /// Only the order differs, as for an enum.
+    Label,
+    /// Only a literal can be spelled in another way.
+    Uuid,
+    /// Trailing spaces do not count. All values have this many characters, if that is known.
+    Padded(Option<usize>),
+    /// A number with more digits than a decimal holds.
+    Number,
+    /// Equal values can have different texts, as intervals do.
+    Other,
+}
+
+/// What the writers and the committer of a sink learn about a rebuild.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Rebuild {
+    /// The current start of the pipeline.
+    pub by: Holder,
+    /// The settings of the sources and lookups that use the same connector. Their input must not be replaced.
+    pub inputs: Vec<Value>,
+    /// The name and the settings of each other sink of the same connector.
+    pub siblings: Vec<(String, Value)>,
+}
+
+/// How the changes of a query's result apply to its target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ResultKind {
+    /// They update and delete by key, which may be the whole row.
+    ByKey,
+    /// They are a log of whole rows.
+    Log,
+}

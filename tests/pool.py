@@ -16,6 +16,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 TIMES = ROOT / "tests/results/times.tsv"
 FAULTS = ROOT / "tests/faults.txt"
+FULL_ONLY = ROOT / "tests/full-only.txt"
 # With these variables, a test need not ask cargo for the programs.
 PROGRAMS = {"conveyorctl": "CONVEYORCTL", "own-connector": "OWN_CONNECTOR", "conveyor-operator": "CONVEYOR_OPERATOR"}
 # Java's optimizing compiler and NumPy's thread pool cost short-lived processes more than they save.
@@ -49,8 +50,8 @@ def build(*programs: str) -> list[Test]:
     return [Test(program, line.removesuffix(": test")) for program, lines in lists.items() for line in lines.splitlines()]
 
 
-def faults() -> list[str]:
-    return [line for line in FAULTS.read_text().splitlines() if line and not line.startswith("#")]
+def listed(file: Path) -> list[str]:
+    return [line for line in file.read_text().splitlines() if line and not line.startswith("#")]
 
 
 def recorded() -> dict[str, tuple[float, float]]:

@@ -65,6 +65,15 @@ class Runner(unittest.TestCase):
         unused = [path.name for path in ROOT.glob("tests/scenarios/test_*.py") if f'"{path.name}"' not in tests]
         self.assertEqual(unused, [], "name these files in a test of tests/tests/systems/scenarios.rs")
 
+    def test_the_cases_of_full_runs_exist(self) -> None:
+        sources = [*ROOT.glob("tests/tests/systems/**/*.rs"), *ROOT.glob("tests/*/test_*.py")]
+        tests = "".join(path.read_text() for path in sources)
+        for case in pool.listed(pool.FULL_ONLY):
+            function = case.split("[")[0].split("::")[-1]
+            self.assertTrue(f" {function}(" in tests, case)
+            # pytest omits each case whose name starts with the line.
+            self.assertTrue(case.endswith("]") or ".py" not in case, case)
+
     def test_a_failed_stage_fails_ci_and_the_others_still_run(self) -> None:
         lints = [f".ci/{path.name}" for path in ROOT.glob(".ci/*")]
         for name in *lints, "bin/cargo", "bin/python3", "tests/prerequisites", "tests/suites":

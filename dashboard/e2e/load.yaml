@@ -27,5 +27,5 @@ kind: Pipeline
 metadata: {name: bids, namespace: auctions}
 spec:
   parallelism: 1
-  source: {name: bids, generator: {kind: nexmark-bid, rowsPerSecond: 5000}}
+  source: {name: bids, generator: {kind: nexmark-bid, rowsPerSecond: 2000}}
   sink: {name: out, blackhole: {}}

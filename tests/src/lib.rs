@@ -18,6 +18,7 @@ mod ports;
 pub mod python;
 pub mod reference;
 pub mod report;
+pub mod sample;
 pub mod servers;
 pub mod source_text;
 pub mod traffic;

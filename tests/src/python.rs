@@ -10,6 +10,7 @@ use conveyor_model::hash::fnv1a;
 
 use crate::binary;
 use crate::failure::succeed;
+use crate::sample::omitted_pytest_cases;
 use crate::workspace::{cache_dir, root};
 
 /// The one environment of `cargo test`. It lacks pandas, which pyarrow would import at each start.
@@ -76,6 +77,9 @@ pub fn scenarios(requirement: &str, arguments: &[&str]) -> Result<()> {
 /// When a case fails or is skipped, or there is none; pytest's output is in the message.
 pub fn pytest(python: &mut Command, arguments: &[&str]) -> Result<()> {
     python.args(["-B", "-m", "pytest", "-q", "-ra", "--color=no", "--tb=short", "-p", "no:cacheprovider"]);
+    for case in omitted_pytest_cases() {
+        python.args(["--deselect", case]);
+    }
     let output = python.args(arguments).output()?;
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     ensure!(output.status.success(), "{printed}");

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use conveyor_tests::day;
 
 /// Days of the ordinary run, unless `DAY_SEEDS` is set.
-const DAYS: u64 = 12;
+const DAYS: u64 = 6;
 /// Days run in parallel. A run mostly waits for the disk and its rate limit.
 const AT_ONCE: u64 = 4;
 

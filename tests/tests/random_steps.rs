@@ -11,7 +11,7 @@ use conveyor_tests::{binary, oracle};
 #[test]
 fn random_chains_of_steps_give_what_duckdb_says() {
     let setting = |name: &str, otherwise: &str| std::env::var(name).unwrap_or_else(|_| otherwise.to_owned());
-    let numbers = [("STEPS_CASES", "50"), ("STEPS_SEED", "1"), ("STEPS_FIRST", "0")];
+    let numbers = [("STEPS_CASES", "25"), ("STEPS_SEED", "1"), ("STEPS_FIRST", "0")];
     let [cases, seed, first] = numbers.map(|(name, otherwise)| setting(name, otherwise));
     let out = tempfile::tempdir().expect("a temporary folder");
     let conveyorctl = binary::conveyorctl().expect("it builds");

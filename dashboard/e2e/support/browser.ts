@@ -31,7 +31,7 @@ export const test = base.extend<{ provoked: RegExp[] }>({
   ],
 });
 
-/** Checks what is shown: accessible in both themes, no element made from data, and fit for a phone. */
+/** Checks what is shown: accessible, no element made from data, and fit for a phone. */
 export async function audit(page: Page, name: string) {
   const screenshot = async (variant: string) => {
     const folder = process.env.SCREENSHOTS;
@@ -44,7 +44,10 @@ export async function audit(page: Page, name: string) {
   };
   await expect(page.getByText("Loading…")).toHaveCount(0);
   await expect(page.locator("img[src=x]")).toHaveCount(0);
-  for (const colorScheme of ["dark", "light"] as const) {
+  // An audit takes seconds, so only a full run checks both themes.
+  const bothThemes = process.env.ALL_CASES ?? process.env.SCREENSHOTS;
+  const themes = bothThemes ? (["dark", "light"] as const) : (["light"] as const);
+  for (const colorScheme of themes) {
     await page.emulateMedia({ colorScheme });
     await screenshot(colorScheme);
     const axe = new AxeBuilder({ page })

@@ -33,17 +33,14 @@ fn the_flights_pipeline_spread_over_four_sidecars_makes_the_rows_that_duckdb_say
     );
 }
 
-/// A seeded sample of the fault matrix that `FAULT_CASES=all` extends; `fault-matrix` tries all of it.
+/// A seeded sample of the fault matrix that a full run extends; `fault-matrix` tries all of it.
 #[test]
 fn what_is_killed_or_stopped_at_any_moment_loses_and_doubles_nothing() {
     let mut matrix = Matrix::new(2).expect("a cluster and its reference run");
-    let mut cells = vec![
-        ("sink", "applying", Fault::Kill),
-        ("leader", "commit proposed", Fault::Kill),
-        ("sink", "state upload", Fault::Zombie),
-    ];
-    if std::env::var("FAULT_CASES").is_ok_and(|cases| cases == "all") {
+    let mut cells = vec![("leader", "commit proposed", Fault::Kill), ("sink", "state upload", Fault::Zombie)];
+    if conveyor_tests::sample::is_full() {
         cells.extend([
+            ("sink", "applying", Fault::Kill),
             ("source", "barrier sent", Fault::Kill),
             ("operator", "aligning", Fault::Kill),
             ("follower", "all acked", Fault::Kill),

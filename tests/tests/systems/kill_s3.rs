@@ -27,7 +27,9 @@ fn crash_points_of_the_file_sink_change_nothing_in_a_bucket() {
     let points: Vec<_> = points.iter().filter(|p| p.starts_with("file-")).collect();
     assert!(points.len() >= 15, "{points:?}");
     let mut passed_by = Vec::new();
-    for point in points {
+    // `kill::crash_points_change_nothing` always tries each point in a folder.
+    let stride = if conveyor_tests::sample::is_full() { 1 } else { 3 };
+    for point in points.into_iter().step_by(stride) {
         let died = kill::crash_at(&reference, point, 1)
             .expect("a crashed run publishes what an undisturbed one does");
         if !died {

@@ -24,10 +24,7 @@ fn pytest(selection: &[&str]) {
 
 #[test]
 fn kills_and_outages() {
-    // By default one kind of queue stands for each broker, because moto is slow and RabbitMQ starts slowly.
-    let kinds =
-        if std::env::var_os("SYSTEMS_ROWS").is_some() { "" } else { "memory or not (moto or classic)" };
-    pytest(&["test_kills.py", "-k", kinds]);
+    pytest(&["test_kills.py"]);
 }
 
 #[test]

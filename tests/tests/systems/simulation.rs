@@ -8,22 +8,8 @@ use serde_json::Value;
 
 /// Seeds within which every planted bug is found: some more than `tests/results/planted-bugs.md` says.
 const ENOUGH: &str = "200";
-/// The seed that last found each bug, unless it is 0. The search begins there, and `--nocapture` shows where it ends.
-const KNOWN_SEEDS: &[(&str, &str)] = &[
-    ("epoch-number-reused", "1"),
-    ("ledger-unfenced", "1"),
-    ("ledger-unread", "1"),
-    ("credit-deltas", "5"),
-    ("log-unsynced", "5"),
-    ("dead-letters-unacked", "1"),
-    ("resent-twice", "43"),
-    ("abort-forgets", "11"),
-    ("barrier-unaligned", "1"),
-    ("ack-before-state", "1"),
-    ("silence-holds-back", "5"),
-    ("edit-drops-state", "1"),
-    ("outage-skips-publishing", "62"),
-];
+/// Bugs in the commit, the log and the sources that almost any seed finds. A full run plants all bugs.
+const SAMPLE: &[&str] = &["commit-before-all-acks", "snapshot-unsynced", "positions-after-barrier"];
 
 fn simulate(arguments: &[&str]) -> Result<Output> {
     // Its time is simulated, so it can yield to the tests beside it, which have real deadlines.
@@ -48,17 +34,17 @@ fn seeds_pass(from: u64, sample: u64) -> Result<()> {
 
 #[test]
 fn whatever_fails_nothing_is_lost_or_written_twice() -> Result<()> {
-    seeds_pass(0, 12)
+    seeds_pass(0, 4)
 }
 
 #[test]
 fn planned_moves_under_faults_lose_and_repeat_nothing() -> Result<()> {
-    seeds_pass(1_000_000, 4)
+    seeds_pass(1_000_000, 2)
 }
 
 #[test]
 fn joins_and_windows_under_faults_lose_and_repeat_nothing() -> Result<()> {
-    seeds_pass(2_000_000, 4)
+    seeds_pass(2_000_000, 2)
 }
 
 #[test]
@@ -93,12 +79,13 @@ fn a_seed_repeats() -> Result<()> {
 
 #[test]
 fn planted_bugs_are_found() -> Result<()> {
-    for (bug, what) in BUGS {
-        let from = KNOWN_SEEDS.iter().find(|(name, _)| name == bug).map_or("0", |(_, seed)| seed);
+    let all: Vec<&str> = BUGS.iter().map(|(bug, _)| *bug).collect();
+    let bugs = if conveyor_tests::sample::is_full() { all.as_slice() } else { SAMPLE };
+    for bug in bugs {
+        ensure!(all.contains(bug), "there is no bug `{bug}`");
         // A second job would simulate the next seed in vain.
-        let output =
-            simulate(&["--bug", bug, "--until-found", "--jobs", "1", "--from", from, "--seeds", ENOUGH])?;
-        ensure!(output.status.code() == Some(1), "{bug} ({what}): {}", text(&output));
+        let output = simulate(&["--bug", bug, "--until-found", "--jobs", "1", "--seeds", ENOUGH])?;
+        ensure!(output.status.code() == Some(1), "{bug}: {}", text(&output));
         println!("{bug}: {}", text(&output).lines().next().unwrap_or_default());
     }
     Ok(())

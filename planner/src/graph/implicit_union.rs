@@ -18,6 +18,7 @@ pub(super) fn narrow(steps: &mut [GraphStep], first: usize, diags: &mut Diagnost
         let message = "there are several sources, so the join must say which is its left input";
         diags.error_help(codes::MISSING_FROM, &step.at, message, "add `from:` with its name".to_owned());
     } else if rest.is_empty() {
+        // This can be intended: the keys of all sources, joined with each of them.
         let message = "this step reads all sources, and each of them is also joined with its rows";
         let help = "add `from:` with the sources that it should read".to_owned();
         diags.warning(codes::MISSING_FROM, &step.at, message, help);

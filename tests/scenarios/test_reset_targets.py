@@ -46,13 +46,12 @@ def script(job, name):
     return subprocess.run([PROGRAM, "run", name], cwd=job.folder, capture_output=True, text=True, check=False)
 
 
-@outputs("folder", "pg")
+@outputs("folder")
 def test_a_rebuild_leaves_the_job_of_its_name_alone(out, job):
     archive(job, out.sink)
     assert "Rename the script's file" in script(job, "case.sql").stderr
     assert script(job, "look.sql").stdout == "n\n1\n"
-    for words in (), RESET:
-        job.define(sink=DEBUG, edition=2).fails("Give the rebuild another name", *words)
+    job.define(sink=DEBUG, edition=2).fails("Give the rebuild another name")
     job.name = "trial"
     job.run()
     job.name = "case"

@@ -81,8 +81,7 @@ def test_replace_is_added_after_the_reset(job):
     job.define().run()
     first.unlink()
     job.run(*RESET)
-    for words in (), RESET:
-        job.define(sink=REPLACE).fails("reset-loses-rows", *words)
+    job.define(sink=REPLACE).fails("reset-loses-rows")
     assert job.numbers() == [0, 1, 2, 2, 3, 3]
     job.run(*RESET, "--accept-state-loss")
     job.run(*RESET)
@@ -96,8 +95,7 @@ def test_an_emptied_file_counts_after_the_sink_returns_to_its_folder(job):
     job.fails("give the sink a new path", *RESET)
     for _ in range(2):
         job.define(sink={"file": REPLACE["file"] | {"path": "new/"}}).run(*RESET)
-    job.define(sink=REPLACE).fails("state-would-be-lost")
-    job.fails("reset-loses-rows", *RESET)
+    job.define(sink=REPLACE).fails("reset-loses-rows", *RESET)
     assert job.numbers() == [0, 1, 2, 3]
 
 

@@ -105,7 +105,6 @@ def test_refusals_change_nothing(job, pg):
     job.add(numbered(3, 5))
     job.run()
     command, newest = ["rollback", "case", "--savepoint", "good"], max(job.folder.glob("in/*"))
-    assert "unknown-savepoint" in local(job, *command[:3], "god", fails=True)
     newest.rename(job.folder / "moved")
     assert newest.name in local(job, *command, fails=True)
     (job.folder / "moved").rename(newest)

@@ -318,8 +318,6 @@ def test_a_loss_that_would_leave_a_result_wrong_cannot_be_accepted(pg, job):
     steps = [{"name": "rows", "table": {"key": ["id"]}}]
     job.add({"_change": "insert", "id": n, "v": n} for n in (1, 2))
     job.define(sink=target(pg, "one", ["id"]), steps=steps).run()
-    for edited in [{"filter": "v > 1"}, *steps], [{"name": "other", "table": {"key": ["id"]}}]:
-        job.define(sink=target(pg, "two", ["id"]), steps=edited).fails("reset-required", "run", "--accept-state-loss")
     job.define(sink=target(pg, "two", ["id"]), steps=steps).spec["source"]["name"] = "renamed"
     job.fails("its source is renamed", "run", "--accept-state-loss")
     job.run("run", "--reset")

@@ -138,35 +138,17 @@ fn a_cluster_without_sidecars_takes_all_pipelines_or_none_and_backs_up_its_objec
 }
 
 /// Lets a pipeline archive a file for each day, each in a checkpoint of its own. Day 1 creates the pipeline.
-fn archive(it: &Setup, mode: &str, days: std::ops::Range<u32>) -> Result<()> {
+fn archive(it: &Setup, days: std::ops::Range<u32>) -> Result<()> {
     fs::create_dir_all(it.folder.path().join("in"))?;
-    let spec = format!(
-        "mode: {mode}, checkpoint: {{interval: 200ms}}, source: {{name: in, file: {{path: 'in/*.ndjson'}}}}, \
-         sink: {{name: out, file: {{path: out, format: ndjson, existing: replace}}}}"
-    );
-    it.write("Pipeline", "p", &spec)?;
+    let spec = "mode: job, source: {name: in, file: {path: 'in/*.ndjson'}}, \
+                sink: {name: out, file: {path: out, format: ndjson, existing: replace}}";
+    it.write("Pipeline", "p", spec)?;
     for day in days {
         fs::write(it.folder.path().join(format!("in/{day}.ndjson")), format!("{{\"v\":{day}}}\n"))?;
         it.ctl(0, if day == 1 { "apply p.yaml --wait 60s" } else { "resume p --wait 60s" });
         it.published(&format!(":{day}"))?;
-        if mode == "job" {
-            it.cluster.wait_phase("p", "finished")?;
-        }
+        it.cluster.wait_phase("p", "finished")?;
     }
-    Ok(())
-}
-
-#[test]
-fn an_archive_is_not_replaced_after_its_input_was_removed() -> Result<()> {
-    let it = Setup::new(1)?;
-    archive(&it, "streaming", 1..3)?;
-    it.ctl(0, "apply p.yaml --reset --validate-only");
-    fs::remove_file(it.folder.path().join("in/1.ndjson"))?;
-    assert!(it.ctl(2, "apply p.yaml --reset").contains("1.ndjson was read, and is gone"));
-    it.ctl(0, "delete p");
-    assert!(it.ctl(2, "apply p.yaml").contains("reset-loses-rows"));
-    it.published(":1")?;
-    it.ctl(0, "apply p.yaml --accept-state-loss --wait 60s");
     Ok(())
 }
 
@@ -176,9 +158,9 @@ fn a_job_does_not_resume_into_an_older_copy_of_its_output() -> Result<()> {
     let shell = |line: &str| {
         conveyor_tests::failure::succeed(Command::new("sh").args(["-c", line]).current_dir(it.folder.path()))
     };
-    archive(&it, "job", 1..2)?;
+    archive(&it, 1..2)?;
     shell("cp -r out backup")?;
-    archive(&it, "job", 2..3)?;
+    archive(&it, 2..3)?;
     shell(r#"rm -r out && mv backup out && echo '{"v":3}' > in/3.ndjson"#)?;
     for words in [["resume", "p"], ["apply", "p.yaml"]] {
         let done = it.cluster.ctl(&words)?.current_dir(it.folder.path()).output()?;

@@ -351,7 +351,7 @@ impl Control {
         if is_disabled && target.role != Role::Waiting && self.plan_version(&target.id).await? > 0 {
             self.change_phase(&target.id, None, |state| {
                 let runs = matches!(state.phase, Phase::Pending | Phase::Running | Phase::Degraded);
-                Ok(runs.then(|| (Phase::Draining, StopCause::Disabled)))
+                Ok(runs.then_some((Phase::Draining, StopCause::Disabled)))
             })
             .await?;
         }

@@ -109,7 +109,7 @@ impl Control {
         };
         self.change_phase_with(id, expect, writes, |state| {
             let runs = matches!(state.phase, Phase::Pending | Phase::Running | Phase::Degraded);
-            Ok(runs.then(|| (Phase::Draining, StopCause::Released)))
+            Ok(runs.then_some((Phase::Draining, StopCause::Released)))
         })
         .await
     }

@@ -395,7 +395,7 @@ impl Control {
                     && (s.phase == Phase::Failed || s.paused_itself())
                 || awaits_apply(s.phase, &StopCause::of(s))
         };
-        self.change_phase(id, None, |s| Ok(again(s).then(|| (Phase::Pending, StopCause::Applied(version)))))
+        self.change_phase(id, None, |s| Ok(again(s).then_some((Phase::Pending, StopCause::Applied(version)))))
             .await
     }
 

@@ -150,7 +150,7 @@ impl Control {
         let runs =
             |state: &PipelineState| matches!(state.phase, Phase::Pending | Phase::Running | Phase::Degraded);
         let ran = runs(&self.known_of(id).await?);
-        self.change_phase(id, None, |state| Ok(runs(state).then(|| (Phase::Draining, StopCause::Editing))))
+        self.change_phase(id, None, |state| Ok(runs(state).then_some((Phase::Draining, StopCause::Editing))))
             .await?;
         let _turn = loop {
             match tokio::time::timeout(DRAIN_WITHIN, slot.turn.lock()).await {
@@ -168,7 +168,7 @@ impl Control {
         let due = |state: &PipelineState| {
             state.closing.is_none() && savepoint::check_complete(id, state).is_ok() && due(state)
         };
-        self.change_phase(id, None, |state| Ok(due(state).then(|| (Phase::Pending, StopCause::Restarting))))
+        self.change_phase(id, None, |state| Ok(due(state).then_some((Phase::Pending, StopCause::Restarting))))
             .await
     }
 

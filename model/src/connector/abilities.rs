@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::files::Files;
+use super::released;
 use crate::service::ServiceRef;
 
 /// A connector's abilities in one role. The functions get its settings as a plan holds them.

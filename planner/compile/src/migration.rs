@@ -149,7 +149,7 @@ async fn unwritten_rows(
 ) -> Result<Option<Unwritten>> {
     Ok(if ack.status.is_some_and(|held| held.rows_held > 0) {
         Some(Unwritten::InState)
-    } else if ack.positions.values().any(|split| split.position.0["holdsMessages"] == true) {
+    } else if ack.positions.values().any(|split| split.position.holds_messages()) {
         Some(Unwritten::InSource)
     } else if ack.status.is_some() && conveyor_epoch::inbox::has_rows(manifest, node, store).await? {
         Some(Unwritten::InInbox)

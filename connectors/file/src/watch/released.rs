@@ -132,7 +132,7 @@ impl Summaries {
                     done: true,
                     event_time_max_us: summary.event_time_us,
                 };
-                positions.insert(RecordsSplit::new(summary.subtask).to_string(), state);
+                positions.insert(RecordsSplit::new(summary.subtask as u32).to_string(), state);
             }
         }
         Ok(())

@@ -42,15 +42,16 @@ struct QueuePosition {
     /// The id of the last, as its high and low half.
     last: Option<(u64, u64)>,
     /// The checkpoint has [`Saved`] messages, which a reset would lose.
-    #[serde(default, rename = "holdsMessages", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(skip)]
     holds_messages: bool,
 }
 
 impl QueuePosition {
     fn of(positions: &Positions) -> Result<Self> {
-        positions
-            .get(SPLIT)
-            .map_or(Ok(Self::default()), |at| Self::deserialize(&at.position.0).map_err(|_| unreadable()))
+        let Some(SplitState { position, .. }) = positions.get(SPLIT) else { return Ok(Self::default()) };
+        let own = position.clone().with_held_messages(false);
+        let place = Self::deserialize(&own.0).map_err(|_| unreadable())?;
+        Ok(Self { holds_messages: position.holds_messages(), ..place })
     }
 }
 
@@ -260,7 +261,7 @@ impl Source for Reader {
     }
 
     fn positions(&self) -> Positions {
-        let position = Position(serde_json::json!(self.place));
+        let position = Position(serde_json::json!(self.place)).with_held_messages(self.place.holds_messages);
         [(SPLIT.to_owned(), SplitState { position, done: false, event_time_max_us: None })].into()
     }
 

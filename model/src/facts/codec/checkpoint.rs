@@ -7,7 +7,7 @@ use super::markers;
 use crate::facts::{CheckpointFacts, NodeFact, RecordsSplit, RunCounts, Stage, StateKey, TaskCount};
 use crate::manifest::{Manifest, StagedRef};
 use crate::state::StateRef;
-use crate::{Epoch, RowCounters};
+use crate::{Epoch, Position, RowCounters};
 
 type Totals = BTreeMap<String, RowCounters>;
 
@@ -116,6 +116,25 @@ impl StagedRef {
     /// The object that [`Self::in_store`] was given; `None` if the sink has staged the rows elsewhere.
     pub fn store_object(&self) -> Option<StateRef> {
         serde_json::from_str(self.staged.strip_prefix(markers::STAGED_ROWS)?).ok()
+    }
+}
+
+impl Position {
+    /// Whether the checkpoint has messages that have left their queue, which a reset would lose.
+    pub fn holds_messages(&self) -> bool {
+        self.0[markers::HOLDS_MESSAGES] == true
+    }
+
+    /// Sets [`Self::holds_messages`] in a position that is a JSON object. `false` leaves only the connector's own keys.
+    #[must_use]
+    pub fn with_held_messages(mut self, holds_messages: bool) -> Self {
+        if let Some(fields) = self.0.as_object_mut() {
+            fields.retain(|key, _| key != markers::HOLDS_MESSAGES);
+            if holds_messages {
+                fields.insert(markers::HOLDS_MESSAGES.to_owned(), true.into());
+            }
+        }
+        self
     }
 }
 

@@ -62,8 +62,9 @@ pub(super) const LATER_RUN: &str = "#later-run";
 pub(super) const WHOLE_AFTER: &str = "#whole-after-";
 pub(super) const WRITTEN: &str = "#written-";
 
-// Keys of `TaskAck::positions`.
+// Keys of `TaskAck::positions`, and of a position.
 
+pub(super) const HOLDS_MESSAGES: &str = "holdsMessages";
 /// Begins the id of a [`RecordsSplit`](crate::facts::RecordsSplit). The number of the subtask follows.
 pub const RECORDS_POSITION: &str = "requires-a-newer-version-of-conveyor#";
 

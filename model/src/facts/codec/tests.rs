@@ -16,7 +16,7 @@ use crate::plan::{Plan, Retry};
 use crate::predicate::OptionalConditions;
 use crate::state::StateRef;
 use crate::statistics::Statistics;
-use crate::{Epoch, NodeId, PipelineId, TaskId};
+use crate::{Epoch, NodeId, PipelineId, Position, TaskId};
 
 const NAME: &str = "[a-z][a-z0-9_-]{0,8}";
 
@@ -261,6 +261,16 @@ fn state_keys_have_their_released_forms() {
         assert_eq!(StateKey::parse(stored), key);
         assert_eq!(key.step(), stored.starts_with("totals").then_some("totals"));
     }
+}
+
+#[test]
+fn positions_have_their_released_forms() {
+    let plain = Position(json!({"read": 1}));
+    let holding = plain.clone().with_held_messages(true);
+    assert_eq!(holding.0, json!({"read": 1, "holdsMessages": true}));
+    assert!(holding.holds_messages() && !plain.holds_messages());
+    assert_eq!(holding.with_held_messages(false), plain);
+
     let split = "requires-a-newer-version-of-conveyor#2";
     assert_eq!(RecordsSplit::new(2).to_string(), split);
     assert_eq!(RecordsSplit::parse(split), Some(RecordsSplit::new(2)));

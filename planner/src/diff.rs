@@ -11,6 +11,7 @@ use std::fmt;
 
 use arrow_schema::SchemaRef;
 use conveyor_model::connector::Registry;
+use conveyor_model::facts::SqlDialect;
 use conveyor_model::plan::{Forget, Mode, Node, NodeInput, NodeOutput, Plan, SinkPlan, SourcePlan};
 use conveyor_model::source::Survival;
 use conveyor_model::step::{Op, Step};
@@ -202,7 +203,7 @@ impl fmt::Display for PlanDiff {
 /// Compares two plans of a pipeline; without an old one, everything is new. Connectors assess their own
 /// settings.
 pub fn diff(old: Option<&Plan>, new: &Plan, registry: &Registry) -> PlanDiff {
-    let before = old.map(objects).unwrap_or_default();
+    let before = old.map(|old| objects(&with_known_dialect(old, new))).unwrap_or_default();
     let after = objects(new);
     let names: BTreeSet<_> = before.keys().chain(after.keys()).cloned().collect();
     let mut changes = Vec::new();
@@ -221,6 +222,15 @@ pub fn diff(old: Option<&Plan>, new: &Plan, registry: &Registry) -> PlanDiff {
         changes.push(ObjectChange { kind, name, action, fields });
     }
     PlanDiff { objects: changes, states: old.map(|old| states(old, new, registry)).unwrap_or_default() }
+}
+
+/// Earlier releases stored PostgreSQL's dialect as DuckDB's, so that difference is no edit. A real one shows in the steps.
+fn with_known_dialect(old: &Plan, new: &Plan) -> Plan {
+    let mut old = old.clone();
+    if old.facts().dialect == SqlDialect::DuckDb && new.facts().dialect == SqlDialect::Postgres {
+        old.update_facts(|facts| facts.dialect = SqlDialect::Postgres);
+    }
+    old
 }
 
 /// The pipeline's own settings.

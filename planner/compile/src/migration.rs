@@ -4,6 +4,7 @@ use conveyor_api::windows::StepWindows;
 use conveyor_epoch::reset::{loses_rows, one_time_source};
 use conveyor_model::connector::Registry;
 use conveyor_model::dropped::{Omitted, Required};
+use conveyor_model::facts::SqlDialect;
 use conveyor_model::log::{Phase, PipelineState, What};
 use conveyor_model::manifest::{Manifest, Manifests as _, NamedAck};
 use conveyor_model::plan::{Forget, NodeInput, Plan};
@@ -41,7 +42,7 @@ impl Accept {
         let Some(old) = old.filter(|old| !self.reset && (is_rebuild(old) || is_rebuild(new))) else {
             return Ok(self);
         };
-        let reset = without_forget(old)? != without_forget(new)?
+        let reset = !is_unedited(old, new)?
             || state.committed.is_some() && crate::rebuild::interrupted(store, state, new).await?.is_none();
         Ok(Self { reset, ..self })
     }
@@ -243,7 +244,7 @@ pub async fn migrate(
     if accept.reset && !accept.state_loss {
         check_reset(store, registry, state, old).await?;
     }
-    if without_forget(old)? == without_forget(&plan)? && !requires_other_values(old, &plan, registry) {
+    if is_unedited(old, &plan)? && !requires_other_values(old, &plan, registry) {
         return Ok(old.clone());
     }
     let Some(committed) = state.committed.as_ref().filter(|_| !accept.reset) else { return Ok(plan) };
@@ -258,6 +259,13 @@ pub async fn migrate(
         plan.forget.extend(old.forget.clone());
     }
     Ok(plan)
+}
+
+/// Whether `new` is the plan of the manifest that `old` was stored for.
+fn is_unedited(old: &Plan, new: &Plan) -> Result<bool> {
+    let leaves_postgres =
+        old.facts().dialect == SqlDialect::Postgres && new.facts().dialect != SqlDialect::Postgres;
+    Ok(!leaves_postgres && without_forget(old)? == without_forget(new)?)
 }
 
 /// Refuses an edit that loses state, unless that can be accepted and is.
@@ -308,6 +316,10 @@ pub fn fingerprint(plan: &Plan) -> Result<String> {
 /// earlier releases lack that, and are still the same plans.
 fn without_forget(plan: &Plan) -> Result<serde_json::Value> {
     let mut plan = Plan { forget: Forget::default(), ..plan.clone() };
+    // Earlier releases stored PostgreSQL's dialect as DuckDB's, and an upgrade is no edit.
+    if plan.facts().dialect == SqlDialect::Postgres {
+        plan.update_facts(|facts| facts.dialect = SqlDialect::DuckDb);
+    }
     for node in &mut plan.nodes {
         if let NodeInput::Source(source) = &mut node.input {
             source.omitted = Omitted::default();

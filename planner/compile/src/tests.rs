@@ -8,4 +8,5 @@ mod rebuilds;
 mod resets;
 mod results;
 mod savepoints;
+mod upgrades;
 mod world;

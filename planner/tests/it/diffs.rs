@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use conveyor_model::RowCounters;
+use conveyor_model::facts::SqlDialect;
 use conveyor_model::plan::Plan;
 use conveyor_model::step::Op;
 use conveyor_planner::PlanDiff;
@@ -34,6 +35,16 @@ fn changed(changes: &[(&str, &str)]) -> PlanDiff {
         text = text.replace(from, to);
     }
     diff(Some(&plan(TEXT)), &plan(&text))
+}
+
+#[test]
+fn a_plan_that_was_stored_without_the_postgres_dialect_is_unchanged() {
+    let postgres = plan(&format!("{TEXT}  dialect: postgres\n"));
+    assert_eq!(conveyor_expr::dialect::Dialect::of(&postgres).sql(), SqlDialect::Postgres);
+    let mut released = postgres.clone();
+    released.schemas.remove("#dialect: postgres");
+    assert!(diff(Some(&released), &postgres).is_empty());
+    assert!(!diff(Some(&postgres), &released).is_empty());
 }
 
 #[test]

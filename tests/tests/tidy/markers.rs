@@ -16,7 +16,6 @@ const NOT_MARKERS: &[(&str, &[&str])] = &[
     ("engine/operators/src/window/identity.rs", &["#split", "#position", "#sub"]),
     ("engine/src/inbox_rows.rs", &["#source", "#split", "#position", "#row"]),
     ("planner/expr/", &["#pane", "#rows", "#aggregate", "#over", "#{:016x}"]),
-    ("planner/query/", &["#window_start", "#window_end"]),
     ("connectors/iceberg/src/sink/renames.rs", &["#{}"]),
     // Keys of the ledgers that connectors keep in their targets.
     ("connectors/kafka/src/sink/ledger.rs", &["#end", "#transaction/1"]),

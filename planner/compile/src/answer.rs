@@ -43,6 +43,14 @@ impl NoAnswer {
         }
     }
 
+    /// Like [`Self::refusal`], but any error of the connector stays as it is.
+    pub(crate) fn into_error(self, sink: &str, whether: &str) -> Error {
+        match self {
+            Self::Failed(error) => error.at(sink),
+            Self::TimedOut => self.refusal(sink, whether, None),
+        }
+    }
+
     /// The refusal for a target that had to say `whether` something holds. A lasting failure keeps its kind and its code.
     pub(crate) fn refusal(&self, sink: &str, whether: &str, alternative: Option<&str>) -> Error {
         let message = format!("the target does not answer, so it is unknown whether {whether}");

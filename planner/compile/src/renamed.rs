@@ -32,6 +32,8 @@ type Earlier = BTreeMap<PipelineId, Plan>;
 #[derive(Default)]
 struct History {
     earlier: Earlier,
+    /// Why `earlier` lacks a plan, if the store was unavailable.
+    store_error: Option<Error>,
     /// The instances that had the same values before the job got another parameter.
     predecessors: Vec<PipelineId>,
     /// The warning about unfinished instances.
@@ -94,6 +96,9 @@ pub async fn check(
         return Ok(warnings(targets, Some(known), objects, plan).await);
     }
     let history = gather_history(targets.registry, log, store, objects, plan).await?;
+    if let Some(error) = history.store_error {
+        return Err(error);
+    }
     let writers = gather_writers(targets, &history, objects, plan, true).await;
     decide(plan, findings(targets.registry, objects, plan, history, writers))
 }
@@ -171,12 +176,12 @@ async fn gather_history(
     let unfinished = timeout(WITHIN, unfinished(&all, store, objects, id)).await.ok().flatten();
     // A job can have more instances than are read in time.
     all.sort_by_key(|(other, _)| has_other_rows(objects, id, &predecessors, other));
-    let mut earlier = earlier_plans(all, store).await?;
+    let (mut earlier, store_error) = earlier_plans(all, store).await;
     // Other values can select the same rows.
     earlier.retain(|other, theirs| {
         !has_other_rows(objects, id, &predecessors, other) || Outline::of(theirs, registry) == outline
     });
-    Ok(History { earlier, predecessors, unfinished })
+    Ok(History { earlier, store_error, predecessors, unfinished })
 }
 
 /// Only if the pipeline `is_new` are remote targets asked for the ledgers of its other sinks.
@@ -288,7 +293,7 @@ async fn unfinished(
 }
 
 /// The plans that can be read in time. A cluster with more of them must still be able to take a new pipeline.
-async fn earlier_plans(all: Vec<(PipelineId, PipelineState)>, store: &Store) -> Result<Earlier> {
+async fn earlier_plans(all: Vec<(PipelineId, PipelineState)>, store: &Store) -> (Earlier, Option<Error>) {
     let mut reads = Vec::new();
     for (id, state) in all {
         if state.newest_published().is_some() && !id.is_replay() {
@@ -297,11 +302,15 @@ async fn earlier_plans(all: Vec<(PipelineId, PipelineState)>, store: &Store) -> 
     }
     let mut plans = stream::iter(reads).buffer_unordered(AT_ONCE);
     let mut earlier = Earlier::new();
+    let mut store_error = None;
     let end = Instant::now() + WITHIN;
     while let Ok(Some(plan)) = timeout_at(end, plans.next()).await {
-        earlier.extend(if_usable(plan)?.flatten());
+        match if_usable(plan) {
+            Ok(plan) => earlier.extend(plan.flatten()),
+            Err(error) => store_error = Some(error),
+        }
     }
-    Ok(earlier)
+    (earlier, store_error)
 }
 
 /// The log forgets the plan of a deleted pipeline, but its last epoch names it.

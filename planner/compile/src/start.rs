@@ -275,6 +275,11 @@ impl<'a> Checks<'a> {
         Request { registry: self.targets.registry, caller: self.caller, state, old, plan, accept }
     }
 
+    /// Like [`Self::time_limit`], unless the start is refused without the answer. A large target would then never pass.
+    fn time_limit_unless(&self, needs_answer: bool) -> Option<Duration> {
+        self.time_limit().filter(|_| !needs_answer)
+    }
+
     /// How long the caller waits for an answer.
     fn time_limit(&self) -> Option<Duration> {
         match self.caller {

@@ -90,9 +90,7 @@ async fn gather(
             _ => Content::NothingToClear,
         })
     };
-    // Counting a large table takes long, and a reset that replaces it needs the count.
-    let limit = if replaces { None } else { checks.time_limit() };
-    let content = ask(limit, question).await;
+    let content = ask(checks.time_limit_unless(replaces), question).await;
     let is_permitted = removals.permitted.covers(sink, request.registry);
     let written = match content {
         Answer::Given(Content::Table { ledger, .. }) if is_permitted => {
@@ -128,7 +126,7 @@ fn decide(request: Request<'_>, sink: &SinkPlan, facts: Facts) -> Result<Decisio
         // The rows are to stay, and the task refuses a target of another data directory.
         Answer::Missing(_) if !replaces(request, sink) => return Ok(Decision::Leave),
         // No task clears a table, so the reset would double its rows.
-        Answer::Missing(why) => return Err(why.refusal(&sink.name, "it has rows to replace", None)),
+        Answer::Missing(why) => return Err(why.into_error(&sink.name, "it has rows to replace")),
     };
     match content {
         Content::Foreign(Clearable::Listed(0) | Clearable::Table(0)) => Ok(Decision::Clear),

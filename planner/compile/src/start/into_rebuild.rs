@@ -97,7 +97,7 @@ async fn gather<'a>(
         let rows = if loss.is_some() { committer.clearable().await? } else { None };
         Ok(Content { claims: committer.claims().await?, rows })
     };
-    let content = ask(checks.time_limit(), question).await;
+    let content = ask(checks.time_limit_unless(needs_claims(request, sink.1)), question).await;
     let mut scripts = Vec::new();
     if let Answer::Given(content) = &content
         && !request.accept.state_loss
@@ -144,19 +144,12 @@ fn decide_unanswered(
     why: NoAnswer,
 ) -> Result<()> {
     let whether = "the rebuild would replace the only copy of rows";
-    let was_admitted = request.old.is_some_and(|old| {
-        is_rebuild(old)
-            && old.sinks().any(|(_, earlier)| {
-                request.registry.same_target(earlier, sink)
-                    && Support::of(earlier, request.registry) == Support::of(sink, request.registry)
-            })
-    });
     match why {
         NoAnswer::Failed(error) if request.caller == Caller::Run || error.code() == codes::TARGET_EXISTS => {
             Err(error)
         }
-        why if loss.is_some() => Err(why.refusal(&sink.name, whether, None)),
-        why if request.needs_check_before_start(sink) && !was_admitted && !request.accept.state_loss => {
+        why if loss.is_some() => Err(why.into_error(&sink.name, whether)),
+        why if why.is_temporary() && needs_claims(request, sink) => {
             let alternative = "if only sidecars can reach the target, and no other job has written \
                                there, add --accept-state-loss once";
             Err(why.refusal(&sink.name, whether, Some(alternative)))
@@ -164,6 +157,18 @@ fn decide_unanswered(
         // A router may lack the credentials of the sidecars. Their start checks a table again, and waits for it.
         NoAnswer::TimedOut | NoAnswer::Failed(_) => Ok(()),
     }
+}
+
+/// Whether the target may have the rows of another job, which neither an earlier check nor the task would find.
+fn needs_claims(request: Request<'_>, sink: &SinkPlan) -> bool {
+    let was_admitted = request.old.is_some_and(|old| {
+        is_rebuild(old)
+            && old.sinks().any(|(_, earlier)| {
+                request.registry.same_target(earlier, sink)
+                    && Support::of(earlier, request.registry) == Support::of(sink, request.registry)
+            })
+    });
+    request.needs_check_before_start(sink) && !was_admitted && !request.accept.state_loss
 }
 
 /// Whether a claim is that of this pipeline, under this log.

@@ -93,10 +93,18 @@ fn applies(request: Request<'_>, known: &Known<'_>) -> bool {
     starts_over(request) || known.is_permitted && is_edited && known.recorded.is_some()
 }
 
+/// Only the target knows what `onReset: replace` would delete there, and its task does not ask the sources.
+fn needs_answer(request: Request<'_>, known: &Known<'_>) -> bool {
+    known.is_permitted
+        && request.reset_replaces()
+        && request.can_replace(known.sink)
+        && !request.accept.state_loss
+}
+
 /// `None` if the sink does not know its rows, and so deletes none, or if no input is missing.
 async fn gather(checks: &Checks<'_>, request: Request<'_>, known: &Known<'_>) -> Option<Facts> {
     let question = checks.targets.holdings_of(request.plan, (known.node, known.sink), request.state);
-    let holdings = match ask(checks.time_limit(), question).await {
+    let holdings = match ask(checks.time_limit_unless(needs_answer(request, known)), question).await {
         Answer::Given(held) => Answer::Given(held?),
         Answer::Missing(why) => Answer::Missing(why),
     };
@@ -122,10 +130,7 @@ fn decide(request: Request<'_>, known: &Known<'_>, Facts { holdings, loss }: Fac
         Answer::Given(held) if held.replaced && (known.has_kept_rows || held.rows > 0) => held.place,
         // A target that does not answer may have rows.
         Answer::Missing(_) if request.is_set_to_replace(sink) => sink.name.clone(),
-        // Only the target knows what `onReset: replace` would delete there, and its task does not ask the sources.
-        Answer::Missing(why)
-            if request.reset_replaces() && request.can_replace(sink) && !request.accept.state_loss =>
-        {
+        Answer::Missing(why) if needs_answer(request, known) => {
             let whether = "the reset would delete rows that cannot be read again";
             return Err(why.refusal(&sink.name, whether, Some("--accept-state-loss deletes such rows")));
         }

@@ -71,8 +71,9 @@ pub(super) async fn list(checks: &Checks<'_>, request: Request<'_>) -> Result<Re
                 continue;
             }
             let is_rebuilt = was_rebuild && facts.had_target(sink, registry);
-            match ask(checks.time_limit(), has_kept_rows(checks, state, plan, (node, sink), is_rebuilt)).await
-            {
+            let limit =
+                checks.time_limit_unless(request.can_replace(sink) && facts.needs_answer(sink, registry));
+            match ask(limit, has_kept_rows(checks, state, plan, (node, sink), is_rebuilt)).await {
                 Answer::Given(true) => {
                     facts.with_kept_rows.insert(sink.name.clone());
                 }

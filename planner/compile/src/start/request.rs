@@ -49,7 +49,8 @@ impl Request<'_> {
 
     /// Whether the sink's task would notice neither an older copy of its target nor the rows of another job.
     pub(super) fn needs_check_before_start(&self, sink: &SinkPlan) -> bool {
-        self.connector(sink).is_some_and(|connector| connector.descriptor().needs_check_before_start)
+        self.connector(sink)
+            .is_some_and(|connector| connector.descriptor().abilities.needs_check_before_start)
     }
 
     /// The sink's target, for messages.

@@ -55,28 +55,51 @@ async fn gather<'a>(
     let mut targets = Vec::new();
     for (node, sink) in before.sinks() {
         let Some(published) = by_node.remove(&node.name) else { continue };
-        if !continues(request, before, node, sink) {
-            continue;
-        }
-        let question = async move {
-            let mut committer = checks.targets.open(before, (node, sink), request.state).await?;
-            let newest = committer.ledger().await?;
-            Ok(newest.map(|newest| Ledger { newest, place: committer.place() }))
-        };
+        let Some(now) = continuation(request, before, node, sink) else { continue };
         targets.push(async move {
-            let ledger = ask(checks.time_limit(), question).await;
+            let needs_answer = needs_answer(request, sink);
+            let is_edited = now.config != sink.config;
+            let limit = checks.time_limit_unless(needs_answer && !is_edited);
+            let ledger = match ask(limit, read_ledger(checks, request, before, (node, sink))).await {
+                // The edit may have corrected the way to the target.
+                Answer::Missing(why) if why.is_temporary() && needs_answer && is_edited => {
+                    ask(None, read_ledger(checks, request, before, (node, now))).await
+                }
+                answer => answer,
+            };
             Facts { node, sink, published, ledger }
         });
     }
     Ok(join_all(targets).await)
 }
 
-/// Whether the requested plan adds to the rows that this sink of `before` has written.
-fn continues(request: Request<'_>, before: &Plan, node: &Node, sink: &SinkPlan) -> bool {
+async fn read_ledger(
+    checks: &Checks<'_>,
+    request: Request<'_>,
+    plan: &Plan,
+    sink: (&Node, &SinkPlan),
+) -> Result<Option<Ledger>> {
+    let mut committer = checks.targets.open(plan, sink, request.state).await?;
+    let newest = committer.ledger().await?;
+    Ok(newest.map(|newest| Ledger { newest, place: committer.place() }))
+}
+
+/// Whether the task would miss a gap in the ledger, which its next commit then hides.
+fn needs_answer(request: Request<'_>, sink: &SinkPlan) -> bool {
+    request.needs_check_before_start(sink) && !request.accept.state_loss
+}
+
+/// The sink of the requested plan that adds to the rows that this sink of `before` has written.
+fn continuation<'r>(
+    request: Request<'r>,
+    before: &Plan,
+    node: &Node,
+    sink: &SinkPlan,
+) -> Option<&'r SinkPlan> {
     let Request { plan, registry, .. } = request;
-    let Some((_, now)) = plan.sinks().find(|(now, _)| now.name == node.name) else { return false };
+    let (_, now) = plan.sinks().find(|(now, _)| now.name == node.name)?;
     let is_refilled = plan != before && conveyor_model::results::refilled(plan).contains(now.name.as_str());
-    !is_refilled && registry.same_target(now, sink)
+    (!is_refilled && registry.same_target(now, sink)).then_some(now)
 }
 
 /// Returns what the target lacks, if the user has accepted that.
@@ -84,14 +107,10 @@ fn decide(
     request: Request<'_>,
     Facts { node, sink, published, ledger }: Facts<'_>,
 ) -> Result<Option<String>> {
-    let accepts_loss = request.accept.state_loss;
     let Ledger { newest, place } = match ledger {
         Answer::Given(Some(ledger)) => ledger,
         Answer::Given(None) => return Ok(None),
-        // The next commit would hide the gap in the ledger.
-        Answer::Missing(why)
-            if why.is_temporary() && request.needs_check_before_start(sink) && !accepts_loss =>
-        {
+        Answer::Missing(why) if why.is_temporary() && needs_answer(request, sink) => {
             let whether = "it still has the rows that were published there";
             return Err(why.refusal(&sink.name, whether, None));
         }
@@ -107,7 +126,7 @@ fn decide(
          was published there. At least {rows} rows are missing",
         node.name
     );
-    if !accepts_loss {
+    if !request.accept.state_loss {
         return Err(Error::runtime(codes::OUTPUT_GONE, message).help(
             "restore the newest copy; or add `--reset`, which writes all rows again; --accept-state-loss \
              continues without the missing ones",

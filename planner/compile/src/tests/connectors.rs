@@ -33,6 +33,7 @@ static SINK: ConnectorSpec = ConnectorSpec {
         required("url", FieldKind::Text, ""),
         required("path", FieldKind::Text, ""),
         optional("replaces", FieldKind::Bool, ""),
+        optional("proxy", FieldKind::Text, ""),
         optional("key", FieldKind::List(&FieldKind::Text), ""),
     ],
 };
@@ -41,7 +42,7 @@ static SINK: ConnectorSpec = ConnectorSpec {
 pub(super) enum Health {
     #[default]
     Up,
-    /// It answers after a minute, which only `run` waits for.
+    /// It answers after a minute.
     Slow,
     Down,
     NoSecret,
@@ -107,6 +108,8 @@ pub(super) struct Target {
     pub(super) health: Health,
     /// Applies to the ledger alone.
     pub(super) ledger_health: Health,
+    /// Applies to the holdings alone.
+    pub(super) holdings_health: Health,
     /// A folder knows which rows are the pipeline's. A table can only count all of them.
     pub(super) is_folder: bool,
     pub(super) ledger: Option<Epoch>,
@@ -195,7 +198,8 @@ impl SinkConnector for Target {
     async fn committer(&self, context: SinkContext) -> Result<Box<dyn Committer>> {
         let replaces =
             context.config["replaces"] == true || conveyor_model::rebuild::reset_replaces(&context.config);
-        Ok(Box::new(Self { replaces, ..self.clone() }))
+        let health = if context.config["proxy"] == "retired" { Health::Down } else { self.health };
+        Ok(Box::new(Self { health, replaces, ..self.clone() }))
     }
 }
 
@@ -211,6 +215,7 @@ impl Committer for Target {
     }
 
     async fn holdings(&mut self) -> Result<Option<Holdings>> {
+        self.holdings_health.answer(()).await?;
         let held = Holdings {
             place: "archive".to_owned(),
             rows: self.rows,

@@ -25,7 +25,9 @@ async fn an_unchanged_plan_is_checked_whether_it_is_applied_or_resumed() {
         row(&[older_copy, unpublished], STARTS),
         row(&[older_copy, running], STARTS),
         row(&[down], unknown),
-        row(&[server, slow], unknown),
+        row(&[server, down], unknown),
+        row(&[server, slow], STARTS),
+        row(&[server, slow, older_copy], stale),
         row(&[down, unpublished], STARTS),
         row(&[server, no_secret], STARTS),
         row(&[table, down], STARTS),
@@ -60,6 +62,10 @@ fn other_address(case: &mut Case) {
     case.new["sink"]["target"]["url"] = json!("standby");
 }
 
+fn proxy_removed(case: &mut Case) {
+    case.old["sink"]["target"]["proxy"] = json!("retired");
+}
+
 fn own_ledger(case: &mut Case) {
     case.target.owner = Some(LIFE.to_owned());
 }
@@ -74,6 +80,8 @@ async fn an_edit_loses_nothing_without_consent() {
     let other_ledger = Refused(codes::STATE_WOULD_BE_LOST, "ledger of the sink out");
     let rows = [
         row(&[new_column], STARTS),
+        row(&[proxy_removed], STARTS),
+        row(&[proxy_removed, older_copy], Refused(codes::OUTPUT_GONE, "is an older copy")),
         row(&[renamed_source], Refused(codes::STATE_WOULD_BE_LOST, "ran here before")),
         row(&[renamed_source, accept_loss], STARTS),
         row(&[renamed_source, reset], STARTS),

@@ -4,7 +4,7 @@ use conveyor_model::Result;
 use conveyor_model::rebuild::Claim;
 
 use super::case::*;
-use super::connectors::{DOWN, NO_SECRET};
+use super::connectors::DOWN;
 use super::world::Expected::{Allowed, Refused, Retry};
 use super::world::{STARTS, World, admit, check, resume, row};
 use crate::codes;
@@ -67,11 +67,13 @@ async fn a_rebuild_needs_the_answers_that_its_task_does_not_get() {
         row(&[table, server, slow], STARTS),
         row(&[table, server, no_secret], STARTS),
         row(&[table, server, slow, input_gone], unknown),
-        row(&[server, slow], unknown),
-        row(&[server, no_secret], Refused(NO_SECRET, "add --accept-state-loss once")),
-        row(&[server, slow, accept_loss], STARTS),
-        row(&[server, slow, was_rebuild], STARTS),
-        row(&[server, slow, was_rebuild, other_target], unknown),
+        row(&[server, down], unknown),
+        row(&[server, no_secret], STARTS),
+        row(&[server, slow], STARTS),
+        row(&[server, slow, claim_of_other_job], Refused(codes::TARGET_EXISTS, "has collected")),
+        row(&[server, down, accept_loss], STARTS),
+        row(&[server, down, was_rebuild], STARTS),
+        row(&[server, down, was_rebuild, other_target], unknown),
     ];
     check(admit, &[rebuild], &rows).await;
 }

@@ -7,7 +7,7 @@ use conveyor_model::{Epoch, Result};
 use serde_json::json;
 
 use super::case::*;
-use super::connectors::Health;
+use super::connectors::{DOWN, Health};
 use super::world::Expected::{Allowed, Refused, Retry};
 use super::world::{STARTS, World, admit, check, row};
 use crate::codes;
@@ -25,7 +25,8 @@ async fn a_reset_does_not_replace_the_only_copy() {
         row(&[sink_replaces, input_gone, down], refused),
         row(&[sink_replaces, down], STARTS),
         row(&[reset_replaces, input_gone], refused),
-        row(&[reset_replaces, input_gone, server, slow], Retry("the reset would delete rows")),
+        row(&[reset_replaces, input_gone, server, slow], refused),
+        row(&[reset_replaces, input_gone, holdings_down], Retry("the reset would delete rows")),
         row(&[reset_replaces, input_gone, server, slow, accept_loss], Allowed("records missing input")),
         row(&[reset_replaces, server, slow], STARTS),
     ];
@@ -53,6 +54,10 @@ async fn a_pipeline_that_was_deleted_does_not_replace_the_only_copy() {
     check(admit_after_deletion, &[was_reset, sink_replaces, earlier_rows], &rows).await;
     let rows = [row(&[], Refused(codes::RESET_LOSES_ROWS, "has been purged")), row(&[accept_loss], STARTS)];
     check(admit_after_purge, &[was_reset, sink_replaces, earlier_rows], &rows).await;
+}
+
+fn holdings_down(case: &mut Case) {
+    case.target.holdings_health = Health::Down;
 }
 
 fn reset_long_ago(case: &mut Case) {
@@ -112,8 +117,8 @@ async fn a_table_is_cleared_only_if_all_its_rows_can_be_written_again() {
         row(&[input_gone, accept_loss], Allowed("clears")),
         row(&[source_down], Refused(codes::RESET_LOSES_ROWS, "the sources cannot be checked")),
         row(&[server, slow], Allowed("clears")),
-        row(&[down], Retry("it has rows to replace")),
-        row(&[other_target, ledger_down], Retry("connection refused")),
+        row(&[down], Refused(DOWN, "at out")),
+        row(&[other_target, ledger_down], Refused(DOWN, "connection refused")),
     ];
     check(admit, &[table, reset_replaces, reset], &rows).await;
 }
@@ -195,16 +200,17 @@ async fn all_input_is_not_added_to_a_target_that_keeps_its_rows() {
         row(&[other_target, earlier_rows, accept_loss], STARTS),
         row(&[other_target, earlier_rows, reset], STARTS),
         row(&[other_target, down], unknown),
-        row(&[other_target, server, slow], unknown),
+        row(&[other_target, server, slow], STARTS),
+        row(&[other_target, server, slow, earlier_rows], doubled),
         row(&[other_target, down, accept_loss], STARTS),
         row(&[other_target, down, reset], STARTS),
         row(&[other_target, down, upserts], STARTS),
         row(&[down], STARTS),
         row(&[was_rebuild], STARTS),
         row(&[was_rebuild, earlier_rows], doubled),
-        row(&[was_rebuild, server, slow, accept_loss], unknown),
-        row(&[was_rebuild, server, slow, other_target], unknown),
-        row(&[was_rebuild, server, slow, reset], unknown),
+        row(&[was_rebuild, down, accept_loss], unknown),
+        row(&[was_rebuild, down, other_target], unknown),
+        row(&[was_rebuild, down, reset], unknown),
         row(
             &[was_rebuild, earlier_rows, sink_replaces, reset],
             Refused(codes::RESET_LOSES_ROWS, "has discarded the record"),

@@ -56,8 +56,11 @@ impl Facts<'_> {
         if let Some(sink) = doubled.filter(|_| !self.accepts_loss) {
             return Err(rows_again().at(&sink.name));
         }
-        for (sink, why) in &self.unanswered {
-            self.check_unanswered(sink, why, registry)?;
+        if let Some((sink, why)) = self.unanswered.iter().find(|(sink, _)| self.needs_answer(sink, registry))
+        {
+            let alternative = (!self.had_target(sink, registry))
+                .then_some("if it has none, --accept-state-loss continues without its answer");
+            return Err(why.refusal(&sink.name, "it has earlier rows of this pipeline", alternative));
         }
         Ok(match self.start {
             Start::Reset => sinks.collect(),
@@ -68,24 +71,17 @@ impl Facts<'_> {
         })
     }
 
-    /// Refuses a start that would double or delete the rows that a target may have kept. No task checks for them.
-    fn check_unanswered(&self, sink: &SinkPlan, why: &NoAnswer, registry: &Registry) -> Result<()> {
-        let whether = "it has earlier rows of this pipeline";
+    /// Whether the start would double or delete rows that the target has kept. No task checks for them.
+    pub(super) fn needs_answer(&self, sink: &SinkPlan, registry: &Registry) -> bool {
         let had_target = self.had_target(sink, registry);
-        let alternative = match self.start {
-            // The answer decides between keeping and replacing the rows, so no flag can stand for it.
-            Start::AfterRebuild if had_target => None,
-            _ if self.accepts_loss => return Ok(()),
-            Start::AfterRebuild | Start::FromBeginning if !had_target => {
-                Some("--accept-state-loss adds all input to any such rows")
-            }
-            Start::Reset if self.was_rebuild => {
-                Some("--accept-state-loss lets the reset replace any such rows")
-            }
-            // The target has passed this check before, or `only_copy` assumes that it has such rows.
-            _ => return Ok(()),
-        };
-        Err(why.refusal(&sink.name, whether, alternative))
+        match self.start {
+            // In the rebuild's target, the answer decides between keeping and replacing, so no flag can stand for it.
+            Start::AfterRebuild => had_target || !self.accepts_loss,
+            Start::FromBeginning => !had_target && !self.accepts_loss,
+            // In other resets, `only_copy` assumes that there are such rows, and asks the sources.
+            Start::Reset => self.was_rebuild && !self.accepts_loss,
+            Start::Continues => false,
+        }
     }
 
     /// The targets for which the last reset still holds. A target that the pipeline has left may lack rows that were read since then.

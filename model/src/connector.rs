@@ -7,6 +7,7 @@ pub mod fields;
 pub mod files;
 pub(crate) mod released;
 mod store;
+pub(crate) mod wrapped;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -116,16 +117,19 @@ pub struct Registry {
 impl Registry {
     /// Adds a source under its own name.
     pub fn add_source(&mut self, source: impl SourceConnector + 'static) {
+        wrapped::remember(source.spec(), source.descriptor());
         self.sources.insert(source.spec().name, Arc::new(source));
     }
 
     /// Adds a sink under its own name.
     pub fn add_sink(&mut self, sink: impl SinkConnector + 'static) {
+        wrapped::remember(sink.spec(), sink.descriptor());
         self.sinks.insert(sink.spec().name, Arc::new(sink));
     }
 
     /// Adds a lookup under its own name.
     pub fn add_lookup(&mut self, lookup: impl LookupConnector + 'static) {
+        wrapped::remember(lookup.spec(), lookup.descriptor());
         self.lookups.insert(lookup.spec().name, Arc::new(lookup));
     }
 

@@ -7,7 +7,7 @@ use arrow_schema::{FieldRef, SchemaRef};
 use async_trait::async_trait;
 
 use crate::Result;
-use crate::connector::{ConnectorSpec, Descriptor, Probe};
+use crate::connector::{ConnectorSpec, Descriptor, Probe, wrapped};
 use crate::service::ServiceRef;
 use crate::transform::{CallError, TransformConnector};
 
@@ -60,7 +60,7 @@ pub trait LookupConnector: Send + Sync {
 
     /// What its settings mean, and what it can do. A connector that wraps another one forwards this.
     fn descriptor(&self) -> Descriptor {
-        Descriptor::from_spec(self.spec())
+        wrapped::descriptor(self.spec())
     }
 
     /// The user's service that these settings name, if the connector talks to one.

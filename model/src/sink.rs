@@ -10,7 +10,7 @@ use async_trait::async_trait;
 
 pub use self::committer::{Committer, Holdings};
 pub use self::staging::{NoStaging, Staging};
-use crate::connector::{ConnectorSpec, Descriptor, Probe, released};
+use crate::connector::{ConnectorSpec, Descriptor, Probe, released, wrapped};
 use crate::dead_letter::RowError;
 use crate::manifest::StagedRef;
 use crate::plan::{Delivery, Mode, Retry};
@@ -145,7 +145,7 @@ pub trait SinkConnector: Send + Sync {
 
     /// What its settings mean, and what it can do. A connector that wraps another one forwards this.
     fn descriptor(&self) -> Descriptor {
-        Descriptor::from_spec(self.spec())
+        wrapped::descriptor(self.spec())
     }
 
     /// Its support for copies, if it has any.

@@ -5,14 +5,16 @@ use std::fs::{self, File};
 use std::io::{self, BufReader};
 use std::sync::Arc;
 
-use arrow::datatypes::{DataType, Field, Schema};
-use conveyor_model::connector::{FieldKind, SettingInfo};
+use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use conveyor_model::connector::{ConnectorSpec, FieldKind, SettingInfo};
 use conveyor_model::level;
-use conveyor_model::plan::Plan;
+use conveyor_model::plan::{Delivery, Mode, Plan};
+use conveyor_model::sink::SinkConnector;
 use conveyor_model::source::{Discovered, Pushdown};
 use conveyor_planner::{Catalog, Document, Options};
 use conveyor_tests::workspace::root;
 use lzma_rust2::XzReader;
+use serde_json::{Value, json};
 
 /// The listing that each release's own program printed, oldest first.
 fn listings() -> Vec<String> {
@@ -158,4 +160,35 @@ fn a_plan_has_the_level_of_its_newest_setting() {
     for (sink, format, setting) in sinks {
         check(plan("generator: {}", &sink), format, setting);
     }
+}
+
+/// A wrapper from before `descriptor` existed.
+struct Wrapper(Arc<dyn SinkConnector>);
+
+impl SinkConnector for Wrapper {
+    fn spec(&self) -> &'static ConnectorSpec {
+        self.0.spec()
+    }
+
+    fn delivery(&self) -> Delivery {
+        self.0.delivery()
+    }
+
+    fn check(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> conveyor_model::Result<()> {
+        self.0.check(config, schema, mode)
+    }
+}
+
+#[test]
+fn a_released_wrapper_keeps_the_descriptor_of_a_built_in_connector() {
+    let registry = conveyor_connectors::registry();
+    for (name, sink) in &registry.sinks {
+        assert_eq!(Wrapper(sink.clone()).descriptor().since, sink.descriptor().since, "{name}");
+    }
+    let descriptor = Wrapper(registry.sinks["file"].clone()).descriptor();
+    assert!(descriptor.abilities.files.is_some());
+    let mut config = json!({"path": "out", "rollTime": 1000});
+    descriptor.apply_edition(2, Mode::Streaming, &mut config);
+    assert_eq!(config["publish"], "roll");
+    assert_eq!(descriptor.added_settings(&config), [("publish".to_owned(), level::FIFTH)]);
 }

@@ -7,7 +7,7 @@ use super::{
     DiscoverRequest, Discovered, EarlierInput, Examined, Rereader, SavedRecords, Source, SourceContext,
     Survival, no_dry_run, no_rereader,
 };
-use crate::connector::{ConnectorSpec, Descriptor, Probe, released};
+use crate::connector::{ConnectorSpec, Descriptor, Probe, released, wrapped};
 use crate::plan::Mode;
 use crate::service::ServiceRef;
 use crate::{Positions, Result};
@@ -23,7 +23,7 @@ pub trait SourceConnector: Send + Sync {
 
     /// What its settings mean, and what it can do. A connector that wraps another one forwards this.
     fn descriptor(&self) -> Descriptor {
-        Descriptor::from_spec(self.spec())
+        wrapped::descriptor(self.spec())
     }
 
     /// Its support for copies, if it has any.

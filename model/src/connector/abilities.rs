@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::files::Files;
-use super::released;
+use super::{Descriptor, Registry, released};
 use crate::service::ServiceRef;
 
 /// A connector's abilities in one role. The functions get its settings as a plan holds them.
@@ -32,6 +32,30 @@ pub struct Abilities {
     pub needs_check_before_start: bool,
     /// The kind of process that it starts, whatever its settings.
     pub process: Option<ServiceRef>,
+}
+
+impl Registry {
+    /// The first source that has an ability, with its name. For a user who names no connector.
+    pub fn source_with<T>(&self, ability: fn(Abilities) -> Option<T>) -> Option<(&'static str, T)> {
+        self.sources.iter().find_map(|(name, source)| own_ability(name, source.descriptor(), ability))
+    }
+
+    /// As [`Self::source_with`], for sinks.
+    pub fn sink_with<T>(&self, ability: fn(Abilities) -> Option<T>) -> Option<(&'static str, T)> {
+        self.sinks.iter().find_map(|(name, sink)| own_ability(name, sink.descriptor(), ability))
+    }
+}
+
+/// A wrapper under another name must not take the place of the connector whose descriptor it forwards.
+fn own_ability<T>(
+    name: &str,
+    descriptor: Descriptor,
+    ability: fn(Abilities) -> Option<T>,
+) -> Option<(&'static str, T)> {
+    if descriptor.name != name {
+        return None;
+    }
+    Some((descriptor.name, ability(descriptor.abilities)?))
 }
 
 /// What the planner knows of the pipeline around a remote step.

@@ -11,6 +11,8 @@ use crate::settings::{ConnectorSettings, Role};
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Descriptor {
+    /// The connector that it describes. A wrapper may have another name.
+    pub name: &'static str,
     /// The [level] that added the connector. `None` if it is not released with Conveyor, so that levels say nothing about it.
     pub since: Option<u32>,
     /// Its settings. One that accepts either a scalar or a mapping is listed once per form.
@@ -102,7 +104,7 @@ impl Descriptor {
     /// Describes a connector that declares nothing: the names of its settings say what they mean.
     pub fn from_spec(spec: &ConnectorSpec) -> Self {
         let settings = spec.fields.iter().map(SettingInfo::from_spec).collect();
-        Self { since: None, settings, abilities: Abilities::default() }
+        Self { name: spec.name, since: None, settings, abilities: Abilities::default() }
     }
 
     /// Describes a connector by the `#[setting(…)]` attributes of its settings, and by their names where those say nothing.

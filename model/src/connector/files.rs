@@ -60,11 +60,11 @@ impl RefusedOption {
 impl Registry {
     /// The name and contract of the source that reads paths. Its lookup has the same name.
     pub fn file_source(&self) -> Option<(&'static str, &'static dyn Files)> {
-        self.sources.iter().find_map(|(name, source)| Some((*name, source.descriptor().abilities.files?)))
+        self.source_with(|abilities| abilities.files)
     }
 
     /// The name and contract of the sink that writes paths.
     pub fn file_sink(&self) -> Option<(&'static str, &'static dyn Files)> {
-        self.sinks.iter().find_map(|(name, sink)| Some((*name, sink.descriptor().abilities.files?)))
+        self.sink_with(|abilities| abilities.files)
     }
 }

@@ -114,7 +114,10 @@ pub(crate) fn spec(start: &At, text: &str, registry: &Registry, diags: &mut Diag
         steps.push(Node::of(&json!({"name": name, "from": from, "sql": sql}), &statement));
         let sink = json!({"name": name, "from": name});
         sinks.push(match &output.path {
-            None => Node::of(&with_connector(sink, printer(registry)), &statement),
+            None => {
+                let printer = registry.sink_with(|abilities| abilities.prints);
+                Node::of(&with_connector(sink, printer), &statement)
+            }
             Some((path, offset)) => {
                 let writer = writer(path, output, &outline, &at, registry, diags);
                 Node::of(&with_connector(sink, writer), &at(*offset))
@@ -122,7 +125,8 @@ pub(crate) fn spec(start: &At, text: &str, registry: &Registry, diags: &mut Diag
         });
     }
     if steps.iter().any(|step| step.get("from").is_some()) {
-        sources.push(Node::of(&with_connector(json!({"name": ONE_ROW}), one_row(registry)), start));
+        let one_row = registry.source_with(|abilities| abilities.one_row);
+        sources.push(Node::of(&with_connector(json!({"name": ONE_ROW}), one_row), start));
     }
     let zone = outline.time_zone.map(|(zone, _)| zone);
     let settings = json!({
@@ -148,14 +152,6 @@ fn with_connector(mut part: Json, connector: Option<Connector>) -> Json {
         part[name] = settings;
     }
     part
-}
-
-fn one_row(registry: &Registry) -> Option<Connector> {
-    registry.sources.iter().find_map(|(name, source)| Some((*name, source.descriptor().abilities.one_row?)))
-}
-
-fn printer(registry: &Registry) -> Option<Connector> {
-    registry.sinks.iter().find_map(|(name, sink)| Some((*name, sink.descriptor().abilities.prints?)))
 }
 
 /// The sink of a `COPY`. Reports the options that it refuses.

@@ -1,5 +1,8 @@
 //! Black-box tests of the planner: text in; diagnostics, plans and diagrams out.
 
+mod abilities;
+mod case_files;
+mod cases;
 mod diagnostics;
 mod diffs;
 mod hints;

@@ -92,7 +92,7 @@ impl Accepted {
         }
         for (node, mut held) in targets.holdings(before, state).await {
             // The run writes a report again.
-            if manifest.facts().has(node, NodeFact::FullResult) {
+            if manifest.facts().has(&node, NodeFact::FullResult) {
                 continue;
             }
             let sink =

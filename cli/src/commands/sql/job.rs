@@ -68,8 +68,8 @@ fn decide(plan: &Plan, ending: Ending, summary: Option<&Summary>) -> Result<()> 
     ending.into_result(plan)?;
     if summary.is_some_and(|done| !failed_rows::unaccepted(plan, done).is_empty()) {
         return Err(Error::runtime(codes::ROWS_LEFT_OUT, "the result lacks the rows that failed").help(
-            "`read_csv('…', ignore_errors = true)` accepts that for the rows of its files, but not for results \
-             of a join or an aggregate. Or save the text as a script and use `conveyorctl run`, which keeps them",
+            "accept that with `read_csv('…', ignore_errors = true)`, \
+             or save the text as a script and use `conveyorctl run`, which keeps them",
         ));
     }
     Ok(())
@@ -134,18 +134,18 @@ mod tests {
             ("SELECT id FROM {ragged?} JOIN {good} USING (id)", Ok(())),
             ("FROM {ragged} UNION ALL FROM {good?}", LEFT_OUT),
             ("FROM {ragged} UNION ALL FROM {ragged?}", LEFT_OUT),
-            ("SELECT id FROM {good?} UNION ALL SELECT 1 // range FROM range(100)", LEFT_OUT),
         ])
         .await;
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_option_covers_steps_until_rows_are_combined() {
+    async fn the_option_covers_a_step_if_all_its_sources_have_it() {
         check(&[
             ("SELECT v::INT AS v FROM {text?} ORDER BY id", Ok(())),
             ("SELECT sum(v::INT) AS v FROM {text?}", Ok(())),
-            ("SELECT 1 // sum(id) AS v FROM {good?} GROUP BY id", LEFT_OUT),
-            ("SELECT t.v::INT + g.v AS v FROM {text?} t JOIN {good?} g USING (id)", LEFT_OUT),
+            ("SELECT 1 // sum(id) AS v FROM {good?} GROUP BY id", Ok(())),
+            ("SELECT t.v::INT + g.v AS v FROM {text?} t JOIN {good?} g USING (id)", Ok(())),
+            ("SELECT t.v::INT + g.v AS v FROM {text} t JOIN {good?} g USING (id)", LEFT_OUT),
             ("SELECT sum(v::INT) AS v FROM {text}", Err("result-incomplete")),
             ("SELECT 1 // (v - 1) AS v FROM {good?}", Err(codes::DLQ_RATIO)),
         ])

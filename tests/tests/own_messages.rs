@@ -113,8 +113,9 @@ fn reads(source: &str) -> Vec<(usize, String)> {
     let code = without_tests(&code_with_quotes(source)).replace("\"\"", "empty");
     let (lines, tokens): (Vec<usize>, Vec<&str>) = tokens(&code).into_iter().unzip();
     let mut found = Vec::new();
+    let names: BTreeSet<&str> = NAMES.split(' ').collect();
     for (index, name) in tokens.iter().enumerate() {
-        if !is_among(NAMES, name) {
+        if !names.contains(name) {
             continue;
         }
         let after = &tokens[index + 1..];

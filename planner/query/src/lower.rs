@@ -21,9 +21,9 @@ use conveyor_sql::codes;
 use serde_json::{Value, json};
 
 use self::expression::{common_type, unused_name};
-use crate::relation::{Form, Named, Op, Rel, Window};
+use crate::relation::{Form, Named, Op, Rel, Values, Window};
 use crate::steps::{REPORTED, Step, Steps, Table};
-use crate::trees::{Id, Ids, Offset, Result, Text, chain, column, ids, refused};
+use crate::trees::{Id, Ids, Offset, Result, Text, chain, column, id_of, ids, refused};
 
 /// The output of a step, which may have more columns than the relation.
 #[derive(Clone, Default)]
@@ -32,14 +32,24 @@ struct Rows {
     names: BTreeMap<Id, String>,
     /// The columns of the literal NULL, which take any type in a union.
     nulls: BTreeSet<String>,
-    /// Windows that no step has applied yet, and the column of their time. Their bounds are named [`PENDING`].
-    pending: Option<(Window, Option<String>)>,
+    pending: Option<PendingWindows>,
     /// The fixed windows that `window_start` and `window_end` come from.
     window: Option<Value>,
 }
 
+/// Windows that no step has applied yet.
+#[derive(Clone)]
+struct PendingWindows {
+    window: Window,
+    /// The name of the column with their time.
+    time: Option<String>,
+    bounds: Bounds,
+}
+
+/// Columns that are bounds of pending windows, each with the name that it will have once a step applies them.
+type Bounds = BTreeMap<Id, String>;
+
 const BOUNDS: [&str; 2] = [WINDOW_START, WINDOW_END];
-const PENDING: [&str; 2] = ["#window_start", "#window_end"];
 
 struct Lowering<'a> {
     text: Text<'a>,
@@ -93,7 +103,26 @@ fn ungrouped(at: Offset) -> ExprError {
 
 impl Rows {
     fn check_settled(&self) -> Result<()> {
-        self.pending.as_ref().map_or(Ok(()), |(window, _)| Err(ungrouped(window.at)))
+        self.pending.as_ref().map_or(Ok(()), |pending| Err(ungrouped(pending.window.at)))
+    }
+
+    /// The future name of a tree that is a bound of the pending windows.
+    fn pending_bound(&self, tree: &Expr) -> Option<&String> {
+        self.pending.as_ref()?.bounds.get(&id_of(tree)?)
+    }
+
+    /// Separates the bounds of the pending windows from the values that can be computed now.
+    fn split_bounds(&self, values: &Values) -> (Bounds, Values) {
+        let mut bounds = Bounds::new();
+        let mut others = Values::new();
+        for (id, tree) in values {
+            if let Some(name) = self.pending_bound(tree) {
+                bounds.insert(*id, name.clone());
+            } else {
+                others.push((*id, tree.clone()));
+            }
+        }
+        (bounds, others)
     }
 }
 
@@ -169,11 +198,15 @@ impl Lowering<'_> {
                 self.filter(&mut rows, conditions)?;
             }
             Op::Project(values) => {
-                let (columns, trees): (Vec<_>, Vec<_>) =
-                    values.iter().filter(|(id, _)| needed.contains(id)).cloned().unzip();
-                rows = self.rel(input, &ids(&trees))?;
+                let values = Values::from_iter(values.iter().filter(|(id, _)| needed.contains(id)).cloned());
+                rows = self.rel(input, &ids(values.iter().map(|(_, tree)| tree)))?;
+                let (bounds, values) = rows.split_bounds(&values);
+                let (columns, trees): (Vec<_>, Vec<_>) = values.into_iter().unzip();
                 self.note_quotients(&rows, columns.iter().copied().zip(&trees));
                 rows.names = columns.into_iter().zip(self.columns(&mut rows, &trees)?).collect();
+                if let Some(pending) = &mut rows.pending {
+                    pending.bounds = bounds;
+                }
             }
             Op::Unnest(id, list) => {
                 rows = self.rel(input, &(needed | &ids([&**list])))?;
@@ -182,10 +215,8 @@ impl Lowering<'_> {
                 let kept = rows.names.iter().filter(|(id, _)| needed.contains(id)).map(|(_, name)| name);
                 let kept = kept
                     .chain(times.iter().map(|time| &time.column))
-                    .chain(rows.pending.iter().flat_map(|(_, time)| time));
-                let kept = BTreeSet::from_iter(
-                    kept.filter(|name| !PENDING.contains(&name.as_str())).map(|name| identifier(name) + ", "),
-                );
+                    .chain(rows.pending.iter().flat_map(|pending| &pending.time));
+                let kept = BTreeSet::from_iter(kept.map(|name| identifier(name) + ", "));
                 let query = format!(
                     "SELECT {}UNNEST({}) AS {} FROM input",
                     String::from_iter(kept),
@@ -201,8 +232,11 @@ impl Lowering<'_> {
                     input,
                     &(needed | &window.time.map_or_else(|| input.columns(), |time| [time].into())),
                 )?;
-                rows.pending = Some((window.clone(), window.time.map(|time| rows.names[&time].clone())));
-                rows.names.extend(window.bounds.into_iter().zip(PENDING.map(str::to_owned)));
+                rows.pending = Some(PendingWindows {
+                    window: window.clone(),
+                    time: window.time.map(|time| rows.names[&time].clone()),
+                    bounds: window.bounds.into_iter().zip(BOUNDS.map(str::to_owned)).collect(),
+                });
             }
             Op::CheckScalar(count, at) => {
                 rows = self.rel(input, &(needed | &[*count].into()))?;

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use arrow::datatypes::SchemaRef;
 use conveyor_expr::ExprError;
 use conveyor_expr::dialect::Dialect as ExprDialect;
+use conveyor_model::facts::SqlDialect;
 use conveyor_model::plan::Port;
 use conveyor_model::statistics::Statistics;
 use conveyor_model::windows::TimeColumn;
@@ -26,7 +27,10 @@ pub enum Dialect {
 
 impl From<Dialect> for ExprDialect {
     fn from(dialect: Dialect) -> Self {
-        Self { is_duckdb: dialect == Dialect::DuckDb, ..Self::default() }
+        Self::from(match dialect {
+            Dialect::Steps => SqlDialect::DataFusion,
+            Dialect::DuckDb => SqlDialect::DuckDb,
+        })
     }
 }
 

@@ -1,6 +1,7 @@
 //! PostgreSQL's spellings, as people write them and as `pg_get_viewdef` prints them. Most have no other meaning, so any dialect takes them.
 
 use conveyor_expr::dialect::Dialect;
+use conveyor_model::facts::SqlDialect;
 use conveyor_sql::ast::{
     self, BinaryOperator as Operator, Expr, FunctionArgumentClause, FunctionArguments, Ident, OrderByExpr,
     TableFactor, WindowType,
@@ -50,7 +51,7 @@ pub(super) fn rewrite(node: &mut Expr, dialect: &Dialect) -> Result<()> {
             membership(left, right, true)?
         }
         Expr::Function(_) => return call(node, dialect),
-        _ if !dialect.is_postgres => return Ok(()),
+        _ if dialect.sql() != SqlDialect::Postgres => return Ok(()),
         Expr::BinaryOp { left, op, right } => match op {
             Operator::PGLikeMatch => template("$1 LIKE $2", &[left, right])?,
             Operator::PGILikeMatch => template("$1 ILIKE $2", &[left, right])?,
@@ -138,7 +139,7 @@ fn call(node: &mut Expr, dialect: &Dialect) -> Result<()> {
         && let Some(format) = text(format).filter(|format| !format.contains('%'))
     {
         *node = template("to_char($1, $2)", &[time, &quoted(&time_format(format)?)])?;
-    } else if dialect.is_postgres
+    } else if dialect.sql() == SqlDialect::Postgres
         && name_of(call) == "format"
         && let Some([format, values @ ..]) = arguments(call).as_deref()
     {
@@ -240,7 +241,7 @@ fn time_format(mut rest: &str) -> Result<String> {
 
 /// In PostgreSQL, null is greater than any value.
 pub(super) fn order_nulls(term: &mut OrderByExpr, dialect: &Dialect) {
-    if dialect.is_postgres && term.options.asc == Some(false) {
+    if dialect.sql() == SqlDialect::Postgres && term.options.asc == Some(false) {
         term.options.nulls_first.get_or_insert(true);
     }
 }

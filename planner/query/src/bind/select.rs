@@ -1,6 +1,7 @@
 //! Binds a SELECT, clause by clause in the order in which they apply.
 
 use conveyor_expr::ExprError;
+use conveyor_model::facts::SqlDialect;
 use conveyor_sql::ast::{
     BinaryOperator, Distinct, ExcludeSelectItem, Expr, GroupByExpr, Ident, NamedWindowExpr, OrderBy,
     OrderByExpr, OrderByKind, Select, SelectItem, SelectItemQualifiedWildcardKind, WildcardAdditionalOptions,
@@ -145,7 +146,9 @@ impl Binder<'_> {
                 let written = match bare(tree) {
                     Expr::Identifier(name) => name.value.clone(),
                     Expr::CompoundIdentifier(path) => path[path.len() - 1].value.clone(),
-                    other if self.steps.dialect().is_postgres => postgres::column_name(other),
+                    other if self.steps.dialect().sql() == SqlDialect::Postgres => {
+                        postgres::column_name(other)
+                    }
                     other => other.to_string(),
                 };
                 let bound = self.with_windows(&postgres::as_column(tree), Some(select), scope)?;

@@ -13,7 +13,7 @@ use conveyor_sql::tree::{bare, is_keyword, template, text};
 use conveyor_sql::walk::try_change;
 use serde_json::Map;
 
-use super::{Lowering, PENDING, Rows, ungrouped};
+use super::{Lowering, Rows, ungrouped};
 use crate::trees::{Id, Result, column, correlated, each, id_of};
 
 /// Longer SQL is hashed to name its column.
@@ -62,13 +62,9 @@ pub(super) fn compile(tree: &Expr, schema: &SchemaRef) -> Result<DataType> {
 
 impl Lowering<'_> {
     /// The tree over the columns of `schema`, translated from the pipeline's dialect.
-    pub(super) fn named(
-        &self,
-        names: &BTreeMap<Id, String>,
-        schema: &SchemaRef,
-        tree: &Expr,
-    ) -> Result<Expr> {
-        let (mut translator, mut named) = (self.translator(names, schema), self.with_names(names, tree)?);
+    pub(super) fn named(&self, rows: &Rows, schema: &SchemaRef, tree: &Expr) -> Result<Expr> {
+        let mut translator = self.translator(&rows.names, schema);
+        let mut named = self.with_names(rows, tree)?;
         let placed = |error: ExprError| ExprError { offset: error.offset.or(self.text.place(tree)), ..error };
         translator.tree(&mut named, self.text.0).map_err(placed)?;
         self.warnings.borrow_mut().extend(translator.warnings.into_iter().map(placed));
@@ -87,7 +83,7 @@ impl Lowering<'_> {
         let schema = self.schema(input);
         let translator = self.translator(&input.names, &schema);
         let found = Vec::from_iter(values.filter(|(_, tree)| {
-            self.with_names(&input.names, tree).is_ok_and(|tree| translator.is_quotient(&tree))
+            self.with_names(input, tree).is_ok_and(|tree| translator.is_quotient(&tree))
         }));
         self.quotients.extend(found.into_iter().map(|(id, _)| id));
     }
@@ -106,14 +102,15 @@ impl Lowering<'_> {
         Ok(())
     }
 
-    fn with_names(&self, names: &BTreeMap<Id, String>, tree: &Expr) -> Result<Expr> {
+    fn with_names(&self, rows: &Rows, tree: &Expr) -> Result<Expr> {
         let mut tree = bare(tree).clone();
         try_change(&mut tree, |node| {
+            let is_pending = rows.pending_bound(node).is_some();
             let (Some(id), Expr::Identifier(column)) = (id_of(node), &mut *node) else { return Ok(()) };
-            let name = names.get(&id).ok_or_else(|| correlated(self.text.of(column)))?;
-            if PENDING.contains(&name.as_str()) {
+            if is_pending {
                 return Err(ungrouped(self.text.of(column)));
             }
+            let name = rows.names.get(&id).ok_or_else(|| correlated(self.text.of(column)))?;
             let is_plain = name.starts_with(|c: char| c.is_ascii_alphabetic())
                 && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
             *column = Ident {
@@ -141,16 +138,16 @@ impl Lowering<'_> {
 
     /// The text and type of a row expression.
     pub(super) fn typed(&self, rows: &Rows, tree: &Expr) -> Result<(String, DataType)> {
-        self.typed_over(&rows.names, &self.schema(rows), tree)
+        self.typed_over(rows, &self.schema(rows), tree)
     }
 
     pub(super) fn typed_over(
         &self,
-        names: &BTreeMap<Id, String>,
+        rows: &Rows,
         schema: &SchemaRef,
         tree: &Expr,
     ) -> Result<(String, DataType)> {
-        let tree = self.named(names, schema, tree)?;
+        let tree = self.named(rows, schema, tree)?;
         let of = match &tree {
             Expr::Identifier(name) if let Ok(field) = schema.field_with_name(&name.value) => {
                 field.data_type().clone()

@@ -10,7 +10,7 @@ use conveyor_sql::tree::{template, text};
 use serde_json::{Map, Value, json};
 
 use super::expression::unused_name;
-use super::{BOUNDS, Lowering, PENDING, Rows, ungrouped};
+use super::{BOUNDS, Lowering, PendingWindows, Rows, ungrouped};
 use crate::relation::{Over, Rel, Values};
 use crate::trees::{Ids, Result, id_of, ids, is_call_without_columns, refused};
 
@@ -21,29 +21,22 @@ fn terms(order: &[OrderByExpr]) -> impl Iterator<Item = &Expr> {
     order.iter().map(|term| &term.expr)
 }
 
-/// Gives the bounds of pending windows the names that their step gives them.
-fn settle<'n>(names: impl IntoIterator<Item = &'n mut String>) {
-    for name in names {
-        PENDING
-            .iter()
-            .position(|pending| pending == name)
-            .into_iter()
-            .for_each(|at| BOUNDS[at].clone_into(name));
-    }
-}
-
-/// The settings of a step that groups by these columns. It applies the pending windows.
-fn grouping(rows: &mut Rows, columns: &[String]) -> Result<Value> {
-    let (mut seen, mut key) = (BTreeSet::new(), columns.to_vec());
+/// The settings of a step that groups by these columns. It applies the pending windows, so it must group by one of their bounds too.
+fn grouping(rows: &mut Rows, columns: &[String], has_bound: bool) -> Result<Value> {
+    let mut seen = BTreeSet::new();
+    let mut key = columns.to_vec();
     // Only its end closes a group with its window.
     key.extend(
         (rows.window.is_some() && key.iter().any(|name| name == BOUNDS[0])).then(|| BOUNDS[1].to_owned()),
     );
-    key.retain(|name| !PENDING.contains(&name.as_str()) && seen.insert(name.clone()));
-    let Some((window, time)) = rows.pending.take() else { return Ok(json!({"key": key})) };
-    if !columns.iter().any(|name| PENDING.contains(&name.as_str())) {
+    key.retain(|name| seen.insert(name.clone()));
+    let Some(PendingWindows { window, time, bounds }) = rows.pending.take() else {
+        return Ok(json!({"key": key}));
+    };
+    if !has_bound {
         return Err(ungrouped(window.at));
     }
+    rows.names.extend(bounds);
     rows.window = Some(window.settings.clone()).filter(|settings| settings["gap"].is_null());
     Ok(json!({"key": key, "window": window.settings, "eventTime": time}))
 }
@@ -56,16 +49,21 @@ impl Lowering<'_> {
         calls: &Values,
         needed: &Ids,
     ) -> Result<Rows> {
-        let (mut columns, trees): (Vec<_>, Vec<_>) = keys.iter().cloned().unzip();
         let calls = Vec::from_iter(calls.iter().filter(|(id, _)| needed.contains(id)));
-        let all = || trees.iter().chain(calls.iter().map(|(_, call)| call));
+        let all = || keys.iter().chain(calls.iter().copied()).map(|(_, tree)| tree);
         let mut rows = self.rel(input, &ids(all()))?;
         self.note_quotients(&rows, keys.iter().chain(calls.iter().copied()).map(|(id, tree)| (*id, tree)));
+        let (bounds, others) = rows.split_bounds(keys);
+        let (mut columns, trees): (Vec<_>, Vec<_>) = others.into_iter().unzip();
         let mut names = self.columns(&mut rows, &trees)?;
-        let (mut settings, schema) = (grouping(&mut rows, &names)?, self.schema(&rows));
-        let (mut taken, mut compute) = (BTreeSet::from_iter(names.iter().cloned()), Map::new());
+        // The calls see the rows before their windows are applied.
+        let before = rows.clone();
+        let mut settings = grouping(&mut rows, &names, !bounds.is_empty())?;
+        let schema = self.schema(&rows);
+        let mut taken = BTreeSet::from_iter(names.iter().cloned());
+        let mut compute = Map::new();
         for (id, call) in &calls {
-            let call = self.named(&rows.names, &schema, call)?;
+            let call = self.named(&before, &schema, call)?;
             let entry = NamedExpr { name: unused_name(&text(&call), &mut taken), expr: text(&call) };
             Aggregates::compile(std::slice::from_ref(&entry), &schema, &[])
                 .map_err(|(_, error)| self.located(error, &call, &schema))?;
@@ -73,9 +71,10 @@ impl Lowering<'_> {
             columns.push(*id);
             names.push(entry.name);
         }
+        columns.extend(bounds.keys().copied());
+        names.extend(bounds.into_values());
         settings["compute"] = if names.is_empty() { json!({"rows": "count(*)"}) } else { compute.into() };
         self.add(&mut rows, "aggregate", settings, all().find_map(|tree| self.text.place(tree)))?;
-        settle(&mut names);
         rows.window.take_if(|_| !names.iter().any(|name| name == BOUNDS[0]));
         rows.names = columns.into_iter().zip(names).collect();
         Ok(rows)
@@ -110,18 +109,20 @@ impl Lowering<'_> {
         let all = || calls.iter().map(|(_, call)| call).chain(&over.partition).chain(terms(&over.order));
         let (mut rows, at) =
             (self.rel(input, &(needed | &ids(all())))?, all().find_map(|tree| self.text.place(tree)));
-        let (key, mut taken) = (self.columns(&mut rows, &over.partition)?, self.taken_names(&rows));
+        let (bounds, partition): (Vec<_>, Vec<_>) =
+            over.partition.iter().cloned().partition(|tree| rows.pending_bound(tree).is_some());
+        let key = self.columns(&mut rows, &partition)?;
+        let mut taken = self.taken_names(&rows);
         if let Some((limit @ ..=MAX_TOP, ties)) =
             over.limit.filter(|_| !ids(terms(&over.order)).is_empty() && !self.is_by_arrival(&rows, over))
         {
-            let (order, mut settings, rank) = (
-                self.order(&rows, &over.order, true)?,
-                grouping(&mut rows, &key)?,
-                unused_name("rank", &mut taken),
-            );
-            (settings["orderBy"], settings["limit"], settings["ties"], settings["as"]) =
-                (order.into(), limit.into(), ties.into(), json!(rank));
-            settle(rows.names.values_mut());
+            let order = self.order(&rows, &over.order, true)?;
+            let mut settings = grouping(&mut rows, &key, !bounds.is_empty())?;
+            let rank = unused_name("rank", &mut taken);
+            settings["orderBy"] = order.into();
+            settings["limit"] = limit.into();
+            settings["ties"] = ties.into();
+            settings["as"] = json!(rank);
             rows.names.insert(calls[0].0, rank);
             return self.add(&mut rows, "top", settings, at).map(|()| rows);
         }
@@ -133,7 +134,7 @@ impl Lowering<'_> {
         let (order, schema, mut compute) =
             (self.order(&rows, &over.order, false)?, self.schema(&rows), Map::new());
         for (id, call) in &calls {
-            let call = self.named(&rows.names, &schema, call)?;
+            let call = self.named(&rows, &schema, call)?;
             let expr = text(&call);
             let entry = NamedExpr { name: unused_name(expr.trim_end_matches(" OVER ()"), &mut taken), expr };
             conveyor_expr::over::Over::compile(&order, std::slice::from_ref(&entry), &schema)

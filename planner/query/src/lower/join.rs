@@ -7,6 +7,7 @@ use arrow::datatypes::{DataType, Schema, SchemaRef};
 use conveyor_expr::ExprError;
 use conveyor_expr::dialect::cast;
 use conveyor_expr::keys::{filled_type, join_type};
+use conveyor_model::facts::SqlDialect;
 use conveyor_sql::ast::{BinaryOperator, Expr};
 use conveyor_sql::codes;
 use conveyor_sql::tree::{bare, template};
@@ -80,8 +81,7 @@ impl Lowering<'_> {
             &(&taken & &(&join.right.columns() | &RIGHT_BOUNDS.into())),
         );
         if !rest.is_empty() {
-            settings["where"] =
-                self.typed_over(&left.names, &pair, &chain(&rest, &BinaryOperator::And))?.0.into();
+            settings["where"] = self.typed_over(&left, &pair, &chain(&rest, &BinaryOperator::And))?.0.into();
         }
         (settings["on"], settings["select"]) = (pairs(ours, theirs), select);
         (settings["with"], settings["type"]) =
@@ -94,7 +94,7 @@ impl Lowering<'_> {
     /// The sides of an equality in types that a join can compare. If nulls match, it only narrows the pairs to test.
     fn key(&self, inputs: [&Rows; 2], both: [&Expr; 2], kind: Kind, is_null_safe: bool) -> Result<[Expr; 2]> {
         let (a, b) = (self.typed(inputs[0], both[0])?.1, self.typed(inputs[1], both[1])?.1);
-        if self.steps.dialect().is_duckdb
+        if self.steps.dialect().sql() != SqlDialect::DataFusion
             && [&a, &b].contains(&&DataType::Float32)
             && (a.is_decimal() || b.is_decimal())
         {

@@ -12,6 +12,8 @@ mod outline;
 pub mod read_options;
 mod relation;
 mod steps;
+#[cfg(test)]
+mod tests;
 pub mod text_values;
 mod trees;
 

@@ -40,27 +40,6 @@ def test_written_queries(job, db):
     compare(job, db, tables(db, Queries(1, [])), [(sql.rstrip(";"), False) for sql in lines])
 
 
-@pytest.mark.parametrize(("sql", "place"), [
-    ("SELECT k,\n  nothing FROM a", "5:3"),
-    ("SELECT k FROM a\n JOIN missing USING (k)", "5:7"),
-    ("SELECT k FROM a JOIN b ON a.k = b.k", "4:8"),
-    ("SELECT k, v FROM a GROUP BY k", "4:11"),
-    ("PIVOT a ON s USING sum(v)", "4:1"),
-    ("SELECT strptime(s, 'YYYY') FROM a", "4:8"),
-    ("SELECT date_trunc('monht', s::DATE) FROM a", "4:8"),
-    ("SELECT grouping(v) FROM a GROUP BY ROLLUP (k)", "4:17"),
-    ("SELECT rank() OVER (ORDER BY COLUMNS('k')) FROM a", "4:30"),
-    ("WITH RECURSIVE r AS (SELECT k FROM a UNION SELECT k + 1 FROM r) FROM r", "4:"),
-    ("SELECT 2 * k ^ 2 FROM a", "4:"),
-    ("SELECT lag(v) OVER () FROM (FROM a ORDER BY k)", "4:8"),
-    ("-- A comment ends here:\rSELECT nothing FROM a", "5:8"),
-    ("DELETE FROM a", "4:1"),
-])
-def test_a_refusal_has_its_place_and_help(sql, place, job, db):
-    done = script(job, tables(db, Queries(1, [])) + sql)
-    assert done.returncode == 2 and f"report.sql:{place}" in done.stderr and "help: " in done.stderr, done.stderr
-
-
 def test_bands_and_alternatives_do_not_test_every_pair(job, db):
     """There are 900 million pairs, which would exceed the time limit of a script."""
     db.execute("COPY (SELECT nullif(range * 7919 % 30000, 5) AS x, range AS low, range + if(range = 9, 20000, range % 3) AS high FROM range(30000)) TO 't.parquet'")

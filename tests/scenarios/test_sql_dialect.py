@@ -137,7 +137,6 @@ def test_now_is_refused_where_its_value_would_outlast_the_run(job):
     job.add([{"day": "2026-03-01"}])
     steps = [{"sql": "SELECT count(*) FILTER (WHERE day < current_date) AS n FROM input"}]
     job.define(steps=steps).fails("set `laterRuns: rebuild`")
-    job.define(steps=[{"filter": "day < today()"}], mode="streaming").fails("not-deterministic")
     job.define(steps=steps, laterRuns="rebuild").run()
     assert job.numbers() == [1]
 

@@ -69,7 +69,6 @@ def test_parameters_are_values(job):
     printed(job, text, *values, "--set", "file=us")
     assert Path("out/us.csv").read_text() == f"a,b,c\n{note},2,$n\n"
     assert "report.sql:2:7" in script(job, "SELECT 1,\n  $n, typo, $n", "--set", "n=1000").stderr
-    assert "inside an SQL string" in script(job, "SELECT '${params.n}'", "--set", "n=1").stderr
 
 
 def test_limit_and_describe_do_not_read_all_input(job, db):

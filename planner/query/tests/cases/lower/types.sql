@@ -145,12 +145,23 @@ SELECT t - t AS span FROM clicks
 
 -- DESCRIBE reads no rows.
 DESCRIBE FROM typed
---> error[internal]: the SQL planner crashed on the expression
---> help: rephrase it
+--> from typed
+--> head 0
+--> aggregate compute(n: count(*))
+--> sql SELECT UNNEST(generate_series(1, 10)) AS n FROM input
+--> sort n
+--> compute column_name: array_element(['i32', 'u8', 'price', 'f32', 'f', 'ok', 'bin', 'd', 't', 'wall'], n), column_type: array_element(['INTEGER', 'UTINYINT', 'DECIMAL(9,2)', 'FLOAT', 'DOUBLE', 'BOOLEAN', 'BLOB', 'DATE', 'TIMESTAMP WITH TIME ZONE', 'TIMESTAMP'], n)
+--> select column_name, column_type
 
 DESCRIBE SELECT *, k::SMALLINT AS m, 'p' AS n FROM docs
---> error[internal]: the SQL planner crashed on the expression
---> help: rephrase it
+--> from docs
+--> head 0
+--> compute k::SMALLINT, 'p'
+--> aggregate compute(n: count(*))
+--> sql SELECT UNNEST(generate_series(1, 6)) AS n FROM input
+--> sort n
+--> compute column_name: array_element(['k', 'l', 'home', 'parts', 'm', 'n'], n), column_type: array_element(['BIGINT', 'BIGINT[]', 'STRUCT(zip BIGINT, geo STRUCT(lat DOUBLE))', 'STRUCT(p BIGINT)[]', 'SMALLINT', 'VARCHAR'], n)
+--> select column_name, column_type
 
 -- A mistake is at the innermost part that causes it.
 SELECT k + abs(nothing(x)) FROM a

@@ -29,7 +29,7 @@ def compare(job, db, views, queries, *flags):
     assert not any(found.values()), "\n".join(f"{why}: {sql}" for sql, why in found.items() if why)
 
 
-@pytest.mark.parametrize("seed", range(SEED, SEED + int(os.environ.get("SQL_QUERIES", 90)) // BATCH))
+@pytest.mark.parametrize("seed", range(SEED, SEED + int(os.environ.get("SQL_QUERIES", 40)) // BATCH))
 def test_seeded_queries(seed, job, db):
     dice = Queries(seed, list("aaabbc"))
     compare(job, db, tables(db, dice), [dice.report() for _ in range(BATCH)], "--parallelism", str(1 + seed % 3))

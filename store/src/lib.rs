@@ -16,6 +16,7 @@ mod missing_input;
 mod newest;
 mod objects;
 mod paths;
+mod plan_bytes;
 mod repairs;
 mod reset_targets;
 mod run_start;

@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
 use crate::objects::{self, Objects};
-use crate::{clean, codes, holder, paths};
+use crate::{clean, codes, holder, paths, plan_bytes};
 
 /// Prefix of a checksum that is a CRC-32 rather than SHA-256.
 const CRC32: &str = "crc32:";
@@ -85,7 +85,7 @@ impl Store {
 
     /// Writes a plan under its content hash, so the same plan always gets the same reference.
     pub async fn put_plan(&self, plan: &Plan) -> Result<ManifestRef> {
-        let bytes = to_json("plan", plan)?;
+        let bytes = plan_bytes::of(plan)?;
         let reference = Self::reference_of(plan)?;
         let create = || objects::create_same(self.objects.as_ref(), &reference.key, bytes.clone());
         let mut created = create().await;
@@ -103,7 +103,7 @@ impl Store {
     /// # Errors
     /// If the plan cannot be written as JSON.
     pub fn reference_of(plan: &Plan) -> Result<ManifestRef> {
-        let sha256 = sha256(&to_json("plan", plan)?);
+        let sha256 = sha256(&plan_bytes::of(plan)?);
         Ok(ManifestRef { key: paths::plan(&plan.pipeline, &sha256), sha256 })
     }
 

@@ -132,5 +132,5 @@ fn error_of(status: Status) -> Error {
         Code::PermissionDenied => codes::PERMISSION_DENIED,
         _ => codes::PROCESS_REFUSED,
     };
-    ErrorText(status.message()).to_error(kind, default_code)
+    ErrorText::new(status.message()).to_error(kind, default_code)
 }

@@ -111,7 +111,7 @@ impl Outliers {
                 format!("Add the step `{}`", advice::compute(name, &sql))
             }),
         };
-        let is_text = TextColumn(name);
+        let is_text = TextColumn::new(name);
         if let Some(as_null) = as_null.filter(|_| nothing) {
             return Some(format!(
                 "{is_text} because record {record} has {value}; all others are {wanted}. {as_null} if that \

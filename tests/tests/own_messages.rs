@@ -191,8 +191,8 @@ fn other_languages_agree_with_the_codec() {
     assert!(Remark::FunctionMissing.is_in(&read("sdk/python/conveyor_service/__main__.py")));
     assert!(Remark::FunctionReturnedNone.is_in(&read("sdk/python/conveyor_service/_tables.py")));
     let dashboard = read("dashboard/src/lib/attention.ts");
-    assert!(ErrorText(&dashboard).has_code(DLQ_RATIO));
+    assert!(ErrorText::new(&dashboard).has_code(DLQ_RATIO));
     for text in [dashboard.as_str(), Remark::FallingBehind.text()] {
-        assert!(ErrorText(text).has_code("falling-behind"));
+        assert!(ErrorText::new(text).has_code("falling-behind"));
     }
 }

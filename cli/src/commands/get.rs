@@ -240,7 +240,7 @@ fn suggest_schemas(name: Option<&str>, error: Error) -> Error {
 /// Formats a reason on one line, with the suggested fix first.
 fn advice_first(reason: &str) -> String {
     let line = reason.split_whitespace().collect::<Vec<_>>().join(" ");
-    match ErrorText(&line).split_help() {
+    match ErrorText::new(&line).split_help() {
         Some((why, advice)) => format!("{advice} | {why}"),
         None => line,
     }

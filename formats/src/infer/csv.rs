@@ -136,7 +136,7 @@ impl Unit {
         }
         Some(format!(
             "{}: its values are numbers with {}. To calculate with them, add the step `{}`",
-            TextColumn(name),
+            TextColumn::new(name),
             shown(&unit),
             advice::compute(name, &format!("CAST({number} AS DOUBLE)"))
         ))
@@ -165,7 +165,7 @@ impl Column {
                 .or_else(|| self.century_warning(csv)),
             Common::Grouped => Some(format!(
                 "{}: its digits with separators may be integers or codes. Set `{}` if they are numbers",
-                TextColumn(name),
+                TextColumn::new(name),
                 advice::schema(name, "int64")
             )),
             _ => None,
@@ -179,7 +179,7 @@ impl Column {
         let column = if self.padded { format!("trim({column})") } else { column };
         Some(format!(
             "{}: dates such as {first} have no century. To read them as 1970 to 2069, add the step `{}`{}",
-            TextColumn(name),
+            TextColumn::new(name),
             advice::compute(name, &format!("to_date({column}, '{format}')")),
             other.map_or(String::new(), |other| format!(", with '{other}' if the month comes first"))
         ))

@@ -5,15 +5,36 @@
 
 /// An [`Error`](crate::Error) that has arrived as one text, such as a pipeline's `reason` or the message of a gRPC status.
 #[derive(Debug, Clone, Copy)]
-pub struct ErrorText<'a>(pub &'a str);
+pub struct ErrorText<'a>(pub(super) &'a str);
+
+impl<'a> ErrorText<'a> {
+    /// Wraps the received text.
+    pub fn new(text: &'a str) -> Self {
+        Self(text)
+    }
+}
 
 /// A source's warning that the named column is read as text. `Display` writes its opening words.
 #[derive(Debug, Clone, Copy)]
-pub struct TextColumn<'a>(pub &'a str);
+pub struct TextColumn<'a>(pub(super) &'a str);
+
+impl<'a> TextColumn<'a> {
+    /// The warning about this column.
+    pub fn new(column: &'a str) -> Self {
+        Self(column)
+    }
+}
 
 /// The folder from which a router takes relative paths. `Display` writes the end of its warning `relative-path`.
 #[derive(Debug, Clone, Copy)]
-pub struct StartFolder<'a>(pub &'a std::path::Path);
+pub struct StartFolder<'a>(pub(super) &'a std::path::Path);
+
+impl<'a> StartFolder<'a> {
+    /// The warning about this folder.
+    pub fn new(folder: &'a std::path::Path) -> Self {
+        Self(folder)
+    }
+}
 
 /// A fact without fields. The sender writes it with `Display`, and the receiver asks [`Remark::is_in`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

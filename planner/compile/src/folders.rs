@@ -18,14 +18,14 @@ pub fn warning(objects: &Objects, plan: &Plan, registry: &Registry) -> Option<Di
     let here = std::env::current_dir().ok()?;
     let more =
         if paths.len() > 1 { format!(" and {} more paths are", paths.len() - 1) } else { " is".to_owned() };
-    let message = format!("`{first}`{more} relative, {}", StartFolder(&here));
+    let message = format!("`{first}`{more} relative, {}", StartFolder::new(&here));
     let help = "use absolute paths in a folder that all of them can access, or object store URLs";
     objects.warning(&plan.pipeline, codes::RELATIVE_PATH, message, help.to_owned())
 }
 
 /// Whether a warning is irrelevant to a user in this folder, because the cluster runs in the same one.
 pub fn is_known_in(folder: &Path, code: &str, message: &str) -> bool {
-    code == codes::RELATIVE_PATH && StartFolder(folder).is_in(message)
+    code == codes::RELATIVE_PATH && StartFolder::new(folder).is_in(message)
 }
 
 /// All paths and URLs in the settings of connectors and of the dead letters.
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn whoever_works_in_the_same_folder_knows_it() {
-        let message = format!("`a` is relative, {}", StartFolder(Path::new("/srv")));
+        let message = format!("`a` is relative, {}", StartFolder::new(Path::new("/srv")));
         assert!(is_known_in(Path::new("/srv"), codes::RELATIVE_PATH, &message));
         assert!(
             !is_known_in(Path::new("/data"), codes::RELATIVE_PATH, &message)

@@ -19,7 +19,8 @@ pub(super) fn report(graph: &Graph, catalog: &Catalog, flow: &[Vertex], diags: &
         let name = &def.name.value;
         let Some(warnings) = catalog.warnings.get(name).filter(|all| !all.is_empty()) else { continue };
         let converted = converted(flow, source);
-        let is_settled = |warning: &str| converted.iter().any(|column| TextColumn(column).is_in(warning));
+        let is_settled =
+            |warning: &str| converted.iter().any(|column| TextColumn::new(column).is_in(warning));
         let at = def.connector.as_ref().map_or(&def.name.at, |c| &c.at);
         for warning in warnings.iter().filter(|warning| !is_settled(warning)) {
             diags.warning(codes::DATA_UNCLEAR, at, format!("{name}: {warning}"), None);

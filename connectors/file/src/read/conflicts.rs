@@ -89,7 +89,7 @@ fn text(name: &str, files: &[Columns]) -> Option<String> {
     Some(format!(
         "{} because of record {record} of {file}: {why}. In other files it is {wanted}: set \
          `{}`, and records such as this one become dead letters",
-        TextColumn(name),
+        TextColumn::new(name),
         advice::schema(name, &wanted)
     ))
 }

@@ -275,7 +275,7 @@ impl Found {
         // Other files may resolve what is ambiguous in one.
         let decided = |column: &str, why: &str| {
             let kind = self.schema.field_with_name(column).map(|field| field.data_type().clone());
-            TextColumn(column).is_in(why) && kind.is_ok_and(|kind| kind != DataType::Utf8View)
+            TextColumn::new(column).is_in(why) && kind.is_ok_and(|kind| kind != DataType::Utf8View)
         };
         // One warning is enough for a column.
         let mut told = HashSet::new();

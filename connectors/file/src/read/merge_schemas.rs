@@ -167,7 +167,7 @@ impl MergedSchema {
                 Conflict::Widened | Conflict::Json => None,
                 Conflict::Zones => Some(format!(
                     "{} because some files have times with a zone and others without; set `{}` if \
-                     those without are in UTC", TextColumn(name),
+                     those without are in UTC", TextColumn::new(name),
                     advice::schema(name, "timestamp")
                 )),
                 Conflict::Types(path, first, other) => {

@@ -142,10 +142,16 @@ mod tests {
     fn an_error_is_read_back_from_its_text() {
         let text = Error::bad_input(codes::NO_FILES, "nothing matches").help("wait; or edit it").to_string();
         assert_eq!(text, "nothing matches [no-files]; wait; or edit it");
-        assert!(ErrorText(&text).has_code(codes::NO_FILES));
-        assert_eq!(ErrorText(&text).split_help(), Some(("nothing matches [no-files]", "wait; or edit it")));
-        assert_eq!(ErrorText(&text).to_error(Kind::BadInput, codes::REPORTED).to_string(), text);
-        assert_eq!(ErrorText("refused").to_error(Kind::BadInput, codes::REPORTED).code(), codes::REPORTED);
+        assert!(ErrorText::new(&text).has_code(codes::NO_FILES));
+        assert_eq!(
+            ErrorText::new(&text).split_help(),
+            Some(("nothing matches [no-files]", "wait; or edit it"))
+        );
+        assert_eq!(ErrorText::new(&text).to_error(Kind::BadInput, codes::REPORTED).to_string(), text);
+        assert_eq!(
+            ErrorText::new("refused").to_error(Kind::BadInput, codes::REPORTED).code(),
+            codes::REPORTED
+        );
     }
 
     #[test]
@@ -189,15 +195,15 @@ mod tests {
     #[test]
     fn a_warning_is_about_one_folder() {
         let warning = "and routers and sidecars take them from the folder that they were started in: /srv/a";
-        assert!(StartFolder("/srv/a".as_ref()).is_in(warning));
-        assert!(!StartFolder("/srv".as_ref()).is_in(warning));
+        assert!(StartFolder::new("/srv/a".as_ref()).is_in(warning));
+        assert!(!StartFolder::new("/srv".as_ref()).is_in(warning));
     }
 
     #[test]
     fn a_warning_is_about_one_column() {
         let warning = "a.csv: `net price` is text because record 2 has `n/a`";
-        assert!(TextColumn("net price").is_in(warning));
-        assert!(!TextColumn("price").is_in(warning));
+        assert!(TextColumn::new("net price").is_in(warning));
+        assert!(!TextColumn::new("price").is_in(warning));
     }
 
     #[test]

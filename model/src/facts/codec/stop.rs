@@ -65,7 +65,7 @@ impl StopCause {
 
     /// Whether an error with this code, directly or as the cause of another, has stopped the pipeline.
     pub fn has_code(&self, code: &str) -> bool {
-        matches!(self, Self::Described(text) if ErrorText(text).has_code(code))
+        matches!(self, Self::Described(text) if ErrorText::new(text).has_code(code))
     }
 }
 

@@ -51,7 +51,7 @@ impl Problem {
             _ => Self::REJECTED,
         };
         let lacks_files = Remark::SourceUnreadable.is_in(&waiting.reason)
-            && NO_INPUT.iter().any(|code| ErrorText(&waiting.reason).has_code(code));
+            && NO_INPUT.iter().any(|code| ErrorText::new(&waiting.reason).has_code(code));
         Self { sources_without_files: usize::from(lacks_files), ..Self::new(reason, &waiting.reason) }
     }
 

@@ -5,6 +5,7 @@
 //! | option | meaning |
 //! |---|---|
 //! | `plan` | the result has the plan, and not only `accepted` |
+//! | `sources` | the result has what each source may omit, and the tables that it reads again |
 //! | `document`, `script` | the case is a whole file |
 //! | `settings`, `import` | it is a file of settings, or one of another tool |
 
@@ -15,6 +16,7 @@ use std::sync::{Arc, LazyLock};
 
 use arrow_schema::{Field, Schema};
 use conveyor_model::PipelineId;
+use conveyor_model::facts::SourceTable;
 use conveyor_model::plan::{Plan, Port};
 use conveyor_model::source::{Discovered, Pushdown};
 use conveyor_model::transform::Described;
@@ -137,7 +139,18 @@ fn edges(plan: &Plan) -> String {
     text
 }
 
-fn planned(document: Document, shows_plan: bool) -> String {
+fn sources(plan: &Plan) -> String {
+    let mut text = String::new();
+    for (_, source) in plan.sources() {
+        text += &format!("{}: {:?}\n", source.name, source.omitted);
+        for table in SourceTable::all(&source.full_schema) {
+            text += &format!("  {} {:?} into {:?}\n", table.name, table.columns.keys(), table.steps);
+        }
+    }
+    text
+}
+
+fn planned(document: Document, options: &[&str]) -> String {
     let registry = connector::registry();
     let parsed = conveyor_planner::parse(&[document], &registry);
     let mut text = findings(&parsed.diagnostics);
@@ -149,7 +162,9 @@ fn planned(document: Document, shows_plan: bool) -> String {
             Ok(compiled) => {
                 assert_sound(&compiled.plan);
                 text += &findings(&compiled.warnings);
-                text += &if shows_plan {
+                text += &if options.contains(&"sources") {
+                    sources(&compiled.plan)
+                } else if options.contains(&"plan") {
                     nodes(&compiled) + &edges(&compiled.plan)
                 } else {
                     "accepted\n".to_owned()
@@ -163,11 +178,10 @@ fn planned(document: Document, shows_plan: bool) -> String {
 
 fn run(case: &Case<'_>) -> String {
     let file = |name: &str| Document { name: name.to_owned(), text: case.text.clone() };
-    let shows_plan = case.options.contains(&"plan");
-    let refusal = match case.options.iter().copied().rfind(|option| *option != "plan") {
-        None => return planned(Document { text: manifest(&case.text), ..file("test.yaml") }, shows_plan),
-        Some("document") => return planned(file("test.yaml"), shows_plan),
-        Some("script") => return planned(file("test.sql"), shows_plan),
+    let refusal = match case.options.iter().copied().rfind(|option| !["plan", "sources"].contains(option)) {
+        None => return planned(Document { text: manifest(&case.text), ..file("test.yaml") }, &case.options),
+        Some("document") => return planned(file("test.yaml"), &case.options),
+        Some("script") => return planned(file("test.sql"), &case.options),
         Some("settings") => {
             conveyor_planner::settings(&file("test.yaml"), &["port".to_owned()], &|_| Ok(())).err()
         }

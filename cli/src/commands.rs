@@ -188,7 +188,8 @@ async fn renamed(node: Option<&Node>, loaded: &Loaded, registry: &Registry) -> V
 
 /// The hint on how to accept a loss of state.
 const LOSS_FLAGS: &str = "if this is a new pipeline, give it another name and its own target, because it then writes all rows from the start; \
- otherwise --accept-state-loss continues without that state, and --reset starts from the beginning";
+ otherwise --accept-state-loss continues without that state, and --reset starts from the beginning. \
+ For a trial that leaves this pipeline alone, use `run` with another --data-dir and another target";
 
 /// Adds the relevant flags to an error in which a router asks for consent.
 fn with_flags(error: Error) -> Error {

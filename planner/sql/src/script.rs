@@ -307,5 +307,5 @@ fn syntax_help(sql: &str) -> &'static str {
     {
         return "write UNPIVOT t ON a, b INTO NAME n VALUE v; a keyword as a name needs double quotes";
     }
-    "look for a missing comma, parenthesis or semicolon before this; a keyword as a name needs double quotes; USING SAMPLE, EXCLUDE in frames and lambdas are not supported"
+    "look for a missing comma, parenthesis or semicolon before this; a keyword as a name needs double quotes; USING SAMPLE, EXCLUDE in frames and lambdas are not supported; for a sample, write `ORDER BY md5(concat(id, 'seed')) LIMIT 10` with a unique column"
 }

@@ -118,6 +118,9 @@ impl ReplicaSource for Stub {
     fn omits_unchanged_values(&self, config: &Value) -> bool {
         has(config, "unchangedValues")
     }
+    fn marks_rejected(&self, config: &Value) -> bool {
+        has(config, "marksRejected")
+    }
 }
 
 impl SinkConnector for Stub {

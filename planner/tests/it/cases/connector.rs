@@ -30,6 +30,7 @@ const TRAITS: &[&str] = &[
     "oneRead",
     "service",
     "unchangedValues",
+    "marksRejected",
     "noDeletes",
     "equalRows",
     "deletionColumn",

@@ -91,8 +91,8 @@ impl Control {
             .await
     }
 
-    /// Deletes a pipeline after draining it until everything committed is published. With `force`,
-    /// open windows and unpublished rows are lost. Published output stays, and the pipeline's numbers are never reused.
+    /// Deletes a pipeline after draining it until everything committed is published. With `force`, it is drained only to publish open
+    /// files, and open windows and unpublished rows are lost. Published output stays, and the pipeline's numbers are never reused.
     ///
     /// # Errors
     /// `unknown-pipeline`; `stale-plan` if the current version is not `expect`; `not-published` if it cannot
@@ -110,6 +110,11 @@ impl Control {
             self.check_windows_closed(id).await?;
             self.publish_all(id, &StopCause::Deleting, expect).await?;
             self.check_windows_closed(id).await?;
+        } else if self.keeps_files_open(id).await? {
+            // Open files may have the only copy of many checkpoints. A drain that fails does not stop a forced deletion.
+            if let Err(error) = self.publish_all(id, &StopCause::Deleting, expect).await {
+                tracing::warn!(pipeline = %id, %error, "the rows of open files are discarded");
+            }
         }
         let state = self.state(id).await?;
         let expect_version = expect.unwrap_or(state.version);
@@ -120,6 +125,16 @@ impl Control {
             Outcome::Refused(Refusal::Unpublished(_)) => Err(not_published(id, self.state(id).await?)),
             other => Err(refused(id, "the deletion", &other)),
         }
+    }
+
+    /// Whether a sink of the pipeline keeps files open across checkpoints. A plan that cannot be read has none.
+    async fn keeps_files_open(&self, id: &PipelineId) -> Result<bool> {
+        let state = self.state(id).await?;
+        let Ok(Some(plan)) = self.current_plan(&state).await else { return Ok(false) };
+        Ok(plan.sinks().any(|(_, sink)| {
+            let connector = self.0.registry.sinks.get(sink.connector.as_str());
+            connector.is_some_and(|connector| connector.keeps_objects_open(&sink.config))
+        }))
     }
 
     /// Publishes all acknowledged rows of a running pipeline whose sources cannot be read again, and returns its state afterwards.

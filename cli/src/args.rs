@@ -21,6 +21,7 @@ mod sidecar;
 mod store;
 mod test;
 mod test_service;
+pub(crate) mod trash;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -70,7 +71,7 @@ pub struct Global {
     /// Logs more on standard error (-v: info, -vv: debug). To filter the log, set `CONVEYOR_LOG` or `RUST_LOG`.
     #[arg(short, long, action = clap::ArgAction::Count, global = true)]
     pub verbose: u8,
-    /// Prints only errors on standard error.
+    /// Hides progress and summaries. Errors, dead letters and warnings about the result are still printed.
     #[arg(short, long, global = true)]
     pub quiet: bool,
     /// Writes log lines as JSON.
@@ -256,10 +257,12 @@ pub struct RunArgs {
     /// Closes all open windows when the run is drained, instead of keeping them for the next run.
     #[arg(long = "final")]
     pub close_windows: bool,
-    /// Continues with a changed manifest even if that discards state. Without this flag, the error says what would be lost.
+    /// Continues with a changed manifest even if that discards state. With `--reset` or a savepoint, it also removes output whose input is gone: files go to
+    /// the trash, and table rows are deleted. Without this flag, the error says what would be lost.
     #[arg(long)]
     pub accept_state_loss: bool,
-    /// Discards positions and state and starts from the beginning. Earlier output is kept or replaced, as the manifest says.
+    /// Discards positions and state, and starts from the beginning. In a job of edition 2, or with `existing: replace`, it also removes
+    /// the pipeline's earlier files and table rows. Files go to the trash, unless the sources still have all their input.
     #[arg(long)]
     pub reset: bool,
     /// For a data directory restored from a backup: resumes from the newest checkpoint in the store. No other

@@ -110,6 +110,8 @@ pub(crate) const TEST_FAILED: &str = "test-failed";
 pub(crate) const UNKNOWN_CONTEXT: &str = "unknown-context";
 /// The pipeline has no such edge. (input)
 pub(crate) const UNKNOWN_EDGE: &str = "unknown-edge";
+/// The trash has no entry with this id. `trash list` shows the entries. (input)
+pub(crate) const UNKNOWN_TRASH_ENTRY: &str = "unknown-trash-entry";
 /// A folder of manifests cannot be read. Check its permissions. (input)
 pub(crate) const UNREADABLE_FOLDER: &str = "unreadable-folder";
 /// A manifest cannot be read. Check the path given with `-f`. (input)

@@ -36,6 +36,7 @@ mod test_service;
 #[cfg(test)]
 mod testing;
 mod top;
+mod trash;
 mod validate;
 mod verify;
 mod wait;
@@ -140,6 +141,7 @@ pub(crate) async fn execute_added(global: Global, command: AddedCommand, registr
         AddedCommand::Rewind(args) => {
             savepoint::rollback(&global, &args, registry).await.map_err(Failure::from)
         }
+        AddedCommand::Trash(command) => trash::run(&global, &command, registry).await,
         AddedCommand::Import(args) => import::run(args.file, global.quiet),
         AddedCommand::Verify(args) => verify::run(&args, registry).await,
         AddedCommand::Export(args) => dlq::export::run(&args, registry).await.map_err(Failure::from),

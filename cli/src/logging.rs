@@ -18,8 +18,10 @@ use journal_layer::JournalLayer;
 /// Sets up log lines once for the process. `CONVEYOR_LOG`, or else `RUST_LOG`, wins over the flags.
 pub fn init(global: &Global) {
     // The Kafka client logs every closed connection as an error; the connector reports what matters.
+    let quiet =
+        format!("error,{}=warn,krafka=off,lapin=off,async_nats=off", conveyor_model::trash::LOG_TARGET);
     let default = match (global.quiet, global.verbose) {
-        (true, _) => "error,krafka=off,lapin=off,async_nats=off",
+        (true, _) => quiet.as_str(),
         (false, 0) => "warn,conveyor=info,conveyor_cli=info,krafka=off,lapin=off,async_nats=off",
         (false, 1) => "info,krafka=off,lapin=off,async_nats=off",
         (false, _) => "debug",

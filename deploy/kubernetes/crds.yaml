@@ -10796,6 +10796,16 @@ spec:
                       type: boolean
                       nullable: true
                   nullable: true
+                trash:
+                  description: "The trash for output that a rebuild, a reset or a rollback removes."
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    keep:
+                      description: "How long removed files stay in the trash of their folder; 30d by default. With `0s` they are deleted at once."
+                      type: string
+                      nullable: true
+                  nullable: true
                 placement:
                   description: "Which sidecars of a cluster run the pipeline."
                   type: object

@@ -14,7 +14,7 @@ use conveyor_model::rebuild::{self, is_rebuild};
 use conveyor_model::results::target_emptied;
 use conveyor_model::sink::{Committer, SinkConnector, SinkContext};
 use conveyor_model::waits::Waits;
-use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, Result, TaskId, level, planted};
+use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, Result, TaskId, level, planted, trash};
 use futures::future::try_join_all;
 
 use crate::codes;
@@ -196,8 +196,14 @@ impl Publisher {
             };
             committer.set_level(part.level);
             committer.set_waiting(waits.place());
+            // An earlier plan's shorter retention must not purge what the running plan keeps.
+            committer.set_trash_retention(trash::retention(&part.plan));
             if let Some(reset) = part.forgotten.filter(|_| !is_rebuild(plan)) {
                 limit_reset(committer.as_mut(), reset, plan, (node, sink), components).await?;
+                let superseded = components.state.superseded(&plan.pipeline).await?;
+                if superseded.is_some_and(|output| output.covers(reset, part.incarnation, &sink.name)) {
+                    committer.supersede_earlier_output();
+                }
             }
             let meters = metrics.sink_meters(&node.name);
             let (node, name) = (node.name.clone(), sink.name.clone());

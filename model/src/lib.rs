@@ -78,6 +78,7 @@ pub mod stored;
 pub mod telemetry;
 pub mod text;
 pub mod transform;
+pub mod trash;
 pub mod typed;
 pub mod types;
 pub mod units;

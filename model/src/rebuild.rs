@@ -3,12 +3,15 @@
 //! The writers of a rebuild stage rows as usual. Its committer gets one [`commit`](crate::sink::Committer::commit), with the staged
 //! objects of the whole run, and only if the run has succeeded. A later start never repeats that call, so the sink needs no ledger.
 
+use std::collections::BTreeSet;
+
 use arrow_array::RecordBatch;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::connector::Registry;
 pub use crate::facts::Rebuild;
 use crate::facts::{ConfigFact, PlanKind};
+use crate::hash::fnv1a;
 use crate::life::Holder;
 use crate::plan::{Mode, Plan, SinkPlan};
 use crate::runs::WriteMode;
@@ -82,11 +85,25 @@ pub fn sink_config(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder
         let siblings =
             plan.sinks().filter(|(_, other)| other.name != sink.name && other.connector == sink.connector);
         let siblings = siblings.map(|(_, other)| (other.name.clone(), other.config.clone())).collect();
-        ConfigFact::REBUILD.set(&mut config, &Rebuild { by, inputs: inputs.collect(), siblings });
+        let selection = selection(plan, registry);
+        ConfigFact::REBUILD.set(&mut config, &Rebuild { by, inputs: inputs.collect(), siblings, selection });
     } else if can_replace && plan.facts().reset_replaces {
         ConfigFact::RESET_REPLACES.set(&mut config, &true);
     }
     config
+}
+
+/// See [`Rebuild::selection`]. The names and the order of the sources do not count.
+fn selection(plan: &Plan, registry: &Registry) -> u64 {
+    let mut identities = BTreeSet::new();
+    for (_, source) in plan.sources() {
+        let place = match registry.sources.get(source.connector.as_str()) {
+            Some(connector) => connector.place(&source.config),
+            None => source.config.clone(),
+        };
+        identities.insert(format!("{} {place}", source.connector));
+    }
+    fnv1a(json!([identities, plan.facts().parameters]).to_string())
 }
 
 /// An incremental job whose output a rebuild would replace.

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::reset::ResetTargets;
+use crate::reset::{ResetTargets, Superseded};
 use crate::{Epoch, Incarnation, PipelineId, Result, TaskId};
 
 /// The objects with the state that a replay of dead letters has added, by step id.
@@ -80,6 +80,14 @@ pub trait StateStore: Send + Sync {
     /// # Errors
     /// If the store is unavailable, or the record is damaged.
     async fn reset_targets(&self, _pipeline: &PipelineId, _reset: Epoch) -> Result<Option<ResetTargets>> {
+        Ok(None)
+    }
+
+    /// The output that the pipeline's last reset may delete. Without a record, all that it removes goes to the trash.
+    ///
+    /// # Errors
+    /// If the store is unavailable.
+    async fn superseded(&self, _pipeline: &PipelineId) -> Result<Option<Superseded>> {
         Ok(None)
     }
 

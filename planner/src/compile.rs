@@ -27,6 +27,7 @@ use std::collections::BTreeMap;
 use arrow_schema::SchemaRef;
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::Plan;
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::source::Discovered;
 use conveyor_model::{Error, PipelineId};
 
@@ -157,7 +158,10 @@ fn passes(
     changes::guard(&mut flow, graph, catalog);
     let flow = optimize::optimize(flow, graph, catalog);
     match emit::emit(flow, omitted, known, options, &mut notes) {
-        Ok(plan) => {
+        Ok(mut plan) => {
+            if is_rebuild(&plan) {
+                plan.update_facts(|facts| facts.parameters = objects.hash_of_values(pipeline));
+            }
             let mut warnings = diags.finish();
             warnings.extend(crate::later_runs::explain(&plan, objects, &catalog.registry, &mut notes));
             notes.extend(crate::rebuild::next_run(&plan, &catalog.registry));

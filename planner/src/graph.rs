@@ -43,6 +43,7 @@ pub(crate) struct Graph {
     pub(crate) settings: edition::Settings,
     pub(crate) newest_settings: edition::Settings,
     pub(crate) strict_sources: Vec<Located<String>>,
+    pub(crate) trash_keep_ms: Option<u64>,
     pub(crate) time_zone: Option<Located<String>>,
     /// The sinks whose rows go to data frames.
     pub(crate) frame_sinks: Vec<String>,
@@ -179,6 +180,7 @@ pub(crate) fn resolve(def: &PipelineDef, objects: &Shared, diags: &mut Diagnosti
         settings: def.settings,
         newest_settings: def.newest_settings,
         strict_sources: def.strict_sources.clone(),
+        trash_keep_ms: def.trash_keep_ms,
         time_zone: def.time_zone.clone(),
         frame_sinks: Vec::new(),
         parallelism: def.parallelism,

@@ -114,6 +114,13 @@ impl Objects {
             .is_some_and(|graph| crate::rebuild::is_wanted(graph, graph.settings, registry))
     }
 
+    /// The connector and the settings of each sink of a pipeline. Unlike a plan, they do not depend on its sources.
+    pub fn sink_settings(&self, pipeline: &PipelineId) -> Vec<(String, serde_json::Value)> {
+        let sinks = self.graphs.get(pipeline).into_iter().flat_map(|graph| &graph.sinks);
+        let connectors = sinks.filter_map(|sink| sink.def.connector.as_ref());
+        connectors.map(|connector| (connector.name.clone(), connector.config.clone())).collect()
+    }
+
     /// Whether a pipeline has `inferTypes: target`.
     pub fn types_follow_target(&self, pipeline: &PipelineId) -> bool {
         self.graphs.get(pipeline).is_some_and(|graph| graph.settings.types_follow_target)

@@ -9,6 +9,7 @@ mod value;
 use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::connector::Registry;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::{PipelineId, instance};
 
 pub use self::given::{bind, values_document};
@@ -40,6 +41,8 @@ pub(crate) struct Bound {
     /// The parameters that lack a value.
     pub(crate) missing: Vec<At>,
     pub(crate) selects_rows: bool,
+    /// A hash of the values that may affect rows, if there are any.
+    pub(crate) hash_of_values: Option<u64>,
     pub(crate) instance: Option<Instance>,
 }
 
@@ -131,7 +134,8 @@ pub(crate) fn expand(
         let missing = if diags.errors() == before { require(&params, test, diags) } else { Vec::new() };
         let spec = child(&mut root, "spec").expect("it has `params`");
         take(spec, |key| key == PARAMS.name || key == VALUES.name);
-        if spec.at.path.script().is_some() && diags.errors() == before {
+        let is_script = spec.at.path.script().is_some();
+        if is_script && diags.errors() == before {
             let text = script::references::filled(word(spec, script::TEXT), |name| {
                 params[name].value.as_deref().unwrap_or_default()
             });
@@ -144,9 +148,19 @@ pub(crate) fn expand(
         let id = (diags.errors() == before).then(|| id_of(&root));
         filled.extend(id.is_some().then_some(root));
         let values = document.map(|root| root.at.clone());
-        all.push(Bound { written, id, values, missing, selects_rows: uses.selects_rows, instance });
+        // The text of a script is filled in earlier, so its uses are unknown.
+        let hash_of_values = hash(&params, |name| is_script || uses.affect_rows.contains(name));
+        let selects_rows = uses.selects_rows;
+        all.push(Bound { written, id, values, missing, selects_rows, hash_of_values, instance });
     }
     (filled, all)
+}
+
+/// A hash of the names and values of the parameters that count; `None` if there are none.
+fn hash(params: &Params, counts: impl Fn(&str) -> bool) -> Option<u64> {
+    let counted = params.iter().filter(|(name, _)| counts(name));
+    let values = Vec::from_iter(counted.map(|(name, param)| (name, &param.value)));
+    (!values.is_empty()).then(|| fnv1a(serde_json::json!(values).to_string()))
 }
 
 fn entries<'a>(node: &'a Node, diags: &mut Diagnostics) -> &'a [Entry] {

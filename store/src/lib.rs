@@ -23,6 +23,7 @@ mod run_start;
 mod savepoints;
 mod sites;
 mod store;
+mod superseded;
 mod tickets;
 mod versions;
 

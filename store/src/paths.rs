@@ -159,6 +159,10 @@ pub(crate) fn missing_input(id: &PipelineId) -> String {
     format!("{}/missing-input.json", pipeline(id))
 }
 
+pub(crate) fn superseded(id: &PipelineId) -> String {
+    format!("{}/superseded.json", pipeline(id))
+}
+
 pub(crate) fn reset_versions(id: &PipelineId, reset: Epoch) -> String {
     format!("{}/resets/{reset}/", pipeline(id))
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::{Manifest, ManifestRef, Manifests};
 use conveyor_model::plan::Plan;
-use conveyor_model::reset::ResetTargets;
+use conveyor_model::reset::{ResetTargets, Superseded};
 use conveyor_model::state::{ReplayState, StateRef, StateStore};
 use conveyor_model::{Epoch, Error, Incarnation, Kind, PipelineId, Result, TaskId, nested};
 use conveyor_objects::StoreLocation;
@@ -317,6 +317,10 @@ impl StateStore for Store {
 
     async fn reset_targets(&self, pipeline: &PipelineId, reset: Epoch) -> Result<Option<ResetTargets>> {
         self.get_reset_targets(pipeline, reset).await
+    }
+
+    async fn superseded(&self, pipeline: &PipelineId) -> Result<Option<Superseded>> {
+        self.get_superseded(pipeline).await
     }
 
     async fn replay_state(&self, pipeline: &PipelineId, number: u64) -> Result<Option<ReplayState>> {

@@ -103,7 +103,8 @@ def test_a_single_file_has_nothing_beside_it_and_is_never_an_input_or_an_archive
     job.define(sink=out.sink).run()
     shutil.rmtree(job.folder / ".conveyor")
     job.define(sink=out.sink, edition=2).fails("only copy")
-    job.run("run", "--accept-state-loss")
+    entry = job.run("run", "--accept-state-loss").split("trash restore ")[1].split()[0]
+    job.run("trash", "purge", entry)
     assert os.listdir(job.folder / "out") == ["t.csv"]
     job.define({"file": {"path": "out/*.csv"}}, out.sink, edition=2, steps=[{"filter": "n > 0"}]).fails("error")
     assert out.numbers() == [0, 1]

@@ -150,7 +150,7 @@ def test_the_files_of_a_running_stream_are_written_again(sink, job, start_cluste
     cluster.apply(spec | {"steps": [*spec["steps"], {"filter": "id % 2 = 0"}]})
     cluster.await_checkpoints(8)
     until(lambda: job.rows() and not is_complete([row["id"] for row in job.rows()]))
-    assert "are deleted" in cluster.ctl("rollback", "case", "--savepoint", "before-v2")
+    assert "are moved to the trash" in cluster.ctl("rollback", "case", "--savepoint", "before-v2")
     cluster.await_checkpoints()
     cluster.ctl("drain", "case", "--wait", "2m")
     assert is_complete([row["id"] for row in job.rows()])

@@ -1,4 +1,4 @@
-//! `sql`, `import`, `verify`, `savepoint`, `dlq export`, and options of `cutover` and `rollback`.
+//! `sql`, `import`, `verify`, `savepoint`, `trash`, `dlq export`, and options of `cutover` and `rollback`.
 //! They are parsed apart, so that [`Command`](super::Command) stays as released.
 
 use std::ffi::OsString;
@@ -8,6 +8,7 @@ use clap::{Args as ClapArgs, Command, FromArgMatches as _, Subcommand as _};
 use super::dlq::ExportArgs;
 use super::embedding::ProcessArgs;
 use super::savepoint::{RewindArgs, SavepointCommand, ToSavepoint};
+use super::trash::TrashCommand;
 use super::{ActArgs, Files, Format, Global, help};
 
 pub(crate) enum AddedCommand {
@@ -18,6 +19,7 @@ pub(crate) enum AddedCommand {
     Cutover(Files, CutoverArgs),
     Savepoint(Box<SavepointCommand>),
     Rewind(Box<RewindArgs>),
+    Trash(Box<TrashCommand>),
 }
 
 #[derive(ClapArgs)]
@@ -93,6 +95,11 @@ impl AddedCommand {
                     .subcommand_required(true)
                     .about("Creates, lists and deletes checkpoints to which a pipeline can return"),
             )
+            .subcommand(
+                TrashCommand::augment_subcommands(Command::new("trash")).subcommand_required(true).about(
+                    "Lists, restores and purges the files that rebuilds, resets and rollbacks have removed",
+                ),
+            )
             .mut_subcommand("rollback", |verb| {
                 let about = verb.get_about().cloned().unwrap_or_default();
                 ToSavepoint::augment_args(verb).about(about)
@@ -103,7 +110,7 @@ impl AddedCommand {
     /// `None` for any other command, and for a line with a mistake.
     pub(crate) fn parse(line: &[OsString]) -> Option<(Global, ProcessArgs, Self)> {
         line.iter().find(|word| {
-            ["sql", "import", "verify", "cutover", "export", "savepoint", "rollback"]
+            ["sql", "import", "verify", "cutover", "export", "savepoint", "rollback", "trash"]
                 .iter()
                 .any(|added| word == added)
         })?;
@@ -116,6 +123,7 @@ impl AddedCommand {
                 Self::Cutover(Files::from_arg_matches(of).ok()?, CutoverArgs::from_arg_matches(of).ok()?)
             }
             ("savepoint", of) => Self::Savepoint(SavepointCommand::from_arg_matches(of).ok()?.into()),
+            ("trash", of) => Self::Trash(TrashCommand::from_arg_matches(of).ok()?.into()),
             ("rollback", of) if of.contains_id("savepoint") => {
                 let (act, to) =
                     (ActArgs::from_arg_matches(of).ok()?, ToSavepoint::from_arg_matches(of).ok()?);

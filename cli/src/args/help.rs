@@ -53,7 +53,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "api",
         ],
     ),
-    ("Rows that failed", &["dlq"]),
+    ("Rows that failed or were removed", &["dlq", "trash"]),
     ("Set-up", &["router", "sidecar", "certs", "context", "completion"]),
 ];
 

@@ -92,14 +92,15 @@ pub(super) async fn run_job(options: Options<'_>, registry: &Registry) -> Result
     let mut warnings = accept::check_identities(&node, &loaded, registry, args).await?;
     options.hide_temporary_file(&mut warnings);
     // These warnings assume that another run may have read the same sources.
-    if !global.quiet && given.is_none_or(|given| given.frame_in.is_empty()) {
+    if given.is_none_or(|given| given.frame_in.is_empty()) {
         manifests::show_warnings(&warnings);
     }
     let room = MemoryBudget::new(Machine::here().memory().bytes / 4, node.scratch());
     let mut running = Vec::new();
     // Changes start here, so all checks must come before this.
     for one in accepted {
-        let (plan, version, outputs) = one.register(&node, registry, global.quiet).await?;
+        one.show_warnings();
+        let (plan, version, outputs) = one.register(&node, registry).await?;
         running.push(PipelineRun::new(plan, version, outputs));
     }
     let running: Arc<[PipelineRun]> = running.into();

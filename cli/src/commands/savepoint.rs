@@ -236,11 +236,9 @@ fn show(
             Watermark(*at_us)
         ));
         report.effects.iter().for_each(|effect| talk(format_args!("  {effect}")));
-        report
-            .duplicates
-            .iter()
-            .chain(&report.missing_input)
-            .for_each(|what| talk(format_args!("  warning: {what}")));
+    }
+    for what in report.duplicates.iter().chain(&report.missing_input) {
+        talk(format_args!("  warning: {what}"));
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use conveyor_connector_sdk::reread;
 use conveyor_connector_sdk::settings::invalid;
 use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
 use conveyor_formats::TextFormat;
+use conveyor_model::connector::Abilities;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{
     DiscoverRequest, EarlierInput, Examined, Rereader, Source, SourceCheckpoint, SourceContext, Survival,
@@ -23,6 +24,10 @@ pub(crate) struct QuerySource;
 #[async_trait]
 impl TypedSource for QuerySource {
     type Settings = Config;
+
+    fn declare_abilities(&self, abilities: &mut Abilities) {
+        abilities.finds_all_missing_input = |config| !config["incremental"].is_null();
+    }
 
     async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         let relation = config.selected.open().await?;
@@ -73,11 +78,17 @@ impl TypedSource for QuerySource {
     /// A query reads the current rows from the saved value on.
     async fn find_missing_since(
         &self,
-        _: Config,
-        _: &SourceCheckpoint,
-        _: &SourceCheckpoint,
+        config: Config,
+        savepoint: &SourceCheckpoint,
+        now: &SourceCheckpoint,
     ) -> Result<Option<String>> {
-        Ok(None)
+        let Some(name) = config.incremental.as_ref().filter(|_| now.1.is_output_removed) else {
+            return Ok(None);
+        };
+        let relation = config.selected.open().await?;
+        let before = poll::rows_up_to(&relation, name, &savepoint.0).await?;
+        let all = poll::rows_up_to(&relation, name, &now.0).await?;
+        Ok(now.1.missing_rows_since(&savepoint.1, before, all, name))
     }
 
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {

@@ -4,6 +4,7 @@
 //! epoch without objects gets no entry (the ledger may trail the log, but never lead it).
 
 mod append_lock;
+mod bulk;
 mod compact;
 pub(crate) mod ledger;
 pub(crate) mod published;
@@ -11,8 +12,11 @@ pub(crate) mod rebuild;
 mod replace;
 mod row_groups;
 mod start_over;
+pub(crate) mod trash;
 mod types;
 mod writers;
+
+use std::time::Duration;
 
 use arrow::compute::can_cast_types;
 use arrow::datatypes::{FieldRef, Fields};
@@ -24,6 +28,7 @@ use conveyor_model::plan::Delivery;
 use conveyor_model::rebuild::Clearable;
 use conveyor_model::secret::Secrets;
 use conveyor_model::sink::{Committer, Holdings, SinkContext};
+use conveyor_model::trash::DEFAULT_KEEP;
 use conveyor_model::types::type_name;
 use conveyor_model::{Epoch, Error, Incarnation, Result};
 use conveyor_objects::Pieces;
@@ -55,6 +60,10 @@ pub(crate) struct FileCommitter {
     replace_before: Option<Incarnation>,
     /// See [`Committer::keep_earlier_output`].
     keeps_earlier: bool,
+    /// See [`Committer::supersede_earlier_output`].
+    supersedes_earlier: bool,
+    /// See [`Committer::set_trash_retention`].
+    trash_keep: Duration,
 }
 
 impl FileCommitter {
@@ -78,6 +87,8 @@ impl FileCommitter {
             noted: false,
             replace_before: None,
             keeps_earlier: false,
+            supersedes_earlier: false,
+            trash_keep: DEFAULT_KEEP,
         })
     }
 
@@ -364,6 +375,8 @@ impl FileCommitter {
                 pieces.base = Some(base);
                 pieces.size += size;
             }
+        } else if !continued {
+            self.trash_earlier_file(&name).await?;
         }
         let scratch = self.layout.scratch();
         if let Encoding::Text(..) = self.plan.encoding {
@@ -457,7 +470,7 @@ impl Committer for FileCommitter {
     }
 
     async fn clear(&mut self) -> Result<()> {
-        self.delete_output().await
+        self.remove_output().await
     }
 
     async fn remove_between(&mut self, after: Epoch, before: Epoch) -> Result<()> {
@@ -470,6 +483,14 @@ impl Committer for FileCommitter {
 
     fn keep_earlier_output(&mut self) {
         self.keeps_earlier = true;
+    }
+
+    fn supersede_earlier_output(&mut self) {
+        self.supersedes_earlier = true;
+    }
+
+    fn set_trash_retention(&mut self, keep: Duration) {
+        self.trash_keep = keep;
     }
 
     async fn other_sinks(&mut self) -> Vec<String> {
@@ -486,7 +507,9 @@ impl Committer for FileCommitter {
     }
 
     async fn claim(&mut self, by: &Holder) -> Result<()> {
-        self.ledger.claim(by).await.map_err(|e| e.at(&self.context.name))
+        self.ledger.claim(by).await.map_err(|e| e.at(&self.context.name))?;
+        self.expire_trash(&by.life).await;
+        Ok(())
     }
 
     async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], last: bool) -> Result<()> {

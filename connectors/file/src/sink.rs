@@ -69,6 +69,7 @@ impl TypedSink for FileSinkConnector {
     fn declare_abilities(&self, abilities: &mut Abilities) {
         abilities.files = Some(&crate::by_path::ByPath);
         abilities.needs_check_before_start = true;
+        abilities.trash = Some(crate::commit::trash::open);
     }
 
     fn routes_by(&self) -> Option<&'static str> {

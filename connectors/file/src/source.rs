@@ -96,6 +96,7 @@ impl TypedSource for FileSourceConnector {
 
     fn declare_abilities(&self, abilities: &mut Abilities) {
         abilities.files = Some(&crate::by_path::ByPath);
+        abilities.finds_all_missing_input = |_| true;
     }
 
     fn keeps_unplanned(&self, config: &Self::Settings) -> bool {
@@ -209,7 +210,7 @@ impl TypedSource for FileSourceConnector {
         context: &SourceContext,
         earlier: &EarlierInput,
     ) -> Result<Option<String>> {
-        missing::find(config, context, &earlier.records, None, &*self.secrets).await
+        missing::find(config, context, earlier, None, &*self.secrets).await
     }
 
     async fn find_missing_since(
@@ -218,7 +219,7 @@ impl TypedSource for FileSourceConnector {
         savepoint: &SourceCheckpoint,
         now: &SourceCheckpoint,
     ) -> Result<Option<String>> {
-        missing::find(config, &now.0, &now.1.records, Some(savepoint), &*self.secrets).await
+        missing::find(config, &now.0, &now.1, Some(savepoint), &*self.secrets).await
     }
 
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {

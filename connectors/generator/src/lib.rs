@@ -110,6 +110,7 @@ impl TypedSource for Generator {
 
     fn declare_abilities(&self, abilities: &mut Abilities) {
         abilities.one_row = Some(serde_json::json!({"rows": 1}));
+        abilities.finds_all_missing_input = |_| true;
     }
 
     async fn find_missing_since(

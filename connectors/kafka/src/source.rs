@@ -21,7 +21,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use conveyor_connector_sdk::settings::Setting as _;
 use conveyor_connector_sdk::typed::{InputInfo, TypedSource};
-use conveyor_model::connector::Probe;
+use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{
     DiscoverRequest, EarlierInput, Examined, Rereader, Source, SourceCheckpoint, SourceContext, Survival,
@@ -56,6 +56,10 @@ impl conveyor_model::replica::ReplicaSource for KafkaSource {
 #[async_trait]
 impl TypedSource for KafkaSource {
     type Settings = SourceConfig;
+
+    fn declare_abilities(&self, abilities: &mut Abilities) {
+        abilities.finds_all_missing_input = |_| true;
+    }
 
     fn replica_support(&self) -> Option<&dyn conveyor_model::replica::ReplicaSource> {
         Some(self)

@@ -11,7 +11,7 @@ use arrow::datatypes::Schema;
 use async_trait::async_trait;
 use conveyor_connector_sdk::settings::{Setting as _, Settings, names};
 use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
-use conveyor_model::connector::Probe;
+use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::facts::{ConfigFact, SchemaFact};
 use conveyor_model::settings::ConnectorSettings;
 use conveyor_model::source::{
@@ -120,6 +120,11 @@ pub struct PostgresSource;
 impl TypedSource for PostgresSource {
     type Settings = Config;
 
+    fn declare_abilities(&self, abilities: &mut Abilities) {
+        abilities.finds_all_missing_input = |config| !config["incremental"].is_null();
+        abilities.consumes_position = |config| config["query"].is_null();
+    }
+
     fn replica_support(&self) -> Option<&dyn conveyor_model::replica::ReplicaSource> {
         Some(self)
     }
@@ -199,17 +204,13 @@ impl TypedSource for PostgresSource {
         missing::find(&config, context, earlier).await
     }
 
-    /// A query reads the current rows from the saved value on.
     async fn find_missing_since(
         &self,
         config: Config,
-        _: &SourceCheckpoint,
-        _: &SourceCheckpoint,
+        savepoint: &SourceCheckpoint,
+        now: &SourceCheckpoint,
     ) -> Result<Option<String>> {
-        if config.query.is_none() {
-            return Ok(Some("a replication slot does not keep the changes that were read".to_owned()));
-        }
-        Ok(None)
+        missing::since(&config, savepoint, now).await
     }
 
     fn positions_after_edit(&self, before: &Value, after: &Value) -> Survival {

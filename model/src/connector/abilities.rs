@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::files::Files;
 use super::{Descriptor, Registry, released};
 use crate::service::ServiceRef;
+use crate::trash::OpenTrash;
 
 /// A connector's abilities in one role. The functions get its settings as a plan holds them.
 #[derive(Debug, Clone)]
@@ -30,6 +31,13 @@ pub struct Abilities {
     /// A sink's target has to answer the checks before a start. Its committer would not notice that the target is an older copy,
     /// or that a rebuild replaces the rows of another job.
     pub needs_check_before_start: bool,
+    /// Whether a source notices all input that is gone, so that a check without a finding proves that it has its rows.
+    /// By default it does not, and a reset moves its earlier output to the trash.
+    pub finds_all_missing_input: fn(&Value) -> bool,
+    /// Whether a source's position names something on the server that reading uses up, so that two pipelines cannot share it.
+    pub consumes_position: fn(&Value) -> bool,
+    /// A sink moves the output that it removes to a trash in its target.
+    pub trash: Option<OpenTrash>,
     /// The kind of process that it starts, whatever its settings.
     pub process: Option<ServiceRef>,
 }
@@ -82,6 +90,9 @@ impl Default for Abilities {
             lookup_as_step: |_| {},
             adapt_step: |_, _| {},
             needs_check_before_start: false,
+            finds_all_missing_input: |_| false,
+            consumes_position: |_| false,
+            trash: None,
             process: None,
         }
     }

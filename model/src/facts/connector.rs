@@ -57,6 +57,9 @@ pub struct Rebuild {
     pub inputs: Vec<Value>,
     /// The name and the settings of each other sink of the same connector.
     pub siblings: Vec<(String, Value)>,
+    /// A hash of the sources' identities and the values of parameters. Runs that differ in it may have unrelated rows.
+    #[serde(default)]
+    pub selection: u64,
 }
 
 /// How the changes of a query's result apply to its target.

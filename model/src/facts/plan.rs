@@ -1,6 +1,7 @@
 //! The facts of a whole plan.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::{Epoch, NodeId};
 
@@ -28,6 +29,10 @@ pub struct PlanFacts {
     pub ratio_of_step: bool,
     /// No row of these sources may fail on its way into a join, an aggregate or a window.
     pub strict_sources: BTreeSet<NodeId>,
+    /// How long removed output stays in the trash, in whole milliseconds; `None` for the default.
+    pub trash_keep: Option<Duration>,
+    /// In a rebuild that has parameters: a hash of their values.
+    pub parameters: Option<u64>,
     /// The targets that are filled again when this version of the plan starts.
     pub refills: BTreeSet<Refill>,
     /// The removed sinks whose last checkpoint may stay unpublished.

@@ -1,5 +1,7 @@
 //! The part of a sink that makes committed rows visible.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 
 use crate::life::Holder;
@@ -84,6 +86,13 @@ pub trait Committer: Send {
     /// anything is read or committed.
     fn keep_earlier_output(&mut self) {}
 
+    /// Says that the sources have all input of the output from before the last reset, so a sink that replaces this output needs no
+    /// [trash](crate::trash). Called before anything is committed.
+    fn supersede_earlier_output(&mut self) {}
+
+    /// Sets how long removed output stays in the [trash](crate::trash). With zero, it is deleted at once. Called before anything is removed.
+    fn set_trash_retention(&mut self, _keep: Duration) {}
+
     /// The other sinks of a pipeline with this name that have a ledger at this target; empty if unknown. Read-only.
     async fn other_sinks(&mut self) -> Vec<String> {
         Vec::new()
@@ -124,7 +133,7 @@ pub trait Committer: Send {
         Ok(None)
     }
 
-    /// Deletes the rows and then the ledger, so that the pipeline can start over. The caller has checked that the user wants this.
+    /// Removes the rows and then the ledger, so that the pipeline can start over. The caller has checked that the user wants this.
     ///
     /// # Errors
     /// If the target cannot be written.
@@ -157,7 +166,7 @@ pub trait Committer: Send {
         Ok(())
     }
 
-    /// For a rollback to a savepoint: deletes the rows of the epochs between these two, if it can. A commit of `before` without
+    /// For a rollback to a savepoint: removes the rows of the epochs between these two, if it can. A commit of `before` without
     /// objects follows. Idempotent.
     ///
     /// # Errors

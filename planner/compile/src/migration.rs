@@ -320,6 +320,8 @@ fn without_forget(plan: &Plan) -> Result<serde_json::Value> {
     if plan.facts().dialect == SqlDialect::Postgres {
         plan.update_facts(|facts| facts.dialect = SqlDialect::DuckDb);
     }
+    // Earlier releases did not record it. Values that have an effect also show in the rest of the plan.
+    plan.update_facts(|facts| facts.parameters = None);
     for node in &mut plan.nodes {
         if let NodeInput::Source(source) = &mut node.input {
             source.omitted = Omitted::default();

@@ -14,6 +14,7 @@ mod results;
 pub mod savepoint;
 mod sink_edits;
 mod stale_targets;
+mod superseded;
 mod warnings;
 
 use std::time::Duration;
@@ -22,9 +23,11 @@ use conveyor_model::log::{Log, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{NodeOutput, Plan};
 use conveyor_model::rebuild::is_rebuild;
+use conveyor_model::reset::Superseded;
 use conveyor_model::{Epoch, NodeId, PipelineId, Result};
 use conveyor_store::Store;
 
+use self::only_copy::Checked;
 use self::removals::Removals;
 use self::request::Request;
 use crate::answer::if_usable;
@@ -65,6 +68,8 @@ pub struct Admitted {
     /// The nodes of the sinks whose targets are cleared before the reset.
     cleared: Vec<NodeId>,
     removals: Removals,
+    /// The output that the reset may delete. The rest of what it replaces goes to the trash.
+    superseded: Option<Superseded>,
 }
 
 impl Admitted {
@@ -134,8 +139,8 @@ impl<'a> Checks<'a> {
         let request = self.request(state, old, &plan, accept);
         let mut cleared = Vec::new();
         let mut stale_targets = Vec::new();
-        let missing_input = if is_rebuild(&plan) {
-            into_rebuild::check(self, request).await?
+        let Checked { missing_input, holdings } = if is_rebuild(&plan) {
+            Checked { missing_input: into_rebuild::check(self, request).await?, ..Checked::default() }
         } else if accept.reset {
             cleared = clearing::choose(self, request, &removals).await?;
             let rest = without_sinks(&plan, &cleared);
@@ -148,7 +153,8 @@ impl<'a> Checks<'a> {
             redelivery::check(self, request).await?;
             only_copy::check(self, request, &removals).await?
         };
-        Ok(Admitted { plan, accept, stale_targets, missing_input, cleared, removals })
+        let superseded = superseded::find(self, request, &removals, &holdings).await;
+        Ok(Admitted { plan, accept, stale_targets, missing_input, cleared, removals, superseded })
     }
 
     /// Clears the targets that a reset replaces, and saves what later checks need. Call it before the log takes the plan or the reset.
@@ -162,6 +168,11 @@ impl<'a> Checks<'a> {
             self.targets.open(plan, sink, &after).await?.clear().await.map_err(|e| e.at(&sink.1.name))?;
         }
         admitted.removals.record(self, &plan.pipeline).await?;
+        // The record of an earlier command must not hold for this one.
+        let is_after_reset = admitted.accept.reset || state.forgotten.is_some();
+        if is_after_reset && !is_rebuild(plan) {
+            self.store.put_superseded(&plan.pipeline, admitted.superseded.clone()).await?;
+        }
         let Some(missing) = admitted.missing_input.clone() else { return Ok(()) };
         self.store.put_missing_input(&plan.pipeline, missing).await
     }

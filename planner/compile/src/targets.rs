@@ -11,7 +11,7 @@ use conveyor_model::log::PipelineState;
 use conveyor_model::plan::{Delivery, Node, Plan, SinkPlan};
 use conveyor_model::rebuild::sink_config;
 use conveyor_model::sink::{Committer, Holdings, NoStaging, SinkContext};
-use conveyor_model::{Clock, Epoch, Error, Kind, PipelineId, Result};
+use conveyor_model::{Clock, Epoch, Error, Kind, PipelineId, Result, trash};
 
 use crate::answer::{Answer, NoAnswer, ask, if_usable};
 use crate::codes;
@@ -65,7 +65,10 @@ impl Targets<'_> {
             forgotten: state.forgotten,
             clock: self.clock.clone(),
         };
-        connector.committer_staged(context, Arc::new(NoStaging)).await.map_err(|e| e.at(&sink.name))
+        let mut committer =
+            connector.committer_staged(context, Arc::new(NoStaging)).await.map_err(|e| e.at(&sink.name))?;
+        committer.set_trash_retention(trash::retention(plan));
+        Ok(committer)
     }
 
     /// The first sink of a plan whose target is ahead of what is published.

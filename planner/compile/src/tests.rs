@@ -8,5 +8,6 @@ mod rebuilds;
 mod resets;
 mod results;
 mod savepoints;
+mod trash;
 mod upgrades;
 mod world;

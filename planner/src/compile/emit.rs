@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_model::dropped::Omitted;
@@ -89,6 +90,7 @@ pub(crate) fn emit(
     if let Some(Link::Query(query)) = graph.steps.first().map(|step| step.body.link()) {
         plan.update_facts(|facts| facts.is_script = query.is_script);
     }
+    plan.update_facts(|facts| facts.trash_keep = graph.trash_keep_ms.map(Duration::from_millis));
     super::dialect::store(&mut plan, graph, catalog, notes);
     super::capacity::apply(&mut plan, &flow, notes);
     super::incremental::store(&mut plan, &flow, graph, catalog);

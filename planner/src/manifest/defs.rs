@@ -100,6 +100,7 @@ pub(crate) struct PipelineDef {
     pub(crate) settings: edition::Settings,
     pub(crate) newest_settings: edition::Settings,
     pub(crate) strict_sources: Vec<Located<String>>,
+    pub(crate) trash_keep_ms: Option<u64>,
     pub(crate) time_zone: Option<Located<String>>,
     pub(crate) parallelism: Option<u32>,
     pub(crate) sources: Vec<Named<SourceDef>>,

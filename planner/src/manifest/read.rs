@@ -273,6 +273,7 @@ pub(crate) fn pipeline(
         newest_settings: edition::Settings::under(edition::NEWEST, node),
         time_zone: text(node, "timeZone"),
         strict_sources: names(node.get("dlq").and_then(|dlq| dlq.get("strictSources"))),
+        trash_keep_ms: node.get("trash").and_then(|trash| duration_ms(trash.get("keep")?.text()?)),
         parallelism: parallelism(node),
         sources,
         merge,

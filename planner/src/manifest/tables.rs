@@ -161,6 +161,15 @@ static CHECKPOINT: Table = Table {
     fields: &[key("interval", Shape::Duration, "Time between checkpoints; 10s by default.")],
 };
 
+static TRASH: Table = Table {
+    connector: None,
+    fields: &[key(
+        "keep",
+        Shape::Duration,
+        "How long removed files stay in the trash of their folder; 30d by default. With `0s` they are deleted at once.",
+    )],
+};
+
 static MERGE: Table = Table {
     connector: None,
     fields: &[
@@ -329,6 +338,11 @@ pub(crate) static PIPELINE: Table = Table {
             "Services of the kind `effect`, which run with the pipeline and have no rows in or out.",
         ),
         key("dlq", Shape::Object(&DLQ), "Dead-letter queue."),
+        key(
+            "trash",
+            Shape::Object(&TRASH),
+            "The trash for output that a rebuild, a reset or a rollback removes.",
+        ),
         key("placement", Shape::Object(&PLACEMENT), "Which sidecars of a cluster run the pipeline."),
     ],
 };

@@ -44,6 +44,11 @@ impl Objects {
         is_related && id != other && id.namespace == other.namespace && self.bound_of(id).is_some()
     }
 
+    /// See [`PlanFacts::parameters`](conveyor_model::facts::PlanFacts::parameters).
+    pub(crate) fn hash_of_values(&self, id: &PipelineId) -> Option<u64> {
+        self.bound_of(id)?.hash_of_values
+    }
+
     pub(crate) fn values_place(&self, id: &PipelineId) -> Option<&At> {
         self.bound_of(id)?.values.as_ref()
     }

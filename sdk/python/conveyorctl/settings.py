@@ -849,6 +849,10 @@ class PipelineDlq(TypedDict, total=False):
     machineIdentity: bool
 
 
+class PipelineTrash(TypedDict, total=False):
+    keep: str
+
+
 class PipelinePlacement(TypedDict, total=False):
     labels: Mapping[str, str]
     spread: bool
@@ -877,6 +881,7 @@ class PipelineKeys(TypedDict, total=False):
     merge: PipelineMerge
     effects: Sequence[PipelineEffects]
     dlq: PipelineDlq
+    trash: PipelineTrash
     placement: PipelinePlacement
     clusterRef: PipelineClusterRef
     suspend: bool

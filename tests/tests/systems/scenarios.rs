@@ -61,6 +61,11 @@ fn savepoints() {
 }
 
 #[test]
+fn trash() {
+    pytest(&["test_trash.py", "test_trash_sequences.py"]);
+}
+
+#[test]
 fn rolling_files() {
     pytest(&["test_rolling.py"]);
 }

@@ -124,17 +124,14 @@ impl Accepted {
         }
     }
 
+    /// Prints what the start means for rows that were read earlier.
+    pub(super) fn show_warnings(&self) {
+        self.warnings.iter().for_each(talk);
+    }
+
     /// Registers the plan, and discards committed progress if a reset was requested.
     /// Fails if the log refuses it.
-    pub(super) async fn register(
-        self,
-        node: &Node,
-        registry: &Registry,
-        quiet: bool,
-    ) -> Result<(Plan, u64, Vec<Output>)> {
-        if !quiet {
-            self.warnings.iter().for_each(talk);
-        }
+    pub(super) async fn register(self, node: &Node, registry: &Registry) -> Result<(Plan, u64, Vec<Output>)> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let checks = Checks::new(&node.store, Targets { registry, clock: &clock }, Caller::Run);
         checks.prepare(&self.state, &self.admitted).await?;

@@ -63,10 +63,8 @@ impl Replanner<'_> {
                 .because(why.message().to_owned())
                 .help("edit the manifest and run it again; the target keeps the last result until then")
             })?;
-        let (plan, version, _) = Accepted::check(node, registry, plan, Accept::default())
-            .await?
-            .register(node, registry, true)
-            .await?;
+        let (plan, version, _) =
+            Accepted::check(node, registry, plan, Accept::default()).await?.register(node, registry).await?;
         one.prepare(Arc::new(plan), version);
         Ok(())
     }

@@ -3,7 +3,6 @@
 use conveyor_engine::Summary;
 use conveyor_model::Result;
 use conveyor_model::connector::Registry;
-use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::relational::is_script;
 use serde_json::json;
 
@@ -38,9 +37,7 @@ impl Outcome {
                 }
                 documents.push(document);
             }
-            if !global.quiet {
-                pipeline.warnings.iter().for_each(talk);
-            }
+            pipeline.warnings.iter().for_each(talk);
             if let Err(error) = pipeline.ending.into_result(plan)
                 && let Some(earlier) = last_error.replace(error)
             {
@@ -63,7 +60,22 @@ fn show_summary(pipeline: &PipelineOutcome, done: &Summary, global: &Global, reg
         };
         let counters = summary::text_with(plan, done, error);
         talk(counters + &summary::destinations(plan, registry) + &pipeline.windows.text());
-    } else if is_rebuild(plan) && !done.dead_letters_by_code.is_empty() {
-        talk(format_args!("warning: {}", summary::dead_letters(&plan.pipeline, done)));
+    } else {
+        for warning in result_warnings(pipeline, done) {
+            talk(format_args!("warning: {warning}"));
+        }
     }
+}
+
+/// The lines of the summary which say that the output lacks or repeats rows. `--quiet` does not hide them.
+fn result_warnings(pipeline: &PipelineOutcome, done: &Summary) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if !done.dead_letters_by_code.is_empty() {
+        warnings.push(summary::dead_letters(&pipeline.plan.pipeline, done));
+    }
+    for node in &done.nodes {
+        warnings.extend(summary::notices(&node.counters).map(|notice| format!("{}: {notice}", node.name)));
+    }
+    warnings.extend(pipeline.windows.partial_results());
+    warnings
 }

@@ -57,11 +57,19 @@ impl Windows {
     pub(super) fn text(&self) -> String {
         let kept =
             "open windows are kept for the next run; a run with --final closes them when it is drained";
-        let own = self.own_rows_only.iter().map(|step| {
-            format!("{step}: its results cover only the rows of this run, not those of earlier runs; --reset reads all rows again")
-        });
-        own.chain(summary::open_windows(&self.steps, kept))
+        self.partial_results()
+            .chain(summary::open_windows(&self.steps, kept))
             .fold(String::new(), |text, line| text + "\n  " + &line)
+    }
+
+    /// A line for each step whose results leave out the rows of earlier runs.
+    pub(super) fn partial_results(&self) -> impl Iterator<Item = String> {
+        self.own_rows_only.iter().map(|step| {
+            format!(
+                "{step}: its results cover only the rows of this run, not those of earlier runs; \
+                 --reset reads all rows again"
+            )
+        })
     }
 
     /// Adds its keys to a [`summary::json`].

@@ -35,9 +35,7 @@ pub(crate) async fn run(
             }
             talk(summary::dead_letter_counts(done));
         }
-        if !global.quiet {
-            pipeline.warnings.iter().for_each(talk);
-        }
+        pipeline.warnings.iter().for_each(talk);
         decide(&pipeline.plan, pipeline.ending, pipeline.summary.as_ref())?;
     }
     Ok(())

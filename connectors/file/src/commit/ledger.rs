@@ -199,8 +199,9 @@ impl Ledger {
     /// See [`Committer::start_over`](conveyor_model::sink::Committer::start_over).
     pub(crate) fn start_over(&self) -> String {
         if !self.shares_file {
-            return "add `--reset --accept-state-loss`, which deletes the earlier output, even rows that the \
-                    input no longer has. To keep those rows, give the sink a new path"
+            return "add `--reset --accept-state-loss`, which removes the earlier output, even rows that the \
+                    input no longer has. It stays in the trash for `trash.keep`, 30 days by default. \
+                    To keep those rows in place, give the sink a new path"
                 .to_owned();
         }
         format!(

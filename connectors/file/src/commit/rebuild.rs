@@ -2,20 +2,24 @@
 
 mod journal;
 mod replaced;
+mod superseded;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use conveyor_model::cold_sort::ColdSort as _;
+use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::rebuild::{Claim, Rebuild};
 use conveyor_model::sink::{Committer, Holdings};
+use conveyor_model::trash::Cause;
 use conveyor_model::{Epoch, Error, Result};
 use conveyor_objects::Pieces;
 
 use self::journal::Change;
 use super::writers::Writer;
-use super::{FileCommitter, compact};
+use super::{FileCommitter, bulk, compact};
 use crate::codes;
 use crate::write::config::{Encoding, Existing, split_file};
 use crate::write::layout::{STAGING, within};
@@ -75,8 +79,16 @@ impl Replacer {
 
     async fn replace_file(&mut self, name: &str, staged: &[StagedRef]) -> Result<()> {
         let FileCommitter { target, plan, .. } = &self.sink;
+        let writers = self.replaced().await?.writers;
         if !self.is_replaced {
             self.verify(staged).await?;
+            // A file that an incremental job has written is not the result of a rebuild.
+            if writers.iter().any(|writer| !writer.pipeline.is_replay())
+                && let Some(record) =
+                    self.sink.trash_record(&self.rebuild.by.life, Cause::Rebuild, &self.names.staged("whole"))
+            {
+                record.take_copy(target, name).await?;
+            }
             let mut ordered = staged.to_vec();
             ordered.cold_sort_by(|a, b| a.publish.cmp(&b.publish));
             let parts = Vec::from_iter(ordered.into_iter().map(|part| part.staged));
@@ -97,10 +109,9 @@ impl Replacer {
             fail::fail_point!("file-join-after");
             self.is_replaced = true;
         }
-        journal::delete(target, &Vec::from_iter(self.staged_paths(RebuildNames::is_superseded).await?))
-            .await?;
-        for writer in self.replaced().await?.writers {
-            journal::delete(target, &writer.ledger.paths().await?).await?;
+        bulk::delete(target, &Vec::from_iter(self.staged_paths(RebuildNames::is_superseded).await?)).await?;
+        for writer in writers {
+            bulk::delete(target, &writer.ledger.paths().await?).await?;
             remove_empty_folders(target, &writer).await;
         }
         Ok(())
@@ -116,7 +127,7 @@ impl Replacer {
                 return Ok(());
             }
             self.check_partitions(staged).await?;
-            let change = Change::new(by.clone(), staged, self.deletions(staged).await?);
+            let change = self.change(by.clone(), staged, next).await?;
             if self.sink.plan.config.existing.is_by_partition() {
                 target.put_new(&by_partition(&self.sink.context.pipeline), Vec::new()).await?;
             }
@@ -125,22 +136,30 @@ impl Replacer {
         }
     }
 
-    /// The files that these objects replace in a folder, then their ledgers, and what other runs have staged.
-    async fn deletions(&self, staged: &[StagedRef]) -> Result<Vec<String>> {
-        let (left, mut replaced) = (self.verify(staged).await?, self.replaced().await?);
+    /// The journal entry `number`. It removes the files that these objects replace, then their ledgers, and what other runs have staged.
+    async fn change(&self, by: String, staged: &[StagedRef], number: u64) -> Result<Change> {
+        let left = self.verify(staged).await?;
+        let mut replaced = self.replaced().await?;
+        let mut lineage = None;
+        let mut trash = None;
         if self.sink.plan.config.existing.is_by_partition() {
             let partitions = self.partitions_of(staged);
             replaced.files.retain(|path| partitions.contains(&self.partition_of(path)));
             // Only its ledger tells whose files a replay has left in the other partitions.
             replaced.writers.retain(|writer| !writer.pipeline.is_replay());
         } else {
+            lineage = Some(self.lineage());
+            trash = self.to_trash(&replaced, staged, number).await?;
             replaced.files.push(by_partition(&self.sink.context.pipeline));
         }
         for writer in replaced.writers {
             replaced.files.extend(writer.ledger.paths().await?);
         }
         replaced.files.extend(left);
-        Ok(replaced.files)
+        let mut change = Change::new(by, staged, replaced.files);
+        change.lineage = lineage;
+        change.trash = trash;
+        Ok(change)
     }
 }
 
@@ -169,7 +188,7 @@ impl Committer for Replacer {
             {
                 (
                     "the folder has collected the partitions of earlier runs, which this one would delete",
-                    "OVERWRITE_OR_IGNORE (`existing: replacePartitions`) keeps them, and OVERWRITE (`existing: replace`) deletes them",
+                    "OVERWRITE_OR_IGNORE (`existing: replacePartitions`) keeps them, and OVERWRITE (`existing: replace`) removes them",
                 )
             }
             _ => return Ok(None),
@@ -182,6 +201,16 @@ impl Committer for Replacer {
     /// Without a ledger, the number of rows is known only if there are none.
     async fn holdings(&mut self) -> Result<Option<Holdings>> {
         Ok(self.replaced().await?.files.is_empty().then(Holdings::default))
+    }
+
+    /// A rebuild claims nothing. Each start calls this, so old entries of the trash are deleted here.
+    async fn claim(&mut self, by: &Holder) -> Result<()> {
+        self.sink.expire_trash(&by.life).await;
+        Ok(())
+    }
+
+    fn set_trash_retention(&mut self, keep: Duration) {
+        self.sink.trash_keep = keep;
     }
 
     async fn claims(&mut self) -> Result<Vec<Claim>> {
@@ -203,8 +232,7 @@ impl Committer for Replacer {
         if self.sink.plan.single.is_none() {
             journal::complete(&self.sink.target).await?;
         }
-        journal::delete(&self.sink.target, &Vec::from_iter(self.staged_paths(RebuildNames::is_own).await?))
-            .await
+        bulk::delete(&self.sink.target, &Vec::from_iter(self.staged_paths(RebuildNames::is_own).await?)).await
     }
 
     async fn commit(&mut self, _: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {

@@ -1,14 +1,16 @@
-//! `existing: replace` for a folder: deletes files published before a reset, or an earlier report, once the new run's files exist.
+//! `existing: replace` for a folder: removes files published before a reset, or an earlier report, once the new run's files exist.
 //!
-//! The list is recorded before the first new file appears, so that a retry after a crash deletes the same
+//! The list is recorded before the first new file appears, so that a retry after a crash removes the same
 //! files and no new ones. Until then both sets exist: a reader may see duplicates, but never an empty folder.
+
+use std::collections::BTreeSet;
 
 use conveyor_model::plan::Mode;
 use conveyor_model::{Epoch, Result};
 use serde::{Deserialize, Serialize};
 
-use super::FileCommitter;
 use super::ledger::pretty;
+use super::{FileCommitter, trash};
 use crate::write::config::Existing;
 use crate::write::layout::Layout;
 
@@ -90,7 +92,7 @@ impl FileCommitter {
         Ok(())
     }
 
-    /// Deletes the recorded files: when a job ends, or when a streaming pipeline first publishes.
+    /// Removes the recorded files: when a job ends, or when a streaming pipeline first publishes.
     pub(super) async fn replace_earlier(&self, last: bool) -> Result<()> {
         let Some(forgotten) = self.replaces().filter(|_| last || self.context.mode == Mode::Streaming) else {
             return Ok(());
@@ -101,11 +103,10 @@ impl FileCommitter {
         }
         let list = self.layout.earlier(forgotten);
         let earlier: Earlier = self.ledger.read(&list).await?;
-        for file in &earlier.files {
-            fail::fail_point!("file-clean-before-delete");
-            self.target.delete(file).await?;
-            fail::fail_point!("file-clean-after-delete");
-        }
+        // The files of the last epoch are listed twice.
+        let files = Vec::from_iter(BTreeSet::from_iter(earlier.files));
+        let record = self.trash_record_of_reset(forgotten, &files).await?;
+        trash::remove(&self.target, record.as_ref(), &files).await?;
         self.target.put_new(&done, Vec::new()).await?;
         self.target.delete(&list).await
     }

@@ -1,13 +1,12 @@
 //! What an incremental job does with its earlier output when it starts over: after a reset, without its data directory, or after it
 //! was a rebuild.
 
-use std::collections::BTreeSet;
-
 use conveyor_model::rebuild::reset_replaces;
+use conveyor_model::trash::Cause;
 use conveyor_model::{Epoch, Error, Result};
 
 use super::writers::{Writer, tag_of, visible_files};
-use super::{FileCommitter, append_lock};
+use super::{FileCommitter, append_lock, bulk, trash};
 use crate::codes;
 use crate::write::config::{Existing, split_file};
 use crate::write::layout::{Layout, STAGING, within};
@@ -39,6 +38,32 @@ impl FileCommitter {
             }
             existing => existing == Existing::Replace,
         })
+    }
+
+    /// The entry of the trash for these files from before a reset; `None` if they are to be deleted.
+    pub(super) async fn trash_record_of_reset(
+        &self,
+        forgotten: Epoch,
+        paths: &[String],
+    ) -> Result<Option<trash::Record>> {
+        // The sources have not been asked for the input of a rebuild.
+        let is_rebuilt = |path: &String| rebuild_names::publisher(split_file(path).1).is_some();
+        if self.supersedes_earlier && !paths.iter().any(is_rebuilt) {
+            return Ok(None);
+        }
+        self.trash_record_in_life(Cause::Reset, &forgotten.to_string()).await
+    }
+
+    /// Copies the single file to the trash before the run after a reset replaces it, if the sink has written rows to it.
+    pub(super) async fn trash_earlier_file(&self, name: &str) -> Result<()> {
+        let Some(forgotten) = self.context.forgotten else { return Ok(()) };
+        if self.ledger.last_file().await?.as_deref() == Some(name)
+            && !self.had_no_rows().await?
+            && let Some(record) = self.trash_record_of_reset(forgotten, &[name.to_owned()]).await?
+        {
+            record.take_copy(&self.target, name).await?;
+        }
+        Ok(())
     }
 
     /// Whether the ledger lists no row from before the reset. A run that finds its output folder deleted leaves such an empty file.
@@ -121,7 +146,8 @@ impl FileCommitter {
         })
     }
 
-    /// Deletes the files between two epochs. Their names identify them, since the ledger lacks an epoch that was only partly published.
+    /// Moves the files between two epochs to the trash, since their rows are not written again yet. Their names identify them,
+    /// because the ledger lacks an epoch that was only partly published.
     pub(super) async fn roll_back(&mut self, after: Epoch, before: Epoch) -> Result<()> {
         if self.plan.single.is_some() || self.newest().await?.is_some_and(|(newest, _)| newest >= before) {
             return Ok(());
@@ -132,24 +158,27 @@ impl FileCommitter {
                 self.target.delete(&within(STAGING, &name)).await?;
             }
         }
-        let (tag, mut folders) = (Layout::tag(&self.context.pipeline, &self.context.name), BTreeSet::new());
-        for path in visible_files(&self.target).await? {
-            let (folder, name) = split_file(&path);
-            if Layout::origin(name).is_some_and(|(of, epoch)| of == tag && after < epoch && epoch < before) {
-                self.target.delete(&path).await?;
-                folders.insert(folder.to_owned());
-            }
-        }
-        for folder in folders {
-            self.target.sync(&folder).await?;
-        }
+        let tag = Layout::tag(&self.context.pipeline, &self.context.name);
+        let mut paths = visible_files(&self.target).await?;
+        paths.retain(|path| {
+            let origin = Layout::origin(split_file(path).1);
+            origin.is_some_and(|(of, epoch)| of == tag && after < epoch && epoch < before)
+        });
+        let record = self.trash_record_in_life(Cause::Rollback, &format!("{after} {before}")).await?;
+        trash::remove(&self.target, record.as_ref(), &paths).await?;
+        bulk::sync(&self.target, bulk::folders_of(paths.iter())).await?;
         self.newest = None;
         self.ledger.write_rollback(after, before).await
     }
 
     /// See [`Committer::clear`](conveyor_model::sink::Committer::clear).
-    pub(super) async fn delete_output(&self) -> Result<()> {
-        let mut paths = self.own_files().await?.unwrap_or_default();
+    pub(super) async fn remove_output(&self) -> Result<()> {
+        let files = self.own_files().await?.unwrap_or_default();
+        // A retry gets an entry of its own, because no epoch identifies this removal.
+        let removal = self.context.clock.wall_us().to_string();
+        let record = self.trash_record_in_life(Cause::Reset, &removal).await?;
+        trash::remove(&self.target, record.as_ref(), &files).await?;
+        let mut paths = Vec::new();
         let staged = self.target.names(STAGING).await?;
         paths.extend(
             staged

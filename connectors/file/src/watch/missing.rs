@@ -6,7 +6,7 @@ use std::sync::Arc;
 use conveyor_model::Result;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
-use conveyor_model::source::{SavedRecords, SourceCheckpoint, SourceContext};
+use conveyor_model::source::{EarlierInput, SourceCheckpoint, SourceContext};
 
 use super::record::{Presence, Record};
 use super::records::Records;
@@ -20,7 +20,7 @@ use crate::read::split::url_of;
 pub(crate) async fn find(
     mut config: SourceConfig,
     context: &SourceContext,
-    saved: &SavedRecords,
+    earlier: &EarlierInput,
     since: Option<&SourceCheckpoint>,
     secrets: &dyn Secrets,
 ) -> Result<Option<String>> {
@@ -30,7 +30,7 @@ pub(crate) async fn find(
     let mut scanner = Scanner::new(&once, &config, secrets, Arc::default())?;
     let (listed, error) = scanner.look(true).await;
     error.map_or(Ok(()), Err)?;
-    let mut restored = scanner.restore(once.restore, Some(saved), &listed.come, secrets).await?;
+    let mut restored = scanner.restore(once.restore, Some(&earlier.records), &listed.come, secrets).await?;
     let (mut done, mut may_have_expired) = (BTreeMap::new(), true);
     if let Some((then, saved)) = since {
         done =
@@ -51,6 +51,7 @@ pub(crate) async fn find(
     );
     let is_readable = |record: &Record| match record.presence {
         Presence::Here => true,
+        _ if earlier.must_be_unchanged => false,
         // Other content under the same name corrects a job's input, unless names are reused for new rows.
         Presence::Displaced => {
             !is_stream && config.on_replace == OnReplace::Error && !emptied.contains(&record.url)

@@ -1,4 +1,4 @@
-//! The layout of a file sink's folder. A rebuild has [further names](super::rebuild_names).
+//! The layout of a file sink's folder. A rebuild has [further names](super::rebuild_names), and so has the trash.
 //!
 //! ```text
 //! out/part-000007-2-0-3-9f86d081.ndjson                     published

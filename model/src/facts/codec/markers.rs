@@ -12,6 +12,8 @@ pub(super) const DUCKDB: &str = "#dialect: duckdb";
 pub(super) const POSTGRES: &str = "#dialect: postgres";
 pub(super) const RUN_START: &str = "#now()";
 pub(super) const ZONE: &str = "#timeZone: ";
+pub(super) const TRASH_KEEP: &str = "#trash.keep: ";
+pub(super) const PARAMETERS: &str = "#params: ";
 
 // Entries of `Forget::steps`.
 

@@ -1,11 +1,13 @@
 //! Stores [`PlanFacts`] among a plan's named schemas, its discarded steps and the names of its edges.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::markers;
 use crate::dropped::Omitted;
 use crate::facts::{EdgeName, EdgeRole, PlanFacts, PlanKind, Refill, SqlDialect};
 use crate::plan::Plan;
+use crate::units::{duration_ms, show_duration};
 use crate::{Epoch, NodeId};
 
 /// Entries of [`Plan::schemas`].
@@ -85,7 +87,8 @@ impl Plan {
 impl PlanFacts {
     /// The settings that differ from their defaults, for messages: `laterRuns: rebuild`, `dlq.strictSources`.
     pub fn settings(&self) -> Vec<String> {
-        let mut options = encode_options(self);
+        // The hash of the parameters is no setting.
+        let mut options = encode_options(&Self { parameters: None, ..self.clone() });
         if self.dialect == SqlDialect::Postgres {
             options.remove(markers::DUCKDB);
         }
@@ -115,7 +118,10 @@ fn decode_options(options: &Options) -> PlanFacts {
     } else if options.contains_key(markers::DUCKDB) {
         facts.dialect = SqlDialect::DuckDb;
     }
-    facts.zone = options.keys().find_map(|key| key.strip_prefix(markers::ZONE)).map(str::to_owned);
+    let value = |marker: &str| options.keys().find_map(|key| key.strip_prefix(marker));
+    facts.zone = value(markers::ZONE).map(str::to_owned);
+    facts.trash_keep = value(markers::TRASH_KEEP).and_then(duration_ms).map(Duration::from_millis);
+    facts.parameters = value(markers::PARAMETERS).and_then(|hash| u64::from_str_radix(hash, 16).ok());
     if let Some(nodes) = options.get(markers::STRICT_SOURCES) {
         facts.strict_sources =
             nodes.iter().filter_map(|node| u32::try_from(*node).ok()).map(NodeId).collect();
@@ -144,6 +150,13 @@ fn encode_options(facts: &PlanFacts) -> Options {
     let mut options: Options = keys.into_iter().map(|key| (key.to_owned(), BTreeSet::new())).collect();
     if let Some(zone) = &facts.zone {
         options.insert(format!("{}{zone}", markers::ZONE), BTreeSet::new());
+    }
+    if let Some(keep) = facts.trash_keep {
+        let text = show_duration(keep.as_millis() as u64);
+        options.insert(format!("{}{text}", markers::TRASH_KEEP), BTreeSet::new());
+    }
+    if let Some(hash) = facts.parameters {
+        options.insert(format!("{}{hash:016x}", markers::PARAMETERS), BTreeSet::new());
     }
     if !facts.strict_sources.is_empty() {
         let nodes = facts.strict_sources.iter().map(|node| u64::from(node.0));

@@ -68,6 +68,8 @@ prop_compose! {
         zone in any::<Option<String>>(),
         flags in any::<[bool; 5]>(),
         strict_sources in btree_set(any::<u32>().prop_map(NodeId), 0..3),
+        trash_keep_ms in any::<Option<u32>>(),
+        parameters in any::<Option<u64>>(),
         refills in btree_set(any::<(String, u64)>(), 0..3),
         abandoned_sinks in btree_set(any::<String>(), 0..3),
     ) -> PlanFacts {
@@ -81,6 +83,8 @@ prop_compose! {
             refuses_redelivery: flags[3],
             ratio_of_step: flags[4],
             strict_sources,
+            trash_keep: trash_keep_ms.map(|ms| std::time::Duration::from_millis(ms.into())),
+            parameters,
             refills: refills.into_iter().map(|(sink, after)| Refill { sink, after: Epoch(after) }).collect(),
             abandoned_sinks,
         }
@@ -165,7 +169,16 @@ fn each_option_of_a_plan_has_its_released_form() {
     check("#dlq.strictSources", &[0, 2], |facts| facts.strict_sources = [NodeId(0), NodeId(2)].into());
     check("#dialect: duckdb", &[], |facts| facts.dialect = SqlDialect::DuckDb);
     check("#now()", &[], |facts| facts.uses_run_start = true);
+    check("#trash.keep: 7d", &[], |facts| facts.trash_keep = crate::units::duration("7d"));
     check("#timeZone: Asia/Tokyo", &[], |facts| facts.zone = Some("Asia/Tokyo".to_owned()));
+}
+
+#[test]
+fn the_hash_of_parameters_is_stored_but_is_no_setting() {
+    let mut plan = plan();
+    plan.update_facts(|facts| facts.parameters = Some(255));
+    assert!(plan.schemas.contains_key("#params: 00000000000000ff"));
+    assert!(plan.facts().settings().is_empty());
 }
 
 #[test]

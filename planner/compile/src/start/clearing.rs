@@ -56,7 +56,7 @@ pub(super) async fn choose(
             Decision::Leave => continue,
             Decision::Clear => {}
             Decision::ClearIfReadable(writer) => {
-                require_input(sink, input::gather(checks, request, &writer).await)?
+                require_input(request, sink, input::gather(checks, request, &writer).await)?
             }
         }
         cleared.push(node.id);
@@ -161,9 +161,9 @@ fn decide_table(
     Ok(Decision::ClearIfReadable(written.node))
 }
 
-fn require_input(sink: &SinkPlan, input: Input) -> Result<()> {
+fn require_input(request: Request<'_>, sink: &SinkPlan, input: Input) -> Result<()> {
     match input.possible_loss() {
-        Some(loss) => Err(only_copy::refusal("the table", loss).at(&sink.name)),
+        Some(loss) => Err(only_copy::refusal(request, sink, "the table", loss).at(&sink.name)),
         None => Ok(()),
     }
 }

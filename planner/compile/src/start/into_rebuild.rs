@@ -132,7 +132,7 @@ fn decide(request: Request<'_>, sink: &SinkPlan, facts: Facts<'_>) -> Result<()>
         }
     }
     match loss {
-        Some(loss) => Err(only_copy::refusal(&request.place(sink), loss.clone())),
+        Some(loss) => Err(only_copy::refusal(request, sink, &request.place(sink), loss.clone())),
         None => Ok(()),
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! A reset that keeps such output records that in the store, because a later start may be the one that replaces it.
 
+use std::collections::BTreeMap;
+
 use conveyor_epoch::reset::one_time_source;
 use conveyor_model::plan::{Node, SinkPlan};
 use conveyor_model::sink::Holdings;
@@ -35,23 +37,28 @@ struct Facts {
 enum Decision {
     /// The rows stay, here or in an earlier target to which the sink may return. The loss of their input is recorded.
     Keep { loss: String },
-    /// The user has accepted that the rows are deleted.
-    Delete,
+    /// The user has accepted that the rows are removed.
+    Remove,
 }
 
-/// Returns the new record of missing input, if it has changed.
-pub(super) async fn check(
-    checks: &Checks<'_>,
-    request: Request<'_>,
-    removals: &Removals,
-) -> Result<Option<MissingInput>> {
+/// What [`check`] has found out.
+#[derive(Default)]
+pub(super) struct Checked {
+    /// The new record of missing input, if it has changed.
+    pub(super) missing_input: Option<MissingInput>,
+    /// The answers of the targets that were asked, by the name of the sink's node.
+    pub(super) holdings: BTreeMap<String, Holdings>,
+}
+
+pub(super) async fn check(checks: &Checks<'_>, request: Request<'_>, removals: &Removals) -> Result<Checked> {
     let Request { state, plan, registry, .. } = request;
     let has_earlier_output = state.forgotten.is_some() || starts_over(request) && state.committed.is_some();
     if !has_earlier_output {
-        return Ok(None);
+        return Ok(Checked::default());
     }
     let recorded = checks.store.missing_input(&plan.pipeline).await?;
     let mut missing = recorded.clone();
+    let mut holdings = BTreeMap::new();
     for (node, sink) in plan.sinks() {
         let known = Known {
             node,
@@ -63,13 +70,17 @@ pub(super) async fn check(
         if !applies(request, &known) {
             continue;
         }
-        let Some(facts) = gather(checks, request, &known).await else { continue };
+        let Some(answer) = ask_target(checks, request, &known).await else { continue };
+        if let Answer::Given(held) = &answer {
+            holdings.insert(node.name.clone(), held.clone());
+        }
+        let Some(facts) = gather(checks, request, &known, answer).await else { continue };
         match decide(request, &known, facts)? {
             Decision::Keep { loss } => missing.insert(node.name.clone(), loss),
-            Decision::Delete => missing.remove(&node.name),
+            Decision::Remove => missing.remove(&node.name),
         };
     }
-    Ok(Some(missing).filter(|missing| *missing != recorded))
+    Ok(Checked { missing_input: Some(missing).filter(|missing| *missing != recorded), holdings })
 }
 
 /// A pipeline that was deleted starts over too.
@@ -101,13 +112,26 @@ fn needs_answer(request: Request<'_>, known: &Known<'_>) -> bool {
         && !request.accept.state_loss
 }
 
-/// `None` if the sink does not know its rows, and so deletes none, or if no input is missing.
-async fn gather(checks: &Checks<'_>, request: Request<'_>, known: &Known<'_>) -> Option<Facts> {
+/// `None` if the sink does not know its rows, and so deletes none.
+async fn ask_target(
+    checks: &Checks<'_>,
+    request: Request<'_>,
+    known: &Known<'_>,
+) -> Option<Answer<Holdings>> {
     let question = checks.targets.holdings_of(request.plan, (known.node, known.sink), request.state);
-    let holdings = match ask(checks.time_limit_unless(needs_answer(request, known)), question).await {
-        Answer::Given(held) => Answer::Given(held?),
-        Answer::Missing(why) => Answer::Missing(why),
-    };
+    match ask(checks.time_limit_unless(needs_answer(request, known)), question).await {
+        Answer::Given(held) => held.map(Answer::Given),
+        Answer::Missing(why) => Some(Answer::Missing(why)),
+    }
+}
+
+/// `None` if no input is missing.
+async fn gather(
+    checks: &Checks<'_>,
+    request: Request<'_>,
+    known: &Known<'_>,
+    holdings: Answer<Holdings>,
+) -> Option<Facts> {
     let may_have_earlier_rows = match &holdings {
         Answer::Given(held) => known.has_kept_rows || held.rows > held.new,
         Answer::Missing(_) => true,
@@ -132,20 +156,23 @@ fn decide(request: Request<'_>, known: &Known<'_>, Facts { holdings, loss }: Fac
         Answer::Missing(_) if request.is_set_to_replace(sink) => sink.name.clone(),
         Answer::Missing(why) if needs_answer(request, known) => {
             let whether = "the reset would delete rows that cannot be read again";
-            return Err(why.refusal(&sink.name, whether, Some("--accept-state-loss deletes such rows")));
+            let alternative =
+                format!("if there are such rows, --accept-state-loss {}", request.disposal(sink));
+            return Err(why.refusal(&sink.name, whether, Some(&alternative)));
         }
         Answer::Given(_) | Answer::Missing(_) => return Ok(Decision::Keep { loss }),
     };
     if !request.accept.state_loss {
-        return Err(refusal(&place, loss).at(&sink.name));
+        return Err(refusal(request, sink, &place, loss).at(&sink.name));
     }
-    Ok(Decision::Delete)
+    Ok(Decision::Remove)
 }
 
-pub(super) fn refusal(place: &str, loss: String) -> Error {
+pub(super) fn refusal(request: Request<'_>, sink: &SinkPlan, place: &str, loss: String) -> Error {
     let message = format!("replacing {place} would delete rows that cannot be read again");
-    Error::bad_input(codes::RESET_LOSES_ROWS, message).because(loss).help(
-        "nothing was changed. To keep the rows, restore the input or give the sink a new path; to delete \
-         them, add --accept-state-loss",
-    )
+    Error::bad_input(codes::RESET_LOSES_ROWS, message).because(loss).help(format!(
+        "nothing was changed. To keep the rows, restore the input or give the sink a new path; \
+         --accept-state-loss {}",
+        request.disposal(sink)
+    ))
 }

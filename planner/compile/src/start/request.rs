@@ -6,6 +6,7 @@ use conveyor_model::plan::{Plan, SinkPlan};
 use conveyor_model::rebuild::{Support, is_rebuild};
 use conveyor_model::runs::WriteMode;
 use conveyor_model::sink::SinkConnector;
+use conveyor_model::trash;
 
 use super::Caller;
 use crate::migration::{Accept, can_commit};
@@ -51,6 +52,20 @@ impl Request<'_> {
     pub(super) fn needs_check_before_start(&self, sink: &SinkPlan) -> bool {
         self.connector(sink)
             .is_some_and(|connector| connector.descriptor().abilities.needs_check_before_start)
+    }
+
+    /// Whether the sink moves output that is not superseded to a trash.
+    pub(super) fn has_trash(&self, sink: &SinkPlan) -> bool {
+        self.connector(sink).is_some_and(|connector| connector.descriptor().abilities.trash.is_some())
+    }
+
+    /// What becomes of rows that the sink removes although they are not superseded. It continues "--accept-state-loss ".
+    pub(super) fn disposal(&self, sink: &SinkPlan) -> &'static str {
+        if self.has_trash(sink) && !trash::retention(self.plan).is_zero() {
+            "moves them to the trash"
+        } else {
+            "deletes them permanently"
+        }
     }
 
     /// The sink's target, for messages.

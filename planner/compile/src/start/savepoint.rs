@@ -6,6 +6,7 @@ mod copy;
 mod effects;
 
 use conveyor_api::savepoints::{RewindBody, Rewound, SavepointInfo};
+use conveyor_model::connector::Registry;
 use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Command, Committed, Expected, Log, Outcome, Phase, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests as _};
@@ -15,7 +16,7 @@ use conveyor_model::{Epoch, Error, Incarnation, PipelineId, Result};
 use conveyor_store::{Savepoint, Store};
 use futures::future::try_join_all;
 
-use super::Checks;
+use super::{Checks, input};
 use crate::codes;
 use crate::migration::{self, Accept};
 
@@ -127,6 +128,27 @@ fn check_origin(
     Ok(())
 }
 
+/// Refuses a fork that would take input away from the pipeline of `base`, which still exists.
+fn check_shared_positions(base: &Plan, fork: &Plan, registry: &Registry) -> Result<()> {
+    for (_, source) in base.sources() {
+        let connector = registry.sources.get(source.connector.as_str());
+        let consumes =
+            connector.is_some_and(|of| (of.descriptor().abilities.consumes_position)(&source.config));
+        if consumes && input::successor(source, fork, registry).is_some() {
+            let other = &base.pipeline;
+            let why = format!("the source {} would take input that {other} has not read yet", source.name);
+            let help = format!(
+                "nothing was changed. Start the new pipeline without the savepoint, so that it reads all rows; \
+                 or delete {other} first, if the new one takes its place"
+            );
+            return Err(refusal(why, &help)
+                .because("both would advance the same position on the server")
+                .in_pipeline(&fork.pipeline));
+        }
+    }
+    Ok(())
+}
+
 /// A restore that has passed its checks.
 pub struct Restore {
     savepoint: Savepoint,
@@ -163,14 +185,12 @@ impl Checks<'_> {
         let mut base = Plan { forget: Forget::default(), ..self.store.get_plan(reference).await? };
         let is_fork = saved.pipeline != *id;
         check_origin(id, &state, saved, &base, plan.as_ref())?;
-        let mut report = effects::report(
-            self,
-            &conveyor_epoch::read(log, &saved.pipeline).await?,
-            &savepoint,
-            &base,
-            plan.as_ref().unwrap_or(&base),
-        )
-        .await?;
+        let origin = conveyor_epoch::read(log, &saved.pipeline).await?;
+        let requested = plan.as_ref().unwrap_or(&base);
+        if is_fork && origin.plan.is_some() {
+            check_shared_positions(&base, requested, self.targets.registry)?;
+        }
+        let mut report = effects::report(self, &origin, &savepoint, &base, requested).await?;
         if is_fork {
             base.nodes.iter_mut().for_each(|node| node.output = NodeOutput::Edges);
         }

@@ -68,12 +68,28 @@ pub(super) struct Origin {
     pub(super) health: Health,
     pub(super) delivers_once: bool,
     pub(super) missing: Option<String>,
+    /// Its input was corrected, which only a check for unchanged input reports.
+    pub(super) is_corrected: bool,
+    /// It does not declare that it finds all missing input.
+    pub(super) cannot_tell: bool,
+    pub(super) consumes_position: bool,
 }
 
 #[async_trait]
 impl SourceConnector for Origin {
     fn spec(&self) -> &'static ConnectorSpec {
         &SOURCE
+    }
+
+    fn descriptor(&self) -> Descriptor {
+        let mut descriptor = Descriptor::from_spec(&SOURCE);
+        if !self.cannot_tell {
+            descriptor.abilities.finds_all_missing_input = |_| true;
+        }
+        if self.consumes_position {
+            descriptor.abilities.consumes_position = |_| true;
+        }
+        descriptor
     }
 
     async fn discover(&self, _: &DiscoverRequest) -> Result<Discovered> {
@@ -90,8 +106,10 @@ impl SourceConnector for Origin {
         Some(self.missing.clone().unwrap_or_else(|| "complete".to_owned()))
     }
 
-    async fn missing_input(&self, _: &SourceContext, _: &EarlierInput) -> Result<Option<String>> {
-        self.health.answer(self.missing.clone()).await
+    async fn missing_input(&self, _: &SourceContext, earlier: &EarlierInput) -> Result<Option<String>> {
+        let corrected =
+            (self.is_corrected && earlier.must_be_unchanged).then(|| "a.csv has changed".to_owned());
+        self.health.answer(self.missing.clone().or(corrected)).await
     }
 
     async fn missing_since(&self, _: &SourceCheckpoint, _: &SourceCheckpoint) -> Result<Option<String>> {
@@ -142,6 +160,9 @@ impl SinkConnector for Target {
     fn descriptor(&self) -> Descriptor {
         let mut descriptor = Descriptor::from_spec(&SINK);
         descriptor.abilities.needs_check_before_start = self.is_folder;
+        if self.is_folder {
+            descriptor.abilities.trash = Some(|_| panic!("a check does not open the trash"));
+        }
         descriptor
     }
 

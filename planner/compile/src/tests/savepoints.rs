@@ -52,6 +52,10 @@ fn source_slow(case: &mut Case) {
     case.source.health = Health::Slow;
 }
 
+fn consumes_position(case: &mut Case) {
+    case.source.consumes_position = true;
+}
+
 fn files_moved(case: &mut Case) {
     case.target.moved_rows = 2;
 }
@@ -66,6 +70,7 @@ async fn a_restore_neither_loses_nor_doubles_rows_without_consent() {
         row(&[was_rebuild], refused("a rebuild keeps nothing")),
         row(&[was_reset], refused("reset or deleted after this savepoint")),
         row(&[input_gone], refused("source in: a.csv is gone")),
+        row(&[input_gone], refused("are moved to the trash when it starts; they may be the only copy")),
         row(&[input_gone, accept_loss], STARTS),
         row(&[source_down], refused("source in: it cannot be checked")),
         row(&[server, source_slow], refused("source in: it does not answer")),
@@ -80,6 +85,8 @@ async fn a_restore_neither_loses_nor_doubles_rows_without_consent() {
         row(&[open_files, new_column], Refused("files-open", "roll back to the savepoint")),
         row(&[renamed], Refused(codes::ROWS_AGAIN, "default/orders writes the same rows")),
         row(&[renamed, other_target], STARTS),
+        row(&[renamed, other_target, consumes_position, accept_loss], refused("would take input")),
+        row(&[consumes_position], STARTS),
         row(&[renamed, other_target, renamed_source], refused("cannot use the state of the savepoint")),
     ];
     check(restore, &[], &rows).await;

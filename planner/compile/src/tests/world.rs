@@ -189,6 +189,11 @@ impl World {
         }
     }
 
+    /// Another plan of the stored pipeline.
+    pub(super) async fn compile(&self, spec: &Value) -> Plan {
+        compile("orders", spec, &self.registry).await.0
+    }
+
     pub(super) fn targets(&self) -> Targets<'_> {
         Targets { registry: &self.registry, clock: &self.clock }
     }

@@ -6,20 +6,21 @@
 use std::collections::BTreeSet;
 
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::{Error, Result, nested};
+use conveyor_model::{Error, Kind, Result, nested};
 use futures::{TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
+use super::superseded::Lineage;
 use crate::codes;
+use crate::commit::bulk::{AT_ONCE, delete, folders_of, sync};
 use crate::commit::ledger::pretty;
+use crate::commit::trash::Record;
 use crate::write::rebuild_names::JOURNAL;
 use crate::write::target::Target;
 
 const FORMAT: u32 = 1;
 /// Entries that are kept. A run that is frozen during its commit notices the others unless there are more.
 const KEPT: u64 = 16;
-/// Concurrent renames or deletions.
-const AT_ONCE: usize = 16;
 
 /// An entry: what one run does to the folder.
 #[derive(Serialize, Deserialize)]
@@ -27,13 +28,34 @@ pub(super) struct Change {
     format: u32,
     /// Identifies the start and the sink.
     by: String,
-    publish: Vec<StagedRef>,
+    pub(super) publish: Vec<StagedRef>,
+    /// What the published files are the result of. 0.4.0 did not record it, and a run that replaces only some partitions has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) lineage: Option<Lineage>,
+    /// It includes the files of `trash`, so that 0.4.0 can complete the entry.
     delete: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) trash: Option<ToTrash>,
+}
+
+/// The replaced files that are moved to the trash.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ToTrash {
+    pub(super) record: Record,
+    pub(super) files: Vec<String>,
 }
 
 impl Change {
     pub(super) fn new(by: String, publish: &[StagedRef], delete: Vec<String>) -> Self {
-        Self { format: FORMAT, by, publish: publish.to_vec(), delete }
+        Self { format: FORMAT, by, publish: publish.to_vec(), lineage: None, delete, trash: None }
+    }
+
+    /// Like [`Self::read`], for an entry that is complete. A damaged one counts as missing.
+    pub(super) async fn read_earlier(target: &Target, number: u64) -> Result<Option<Self>> {
+        match Self::read(target, number).await {
+            Err(error) if error.kind() == Kind::Corrupt => Ok(None),
+            read => read,
+        }
     }
 
     async fn read(target: &Target, number: u64) -> Result<Option<Self>> {
@@ -63,8 +85,15 @@ impl Change {
             .await?;
         sync(target, folders).await?;
         fail::fail_point!("file-publish-after-folder-sync");
-        delete(target, &self.delete).await?;
+        self.remove_replaced(target).await?;
         sync(target, folders_of(self.delete.iter())).await
+    }
+
+    async fn remove_replaced(&self, target: &Target) -> Result<()> {
+        if let Some(ToTrash { record, files }) = &self.trash {
+            record.take(target, files).await?;
+        }
+        delete(target, &self.delete).await
     }
 }
 
@@ -76,20 +105,6 @@ fn done(number: u64) -> String {
     format!("{JOURNAL}/{number}.done")
 }
 
-fn folders_of<'a>(paths: impl Iterator<Item = &'a String>) -> BTreeSet<&'a str> {
-    paths.map(|path| path.rsplit_once('/').map_or("", |(folder, _)| folder)).collect()
-}
-
-async fn sync(target: &Target, folders: BTreeSet<&str>) -> Result<()> {
-    let one = |folder| async move {
-        target
-            .sync(folder)
-            .await
-            .or_else(|error| if error.code() == codes::FILE_NOT_FOUND { Ok(()) } else { Err(error) })
-    };
-    stream::iter(folders.into_iter().map(Ok)).try_for_each_concurrent(AT_ONCE, one).await
-}
-
 async fn rename(target: &Target, object: &StagedRef) -> Result<()> {
     fail::fail_point!("file-publish-before-rename");
     if let Err(error) = target.rename(&object.staged, &object.publish, object.bytes).await
@@ -99,17 +114,6 @@ async fn rename(target: &Target, object: &StagedRef) -> Result<()> {
     }
     fail::fail_point!("file-publish-after-rename");
     Ok(())
-}
-
-pub(super) async fn delete(target: &Target, paths: &[String]) -> Result<()> {
-    stream::iter(paths.iter().map(Ok))
-        .try_for_each_concurrent(AT_ONCE, |path| async move {
-            fail::fail_point!("file-clean-before-delete");
-            target.delete(path).await?;
-            fail::fail_point!("file-clean-after-delete");
-            Ok(())
-        })
-        .await
 }
 
 /// Completes the newest entry, and returns the number of the next.
@@ -131,6 +135,11 @@ pub(super) async fn complete(target: &Target) -> Result<u64> {
     Ok(newest + 1)
 }
 
+/// The numbers that the kept entries before `next` may have, the newest first.
+pub(super) fn earlier_numbers(next: u64) -> impl Iterator<Item = u64> {
+    (next.saturating_sub(KEPT).max(1)..next).rev()
+}
+
 /// Creates an entry, unless another run has taken its number.
 pub(super) async fn propose(target: &Target, number: u64, change: &Change) -> Result<()> {
     fail::fail_point!("file-ledger-before-write");
@@ -149,7 +158,10 @@ pub(super) async fn confirm(target: &Target, number: u64, by: &str) -> Result<bo
         (BTreeSet::from_iter(own.publish.into_iter().map(|object| object.publish)), number + 1);
     while let Some(mut change) = Change::read(target, later).await? {
         change.delete.retain(|path| published.contains(path));
-        delete(target, &change.delete).await?;
+        if let Some(trash) = &mut change.trash {
+            trash.files.retain(|path| published.contains(path));
+        }
+        change.remove_replaced(target).await?;
         later += 1;
     }
     Ok(true)

@@ -45,15 +45,22 @@ impl Protected {
 }
 
 impl Replacer {
-    pub(super) fn protected(&self) -> Protected {
-        let FileCommitter { plan, context, .. } = &self.sink;
-        let folder = overlap::name(plan.config.store.endpoint.as_deref(), &plan.folder).unwrap_or_default();
-        let (mut patterns, mut tags) = (Vec::new(), Vec::new());
+    /// The paths of the files that the pipeline reads, in their canonical form.
+    pub(super) fn input_patterns(&self) -> Vec<String> {
+        let mut patterns = Vec::new();
         for input in self.rebuild.inputs.iter().filter_map(|config| SourceConfig::from_config(config).ok()) {
             let paths = input.patterns().unwrap_or_default();
             patterns
                 .extend(paths.iter().filter_map(|path| overlap::name(input.store.endpoint.as_deref(), path)));
         }
+        patterns
+    }
+
+    pub(super) fn protected(&self) -> Protected {
+        let FileCommitter { plan, context, .. } = &self.sink;
+        let folder = overlap::name(plan.config.store.endpoint.as_deref(), &plan.folder).unwrap_or_default();
+        let mut patterns = self.input_patterns();
+        let mut tags = Vec::new();
         for (name, config) in self.rebuild.siblings.iter().filter(|_| plan.single.is_none()) {
             let path = SinkConfig::from_config(config)
                 .ok()
@@ -102,7 +109,10 @@ impl Replacer {
         }
         let partitions = self.partitions_of(staged);
         let is_taken = |path: &String| {
-            split_file(path).1.starts_with(DUCKDB_FILE) && partitions.contains(&self.partition_of(path))
+            // A deeper partition may have the same rows too.
+            let mut partition = self.partition_of(path);
+            partition.truncate(plan.partition_columns.len());
+            split_file(path).1.starts_with(DUCKDB_FILE) && partitions.contains(&partition)
         };
         let Some(path) = visible_files(target).await?.into_iter().find(is_taken) else { return Ok(()) };
         Err(Error::bad_input(codes::TARGET_EXISTS, "a partition that gets rows already has a file from DuckDB")
@@ -137,15 +147,18 @@ impl Replacer {
     /// The folders of a file in a form that does not depend on the writer. DuckDB escapes more characters, and has no `T` in times.
     pub(super) fn partition_of(&self, path: &str) -> Vec<String> {
         let FileCommitter { plan, context, .. } = &self.sink;
-        let folders = split_file(path).0.split('/').map(unescape).zip(&plan.partition_columns);
-        Vec::from_iter(folders.map(|(folder, column)| {
-            match folder
-                .split_once('=')
-                .filter(|_| matches!(context.schema.field(*column).data_type(), DataType::Timestamp(..)))
-            {
+        let is_time = |depth: usize| {
+            let column = plan.partition_columns.get(depth);
+            column.is_some_and(|column| {
+                matches!(context.schema.field(*column).data_type(), DataType::Timestamp(..))
+            })
+        };
+        let folders = split_file(path).0.split('/').map(unescape).enumerate();
+        Vec::from_iter(folders.map(
+            |(depth, folder)| match folder.split_once('=').filter(|_| is_time(depth)) {
                 Some((name, time)) if let Ok(ns) = string_to_timestamp_nanos(time) => format!("{name}={ns}"),
                 _ => folder,
-            }
-        }))
+            },
+        ))
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use conveyor_api::savepoints::{RewindBody, Rewound, SavepointInfo};
+use conveyor_epoch::reset::upstream;
 use conveyor_model::connector::Registry;
 use conveyor_model::log::{Phase, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests as _};
@@ -10,7 +11,7 @@ use conveyor_model::plan::{Node, Plan, SinkPlan};
 use conveyor_model::rebuild::Support;
 use conveyor_model::relational::is_keyed_result;
 use conveyor_model::runs::{Output, Roles, WriteMode};
-use conveyor_model::{Error, Result, RowCounters};
+use conveyor_model::{Error, Result, RowCounters, trash};
 use conveyor_store::Savepoint;
 
 use super::refusal;
@@ -105,14 +106,28 @@ pub(super) async fn report(
 }
 
 async fn missing_input(checks: &Checks<'_>, since: &Since<'_>, plan: &Plan) -> Vec<String> {
+    let registry = checks.targets.registry;
+    let is_fork = plan.pipeline != since.saved.pipeline;
+    // The names of the nodes whose output since the savepoint is removed, also those of sources that later versions have added.
+    let mut removed = BTreeSet::new();
+    let mut sources = Vec::from_iter(plan.sources());
+    for version in since.plans.iter().rev().filter(|_| !is_fork) {
+        for node in with_removed_output(version, plan, registry) {
+            removed.insert(node.name.as_str());
+            let is_listed = sources.iter().any(|(listed, _)| listed.name == node.name);
+            if !is_listed && since.count(&node.name, |rows| rows.rows_in) > 0 {
+                sources.extend(node.source().map(|source| (node, source)));
+            }
+        }
+    }
     let mut all = Vec::new();
-    for (node, source) in plan.sources() {
-        let Some(connector) = checks.targets.registry.sources.get(source.connector.as_str()) else {
-            continue;
-        };
+    for (node, source) in sources {
+        let Some(connector) = registry.sources.get(source.connector.as_str()) else { continue };
         let asked = async {
-            let at = |checkpoint| input::saved(checks, checkpoint, plan.mode, node, source);
-            connector.missing_since(&at(since.saved).await?, &at(&since.last).await?).await
+            let then = input::saved(checks, since.saved, plan.mode, node, source).await?;
+            let mut now = input::saved(checks, &since.last, plan.mode, node, source).await?;
+            now.1.is_output_removed = removed.contains(node.name.as_str());
+            connector.missing_since(&then, &now).await
         };
         let found = match ask(checks.time_limit(), asked).await {
             Answer::Given(found) => found,
@@ -125,6 +140,28 @@ async fn missing_input(checks: &Checks<'_>, since: &Since<'_>, plan: &Plan) -> V
     all
 }
 
+/// The nodes of `version` that lead to a target from which a rollback to `plan` removes files.
+fn with_removed_output<'p>(version: &'p Plan, plan: &Plan, registry: &Registry) -> Vec<&'p Node> {
+    let mut nodes = Vec::new();
+    for (node, sink) in version.sinks() {
+        if plan.sinks().any(|(_, now)| can_roll_back(now, registry) && registry.same_target(sink, now)) {
+            nodes.extend(upstream(version, node));
+        }
+    }
+    nodes
+}
+
+fn can_roll_back(sink: &SinkPlan, registry: &Registry) -> bool {
+    registry.sinks.get(sink.connector.as_str()).is_some_and(|connector| connector.can_roll_back(&sink.config))
+}
+
+/// What becomes of the files that a rollback removes from a sink's target. It continues "they are ".
+fn disposal(plan: &Plan, sink: &SinkPlan, registry: &Registry) -> &'static str {
+    let connector = registry.sinks.get(sink.connector.as_str());
+    let has_trash = connector.is_some_and(|connector| connector.descriptor().abilities.trash.is_some());
+    if has_trash && !trash::retention(plan).is_zero() { "moved to the trash" } else { "deleted" }
+}
+
 /// The rows since the savepoint that a sink cannot remove, because a loader or a compaction has taken their files.
 async fn moved_files(
     checks: &Checks<'_>,
@@ -133,8 +170,7 @@ async fn moved_files(
     plan: &Plan,
     (node, sink): (&Node, &SinkPlan),
 ) -> Result<Option<String>> {
-    let connector = checks.targets.registry.sinks.get(sink.connector.as_str());
-    if !connector.is_some_and(|connector| connector.can_roll_back(&sink.config)) {
+    if !can_roll_back(sink, checks.targets.registry) {
         return Ok(None);
     }
     // A target counts only the rows after the forgotten epoch as gone.
@@ -182,10 +218,12 @@ fn add_sink(
     } else if Roles::of(plan, registry).get(node.id).output() == Output::FullResult {
         (&mut report.effects, "the next run replaces its report".to_owned())
     } else if all == first && connector.can_roll_back(&sink.config) {
-        (
-            &mut report.effects,
-            format!("the files with {written} are deleted when it starts, and written again"),
-        )
+        let disposal = disposal(plan, sink, registry);
+        let then = match report.missing_input.is_empty() {
+            true => ", and written again",
+            false => "; they may be the only copy of rows that the sources no longer have",
+        };
+        (&mut report.effects, format!("the files with {written} are {disposal} when it starts{then}"))
     } else if rows == 0 && !since.is_running {
         (&mut report.effects, "nothing was written since the savepoint".to_owned())
     } else if is_keyed_result(&node.schema)
@@ -218,9 +256,13 @@ fn add_sink(
 
 pub(super) fn require_consent(report: &Rewound, request: &RewindBody) -> Result<()> {
     if !report.missing_input.is_empty() && !request.accept_state_loss {
-        let help = "nothing was changed. Restore the input or choose a later savepoint; \
-                    --accept-state-loss continues with what the sources have";
-        return Err(refusal("the input since the savepoint cannot be read again", help)
+        let mut help = "nothing was changed. Restore the input or choose a later savepoint. \
+                        --accept-state-loss continues with what the sources have"
+            .to_owned();
+        if !report.effects.is_empty() {
+            help += &format!(", with these effects:\n  - {}", report.effects.join("\n  - "));
+        }
+        return Err(refusal("the input since the savepoint cannot be read again", &help)
             .because(report.missing_input.join("; ")));
     }
     if !report.duplicates.is_empty() && !request.accept_duplicates {

@@ -1,0 +1,139 @@
+//! Decides which of the files that a rebuild replaces go to the trash: all that its result does not supersede (ADR 55).
+
+use std::collections::BTreeSet;
+
+use conveyor_model::Result;
+use conveyor_model::hash::fnv1a;
+use conveyor_model::manifest::StagedRef;
+use conveyor_model::trash::Cause;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::Replacer;
+use super::journal::{self, Change, ToTrash};
+use super::replaced::Replaced;
+use crate::commit::FileCommitter;
+use crate::write::config::split_file;
+use crate::write::rebuild_names::{hash, publisher};
+
+/// What the files of one run are the result of.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Lineage {
+    /// A hash of the pipeline, the sink, the sources and the values of parameters.
+    selection: String,
+    columns: BTreeSet<String>,
+}
+
+impl Lineage {
+    /// Whether a result with this lineage and this many rows takes the place of an earlier one. A result that has lost all its rows
+    /// or all its columns more likely comes from a broken input.
+    fn supersedes(&self, rows: u64, earlier: &Self) -> bool {
+        self.selection == earlier.selection && rows > 0 && !self.columns.is_disjoint(&earlier.columns)
+    }
+}
+
+impl Replacer {
+    /// That of this run.
+    pub(super) fn lineage(&self) -> Lineage {
+        let FileCommitter { context, .. } = &self.sink;
+        // A relative path selects other files in another working directory.
+        let paths = BTreeSet::from_iter(self.input_patterns());
+        let selection = json!([context.pipeline, *context.name, self.rebuild.selection, paths]);
+        Lineage {
+            selection: format!("{:016x}", fnv1a(selection.to_string())),
+            columns: context.schema.fields().iter().map(|field| field.name().clone()).collect(),
+        }
+    }
+
+    /// The part of `replaced` that the journal entry `number` moves to the trash, if there is any.
+    pub(super) async fn to_trash(
+        &self,
+        replaced: &Replaced,
+        staged: &[StagedRef],
+        number: u64,
+    ) -> Result<Option<ToTrash>> {
+        let removal = format!("{} {number}", self.names.staged("whole"));
+        let Some(mut record) = self.sink.trash_record(&self.rebuild.by.life, Cause::Rebuild, &removal) else {
+            return Ok(None);
+        };
+        let mut files = self.not_superseded(replaced, staged, number).await?;
+        // A source that is overwritten each night has the same path, but no longer the rows of earlier days.
+        let dropped = self.in_dropped_partitions(replaced, staged);
+        record.has_dropped_partitions = !dropped.is_empty();
+        files.extend(dropped);
+        Ok((!files.is_empty()).then(|| ToTrash { record, files: files.into_iter().collect() }))
+    }
+
+    /// The replaced files of the partitions that get no rows.
+    fn in_dropped_partitions(&self, replaced: &Replaced, staged: &[StagedRef]) -> Vec<String> {
+        if self.sink.plan.partition_columns.is_empty() {
+            return Vec::new();
+        }
+        let partitions = self.partitions_of(staged);
+        let is_dropped =
+            |path: &&String| path.contains('/') && !partitions.contains(&self.partition_of(path));
+        replaced.files.iter().filter(is_dropped).cloned().collect()
+    }
+
+    /// The replaced files that are not an earlier result of the same selection.
+    async fn not_superseded(
+        &self,
+        replaced: &Replaced,
+        staged: &[StagedRef],
+        next: u64,
+    ) -> Result<BTreeSet<String>> {
+        let FileCommitter { target, context, .. } = &self.sink;
+        let own_hash = hash(&context.pipeline);
+        let lineage = self.lineage();
+        let rows = staged.iter().map(|object| object.rows).sum();
+        let mut left = BTreeSet::from_iter(replaced.files.iter().cloned());
+        let mut unexplained = left.clone();
+        unexplained.retain(|path| publisher(split_file(path).1) == Some(&own_hash));
+        let mut supersedes_result = false;
+        for number in journal::earlier_numbers(next) {
+            if unexplained.is_empty() {
+                break;
+            }
+            let Some(change) = Change::read_earlier(target, number).await? else { continue };
+            let supersedes = change.lineage.as_ref().is_some_and(|earlier| lineage.supersedes(rows, earlier));
+            for file in &change.publish {
+                if unexplained.remove(&file.publish) && (supersedes || file.rows == 0) {
+                    left.remove(&file.publish);
+                    supersedes_result |= supersedes;
+                }
+            }
+        }
+        // The rows that replays have added belong to that result, and this run has applied their corrections again.
+        for writer in &replaced.writers {
+            if supersedes_result
+                && writer.pipeline.is_replay()
+                && writer.pipeline.original() == context.pipeline
+            {
+                left.retain(|path| !writer.has_written(path));
+            }
+        }
+        Ok(left)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lineage(selection: &str, columns: &[&str]) -> Lineage {
+        Lineage {
+            selection: selection.to_owned(),
+            columns: columns.iter().map(|name| name.to_string()).collect(),
+        }
+    }
+
+    #[test]
+    fn only_a_result_of_the_same_selection_supersedes_another() {
+        let earlier = lineage("monday", &["id", "amount"]);
+        assert!(lineage("monday", &["id", "amount"]).supersedes(1, &earlier));
+        assert!(lineage("monday", &["id", "total"]).supersedes(1, &earlier));
+        assert!(!lineage("tuesday", &["id", "amount"]).supersedes(1, &earlier));
+        assert!(!lineage("monday", &["id", "amount"]).supersedes(0, &earlier));
+        assert!(!lineage("monday", &["error"]).supersedes(1, &earlier));
+    }
+}

@@ -1,0 +1,243 @@
+"""Files that a rebuild, a reset or a rollback removes go to the trash, unless they are superseded."""
+
+import json
+import re
+import shlex
+import shutil
+import subprocess
+
+import duckdb
+import pyarrow.dataset
+import pyarrow.fs
+import pytest
+from clusters import is_complete, ticks
+from rigs import PASSWORD, PROGRAM, numbered, until
+
+FOLDER = {"file": {"path": "out/", "format": "ndjson"}}
+RESET = "run", "--reset"
+DAILY = "COPY (FROM 'in/*.csv' WHERE day = ${{params.day}}) TO {!r} (FORMAT parquet, PARTITION_BY ({}){})"
+
+
+def ctl(job, *words, stdin="", fails=False):
+    done = subprocess.run([PROGRAM, *words], cwd=job.folder, input=stdin, capture_output=True, text=True, timeout=120, check=False)
+    assert bool(done.returncode) == fails, done
+    return done.stdout + done.stderr
+
+
+def entries(job, *selection):
+    return json.loads(ctl(job, "trash", "list", "-o", "json", *selection))
+
+
+def restore(job, printed):
+    """Runs the printed command, and returns the folder with the files."""
+    command = re.search(r"`conveyorctl (trash restore .*?)`", printed)[1]
+    shutil.rmtree(job.folder / "back", ignore_errors=True)
+    ctl(job, *shlex.split(command.replace("FOLDER", "back").replace("MANIFEST", "p.yaml")))
+    return job.folder / "back"
+
+
+def numbers(folder):
+    files = [file for file in folder.rglob("*") if file.is_file()]
+    return sorted(n for file in files for (n,) in duckdb.sql(f"SELECT n FROM '{file}'").fetchall())
+
+
+def only_input(job, rows):
+    for file in job.folder.glob("in/*"):
+        file.unlink()
+    job.add(rows)
+
+
+def daily(job, day, option="", columns="day", target="lake"):
+    (job.folder / "in/all.csv").write_text("n,day,shop\n1,1,a\n2,2,a\n")
+    (job.folder / "daily.sql").write_text(DAILY.format(target, columns, option))
+    return ctl(job, "run", "daily.sql", "--quiet", "--set", f"day={day}")
+
+
+def test_a_run_for_another_day_keeps_the_first_in_the_trash_where_readers_do_not_see_it(job):
+    lake = job.folder / "my lake"
+    assert daily(job, 1, target=lake.name) == daily(job, 1, target=lake.name) == ""
+    printed = daily(job, 2, target=lake.name)
+    assert len(printed.splitlines()) == 1 and "OVERWRITE_OR_IGNORE" in printed, printed
+    assert duckdb.sql(f"SELECT n FROM '{lake}/**/*.parquet'").fetchall() == [(2,)]
+    assert pyarrow.dataset.dataset(lake, partitioning="hive").to_table()["n"].to_pylist() == [2]
+    assert ctl(job, "sql", "SELECT n FROM 'my lake/**/*'") == "n\n2\n"
+
+    assert [file.parent.name for file in restore(job, printed).rglob("*.parquet")] == ["day=1"]
+    assert numbers(job.folder / "back") == [1]
+    [entry] = entries(job)
+    assert (entry["pipeline"], entry["cause"], entry["files"]) == ("default/daily", "rebuild", 1)
+    assert "is not empty" in ctl(job, "trash", "restore", entry["id"], "--to", "back", fails=True)
+    assert "unknown-trash-entry" in ctl(job, "trash", "purge", entry["id"], "typo", fails=True)
+    assert entries(job, "--path", lake.name) == entries(job, "-f", "daily.sql", "--set", "day=1") == [entry]
+    ctl(job, "trash", "purge", entry["id"])
+    assert not (lake / "_conveyor/trash").exists()
+
+
+def test_a_partition_that_the_same_source_no_longer_has_goes_to_the_trash(job):
+    (job.folder / "load.sql").write_text("COPY (FROM 'today.csv') TO 'lake' (FORMAT csv, PARTITION_BY (day))")
+    for rows in "1,1\n2,2\n", "3,2\n4,3\n":
+        (job.folder / "today.csv").write_text("n,day\n" + rows)
+        printed = ctl(job, "run", "load.sql")
+    assert numbers(restore(job, printed)) == [1]
+
+
+def test_deeper_partitions_stay(job):
+    daily(job, 1, ", OVERWRITE_OR_IGNORE", "shop, day")
+    assert daily(job, 2, ", OVERWRITE_OR_IGNORE", "shop") == ""
+    assert len(list(job.folder.glob("lake/shop=a/**/*.parquet"))) == 2
+
+
+@pytest.mark.parametrize(("steps", "rows"), [([{"filter": "n > 99"}], numbered(5, 6)), ([], [{"error": "quota"}])])
+def test_a_rebuild_uses_the_trash_only_if_its_result_loses_all_rows_or_columns(steps, rows, job):
+    job.define(laterRuns="rebuild")
+    for end in 1, 2:
+        only_input(job, numbered(0, end))
+        job.run()
+        shutil.rmtree(job.folder / ".conveyor")
+    assert entries(job, "-f", "p.yaml") == []
+    only_input(job, rows)
+    assert numbers(restore(job, job.define(laterRuns="rebuild", steps=steps).run())) == [0, 1]
+
+
+def test_a_copy_of_a_project_does_not_destroy_the_first_ones_result(job, other):
+    sink = {"file": FOLDER["file"] | {"path": f"{job.folder}/out/"}}
+    for n, project in enumerate([job, other]):
+        project.add([{"n": n}])
+        printed = project.define(sink=sink, laterRuns="rebuild").run()
+    assert numbers(restore(other, printed)) == [0]
+
+
+@pytest.mark.parametrize("out", ["folder", "csv"], indirect=True)
+def test_a_reset_deletes_only_what_it_writes_again(out, job, monkeypatch):
+    job.add(numbered(0, 2))
+    job.define(sink=out.sink, edition=2, laterRuns="incremental").run()
+    job.run(*RESET)
+    assert entries(job) == []
+
+    next(job.folder.glob("in/*")).write_text('{"n":2}\n')
+    assert numbers(restore(job, job.run(*RESET))) == [0, 1]
+
+    only_input(job, [{"n": 3}])
+    job.fails("--accept-state-loss moves them to the trash", *RESET)
+    assert numbers(restore(job, job.run(*RESET, "--accept-state-loss"))) == [2]
+
+    # The input is deleted after the reset has checked it.
+    with monkeypatch.context() as patch:
+        patch.setenv("CONVEYOR_CRASH_AT", "epoch-begin-before")
+        assert job.start(*RESET).wait(120) != 0
+    only_input(job, [{"n": 4}])
+    assert numbers(restore(job, job.run())) == [3]
+
+    shutil.rmtree(job.folder / ".conveyor")
+    assert numbers(restore(job, job.run(*RESET, "--accept-state-loss"))) == [4]
+    assert out.numbers() == [4]
+
+
+def test_a_source_that_cannot_tell_proves_nothing(job):
+    job.define({"stdin": {"format": "ndjson"}, "schema": {"n": "int64"}}, edition=2).run("validate")
+    ctl(job, "run", "p.yaml", stdin='{"n":1}\n')
+    assert numbers(restore(job, ctl(job, "run", "p.yaml", "--reset", stdin='{"n":2}\n'))) == [1]
+
+
+def test_a_reset_after_a_backfill_was_removed_is_refused(job):
+    job.add([{"n": 1}])
+    (job.folder / "old.ndjson").write_text('{"n":0}\n')
+    spec = job.define(edition=2).spec
+    spec["sources"] = [spec.pop("source"), {"name": "old", "file": {"path": "old.ndjson"}}]
+    job.run()
+    job.define(edition=2).run("run", "--accept-state-loss")
+    job.fails("the source old was removed", *RESET)
+    assert numbers(restore(job, job.run(*RESET, "--accept-state-loss"))) == [0, 1]
+
+
+def test_later_runs_apply_the_retention(job):
+    def reset(**spec):
+        only_input(job, [{"n": 1}])
+        return job.define(edition=2, **spec).run(*RESET, "--accept-state-loss")
+
+    reset()
+    assert "for 2h" in reset(trash={"keep": "2h"})
+    assert "for 30d" in reset()
+    assert len(entries(job)) == 2
+    assert "trash" not in reset(trash={"keep": "0s"}).replace(str(job.folder), "")
+    assert (entries(job), job.numbers()) == ([], [1])
+
+
+def test_a_bucket_has_a_trash(server, job, monkeypatch):
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    endpoint = f"http://127.0.0.1:{server('moto').port}"
+    s3 = pyarrow.fs.S3FileSystem(endpoint_override=endpoint, region="us-east-1", access_key="testing", secret_key="testing", allow_bucket_creation=True)
+    s3.create_dir("lake")
+    settings = {"path": "s3://lake/t/", "format": "parquet", "partitionBy": ["shop"], "endpoint": endpoint, "region": "us-east-1", "allowHttp": True}
+    job.add([{"n": 1, "shop": "a+é b"}])
+    job.define(sink={"file": settings}, edition=2).run()
+    only_input(job, [{"n": 2, "shop": "c"}])
+    back = restore(job, job.run(*RESET, "--accept-state-loss"))
+    assert duckdb.sql(f"SELECT n, shop FROM '{back}/*/*.parquet'").fetchall() == [(1, "a+é b")]
+    assert pyarrow.dataset.dataset("lake/t", filesystem=s3).to_table()["n"].to_pylist() == [2]
+    job.run("trash", "purge", entries(job)[0]["id"])
+    assert not [file for file in s3.get_file_info(pyarrow.fs.FileSelector("lake/t", recursive=True)) if "trash" in file.path]
+
+
+@pytest.mark.parametrize("system", ["pg", "ch"])
+def test_a_rollback_is_refused_if_a_table_has_lost_archived_rows(system, job, request):
+    client = request.getfixturevalue(system)
+    if system == "pg":
+        execute = client.execute
+        execute("CREATE TABLE t (n int PRIMARY KEY)")
+        source = {"postgres": {"url": client.url, "password": PASSWORD, "query": "SELECT n FROM t", "incremental": "n"}}
+    else:
+        execute = client
+        execute("CREATE TABLE t (n Int64) ENGINE = MergeTree ORDER BY n")
+        source = client.at(incremental="n", lag="1ms", skipLateRows=True)
+    for first in 0, 2:
+        execute(f"INSERT INTO t VALUES ({first}), ({first + 1})")
+        job.define(source, steps=[{"filter": f"n < {first + 9}"}]).run()
+    rollback = "run", "--from-savepoint", "before-v2"
+    execute("DELETE FROM t WHERE n < 2")
+    job.run(*rollback)
+    execute("DELETE FROM t WHERE n = 2")
+    job.fails("2 rows were read since the savepoint, and 1 are left", *rollback)
+    assert job.numbers() == [0, 1, 2, 3]
+    assert numbers(restore(job, job.run(*rollback, "--accept-state-loss"))) == [2, 3]
+    assert job.numbers() == [0, 1, 3]
+
+
+def test_a_rollback_asks_a_source_that_a_later_version_has_added(job):
+    job.add([{"n": 0}])
+    spec = job.define().spec
+    job.run()
+    more = job.folder / "more.ndjson"
+    more.write_text('{"n":1}\n')
+    spec["sources"] = [spec.pop("source"), {"name": "more", "file": {"path": more.name}}]
+    job.run()
+    more.unlink()
+    job.define().fails("source more: ", "run", "--from-savepoint", "before-v2")
+    assert job.numbers() == [0, 1]
+
+
+def test_a_fork_does_not_take_the_slot_of_its_origin(job, pg):
+    pg.execute("CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (0)")
+    job.define(pg.changes("t")).run()
+    ctl(job, "savepoint", "create", "case", "now")
+    job.name = "trial"
+    job.spec["sink"]["file"]["path"] = "trial/"
+    job.fails("would take input that default/case has not read", "run", "--from-savepoint", "case/now", "--accept-state-loss")
+
+
+def test_a_forced_deletion_publishes_open_files(job, start_cluster):
+    cluster = start_cluster()
+    cluster.apply(ticks(rollTime="1h"))
+    cluster.await_checkpoints(3)
+    assert job.rows() == []
+    cluster.ctl("delete", "case", "--force")
+    until(lambda: is_complete([row["id"] for row in job.rows()]), 10)
+
+
+def test_quiet_does_not_hide_failed_rows_or_partial_totals(job):
+    job.add(numbered(0, 3))
+    job.define(steps=[{"validate": {"rules": {"positive": "n > 0"}}}, {"sql": "SELECT count(*) AS n FROM input"}], edition=2)
+    assert "dead letters 1 " in job.run("run", "--quiet")
+    assert job.run("run", "--quiet") == ""
+    job.add(numbered(3, 4))
+    assert "cover only the rows of this run" in job.run("run", "--quiet")

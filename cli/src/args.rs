@@ -257,12 +257,12 @@ pub struct RunArgs {
     /// Closes all open windows when the run is drained, instead of keeping them for the next run.
     #[arg(long = "final")]
     pub close_windows: bool,
-    /// Continues with a changed manifest even if that discards state. With `--reset` or a savepoint, it also removes output whose input is gone: files go to
-    /// the trash, and table rows are deleted. Without this flag, the error says what would be lost.
+    /// Continues with a changed manifest even if that discards state. With `--reset` or a savepoint, it also moves output whose input is gone
+    /// to the trash. Without this flag, the error says what would be lost.
     #[arg(long)]
     pub accept_state_loss: bool,
     /// Discards positions and state, and starts from the beginning. In a job of edition 2, or with `existing: replace`, it also removes
-    /// the pipeline's earlier files and table rows. Files go to the trash, unless the sources still have all their input.
+    /// the pipeline's earlier files and table rows. They go to the trash, unless the sources still have all their input.
     #[arg(long)]
     pub reset: bool,
     /// For a data directory restored from a backup: resumes from the newest checkpoint in the store. No other

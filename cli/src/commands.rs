@@ -74,7 +74,7 @@ pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registr
         Command::Run(args) => run::run(global, &args, &more, registry).await,
         Command::Validate(args) => validate::run(global, &args, registry).await,
         Command::Test(args) => test::run(global, args, registry).await,
-        Command::Plan(args) => return plan::run(global, &args, &more.frames, registry).await,
+        Command::Plan(args) => return plan::run(global, &args, &more, registry).await,
         Command::Doctor(args) => doctor::run(&args, registry).await,
         Command::Cutover(files) => cutover::run(&files, &CutoverArgs::default(), registry).await,
         Command::TestService(args) => test_service::run(args).await.map_err(Failure::from),

@@ -7,6 +7,7 @@ use conveyor_model::connector::Registry;
 use conveyor_model::plan::{Node, NodeOutput, Plan};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::relational::is_script;
+use conveyor_model::runs::Queries;
 use conveyor_model::source::SetAside;
 use conveyor_model::{Error, PipelineId, RowCounters};
 use serde_json::json;
@@ -28,10 +29,16 @@ pub(crate) fn text_with(plan: &Plan, summary: &Summary, error: Option<&Error>) -
         (false, true) => "drained",
         (false, false) => "stopped",
     };
-    let sum = |of: fn(&NodeSummary) -> u64| of_kind(summary, "source").map(of).sum::<u64>();
-    let read = sum(|n| n.counters.rows_in);
-    if summary.finished && !is_rebuild(plan) && read == 0 && sum(|n| n.totals.rows_in) > 0 {
-        return finished_before(pipeline, summary);
+    let read: u64 = of_kind(summary, "source").map(|n| n.counters.rows_in).sum();
+    match Queries::of(plan, &conveyor_connectors::registry()) {
+        _ if is_rebuild(plan) || !has_read_only_before(summary) => {}
+        Some(Queries::AskedAgain) => {}
+        Some(_) => return totals(format!("pipeline {pipeline} had finished before"), summary),
+        None => {
+            let first = format!("pipeline {pipeline} had finished before, and its sources hold nothing new");
+            return totals(first, summary)
+                + "\n  --reset runs it again on the input that its sources still have";
+        }
     }
     let seconds = summary.elapsed.as_secs_f64();
     let (epochs, plural) = (summary.epochs, if summary.epochs == 1 { "" } else { "s" });
@@ -190,14 +197,30 @@ pub(crate) fn ratio_error(plan: &Plan, summary: &Summary) -> Option<Error> {
         .or_else(|| failed_results::check(plan, |name| node(name).map(|n| n.counters).unwrap_or_default()))
 }
 
-fn finished_before(pipeline: &PipelineId, summary: &Summary) -> String {
-    let mut out =
-        format!("pipeline {pipeline} had finished before, and its sources hold nothing new. In all:");
+/// Whether a job has finished without reading a row, after earlier runs that have read some.
+fn has_read_only_before(summary: &Summary) -> bool {
+    let sum = |of: fn(&NodeSummary) -> u64| of_kind(summary, "source").map(of).sum::<u64>();
+    summary.finished && sum(|n| n.counters.rows_in) == 0 && sum(|n| n.totals.rows_in) > 0
+}
+
+/// The warning for a later run of a job that has not asked its queries again.
+pub(crate) fn unasked_queries(plan: &Plan) -> Option<String> {
+    (Queries::of(plan, &conveyor_connectors::registry()) == Some(Queries::AskedOnce)).then(|| {
+        format!(
+            "warning: {} has not asked its query again, so the output may be outdated\n  = help: with `laterRuns: rebuild`, \
+             each run replaces the output; with `incremental: COLUMN` in the source, it adds the new rows",
+            plan.pipeline
+        )
+    })
+}
+
+/// A first line, and the counters of all runs.
+fn totals(mut out: String, summary: &Summary) -> String {
+    out.push_str(". In all:");
     for node in &summary.nodes {
         out.push('\n');
         out.push_str(node_line(node, &node.name, &node.totals).trim_end());
     }
-    out.push_str("\n  --reset runs it again on the input that its sources still have");
     out
 }
 

@@ -15,7 +15,7 @@ use conveyor_model::runs::Roles;
 use conveyor_model::secret::Secrets;
 use conveyor_model::{Clock as _, Error, Kind, PipelineId, Positions, Result, RowRef};
 use conveyor_objects::EnvSecrets;
-use conveyor_raft::{LogView, SingleVoterLog};
+use conveyor_raft::{LogView, SharedLog, SingleVoterLog};
 use conveyor_store::dlq::{LetterId, LetterNumbers};
 use conveyor_store::{DeadLetterStore, Store, StoreLocation};
 use tokio_util::sync::CancellationToken;
@@ -80,22 +80,31 @@ impl Node {
     /// # Errors
     /// If another process holds it, or it cannot be read or written.
     pub async fn open(data: &impl DataDirectory) -> Result<Self> {
+        Self::open_with(data, |folder| Ok(Arc::new(SingleVoterLog::open_with(folder, data.log_options())?)))
+    }
+
+    /// Like [`Self::open`], but other processes may open the directory in the same way for other pipelines.
+    ///
+    /// # Errors
+    /// If another process holds the whole directory or one of these pipelines, or it cannot be read or written.
+    pub fn open_for(data: &impl DataDirectory, pipelines: &[PipelineId]) -> Result<Self> {
+        Self::open_with(data, |folder| Ok(Arc::new(SharedLog::open(folder, data.log_options(), pipelines)?)))
+    }
+
+    fn open_with(
+        data: &impl DataDirectory,
+        open_log: impl FnOnce(&Path) -> Result<Arc<dyn Log>>,
+    ) -> Result<Self> {
         std::fs::create_dir_all(data.folder()).map_err(|e| {
             Error::bad_input(codes::UNWRITABLE_DATA_DIR, "the data directory cannot be created")
                 .in_split(data.folder().display())
                 .because(e)
                 .help("give another one with --data-dir")
         })?;
-        let log = SingleVoterLog::open_with(&data.folder().join("log"), data.log_options())?;
+        let log = open_log(&data.folder().join("log"))?;
         let place = data.store_place()?;
         let store = Store::open(place.clone())?;
-        Ok(Self {
-            log: Arc::new(log),
-            store: Arc::new(store),
-            folder: data.folder().to_owned(),
-            place,
-            served: None,
-        })
+        Ok(Self { log, store: Arc::new(store), folder: data.folder().to_owned(), place, served: None })
     }
 
     /// The folder for spilling to disk. Nothing is left there.

@@ -10802,7 +10802,7 @@ spec:
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     keep:
-                      description: "How long removed files stay in the trash of their folder; 30d by default. With `0s` they are deleted at once."
+                      description: "How long removed output stays in the trash of its target; 30d by default. With `0s` it is deleted at once."
                       type: string
                       nullable: true
                   nullable: true

@@ -1,5 +1,7 @@
 //! Publishes committed epochs to the dead-letter queue and the sinks, in order and with retries.
 
+mod ended_run;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -13,10 +15,12 @@ use conveyor_model::plan::{Node, Plan, Retry, SinkPlan};
 use conveyor_model::rebuild::{self, is_rebuild};
 use conveyor_model::results::target_emptied;
 use conveyor_model::sink::{Committer, SinkConnector, SinkContext};
+use conveyor_model::trash::Retention;
 use conveyor_model::waits::Waits;
-use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, Result, TaskId, level, planted, trash};
+use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, PipelineId, Result, TaskId, level, planted};
 use futures::future::try_join_all;
 
+use self::ended_run::PartitionedTargets;
 use crate::codes;
 use crate::config::EngineComponents;
 use crate::failpoints::{self, pass};
@@ -39,6 +43,8 @@ pub(crate) struct Publisher {
     /// Staged dead letters left by older incarnations have been deleted.
     swept: bool,
     sinks: Vec<Target>,
+    partitioned: PartitionedTargets,
+    clock: Arc<dyn Clock>,
 }
 
 struct Target {
@@ -55,6 +61,8 @@ struct Target {
     has_result: bool,
     /// Epochs that have a whole result are marked, which older cluster versions do not do.
     checks_result: bool,
+    /// The running plan has this target too. Otherwise nothing would write the rows again that a rollback removes.
+    is_continued: bool,
 }
 
 impl Target {
@@ -82,7 +90,15 @@ impl Target {
         let restored = facts.restored;
         let is_report = facts.has(&self.node, NodeFact::FullResult);
         // The next run replaces a report.
-        while let Some(after) = restored.filter(|after| *after < manifest.epoch && !is_report)
+        let rolls_back = self.is_continued && !is_report;
+        let replays = undone_replays(manifest);
+        while rolls_back
+            && !replays.is_empty()
+            && let Err(error) = self.committer.remove_replayed(&replays).await
+        {
+            tokio::time::sleep(backoff.after(error.at(&self.name))?).await;
+        }
+        while let Some(after) = restored.filter(|after| *after < manifest.epoch && rolls_back)
             && let Err(error) = self.committer.remove_between(after, manifest.epoch).await
         {
             tokio::time::sleep(backoff.after(error.at(&self.name))?).await;
@@ -100,6 +116,12 @@ impl Target {
         }
         pass(failpoints::PUBLISH_SINK_AFTER)
     }
+}
+
+/// The replays of dead letters that the rollback with this checkpoint undoes.
+fn undone_replays(manifest: &Manifest) -> Vec<PipelineId> {
+    let names = manifest.facts().undone_replays.into_iter();
+    names.map(|name| PipelineId::new(&manifest.pipeline.namespace, name)).collect()
 }
 
 /// The connector of a sink.
@@ -197,7 +219,7 @@ impl Publisher {
             committer.set_level(part.level);
             committer.set_waiting(waits.place());
             // An earlier plan's shorter retention must not purge what the running plan keeps.
-            committer.set_trash_retention(trash::retention(&part.plan));
+            committer.set_trash_retention(Retention::of(&part.plan));
             if let Some(reset) = part.forgotten.filter(|_| !is_rebuild(plan)) {
                 limit_reset(committer.as_mut(), reset, plan, (node, sink), components).await?;
                 let superseded = components.state.superseded(&plan.pipeline).await?;
@@ -217,6 +239,7 @@ impl Publisher {
                 ledger: None,
                 has_result: false,
                 checks_result: part.level >= level::FIFTH,
+                is_continued: part.plan.sinks().any(|(_, now)| registry.same_target(now, sink)),
             });
         }
         let (life, since) = (part.life.clone(), part.forgotten.unwrap_or(Epoch(0)));
@@ -230,6 +253,8 @@ impl Publisher {
             since,
             swept: false,
             sinks: targets,
+            partitioned: PartitionedTargets::of(plan, registry),
+            clock: clock.clone(),
         })
     }
 
@@ -341,6 +366,7 @@ impl Publisher {
         let epoch = manifest.epoch;
         if let Some((dlq, after)) = self.dlq.as_ref().zip(manifest.restored_epoch()) {
             dlq.remove_between(&manifest.pipeline, &self.life, after, epoch).await?;
+            dlq.undo_replays(&manifest.pipeline, &undone_replays(manifest)).await?;
         }
         let dead: Vec<StagedRef> =
             manifest.tasks.iter().flat_map(|t| t.ack.dead_letters.iter().cloned()).collect();
@@ -387,8 +413,8 @@ impl Publisher {
         self.swept = true;
         if manifest.finished
             && is_rebuild(&self.plan)
-            && self.since > Epoch(0)
-            && let Err(error) = dlq.remove_until(&manifest.pipeline, &self.life, self.since).await
+            && let Err(error) =
+                dlq.end_rebuild(&manifest.pipeline, &self.life, &self.ended_run(manifest)).await
         {
             tracing::warn!(%error, "dead letters of earlier runs could not be deleted; the next run will retry");
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use crate::manifest::StagedRef;
+use crate::rebuild::EndedRun;
 use crate::{Batch, Epoch, Incarnation, Life, PipelineId, Result, RowRef, TaskId};
 
 /// Separates a pipeline's name from the hash of a dead-letter replay. Not allowed in pipeline names.
@@ -139,6 +140,25 @@ pub trait DeadLetterQueue: Send + Sync {
     /// # Errors
     /// If the object store is unavailable; the next call retries.
     async fn remove_until(&self, _pipeline: &PipelineId, _life: &Life, _until: Epoch) -> Result<()> {
+        Ok(())
+    }
+
+    /// Like [`Self::remove_until`] for the runs before this one, but keeps the dead letters of runs that still have partitions in a target.
+    ///
+    /// # Errors
+    /// If the object store is unavailable; the next run retries.
+    async fn end_rebuild(&self, pipeline: &PipelineId, life: &Life, run: &EndedRun) -> Result<()> {
+        if run.since == Epoch(0) {
+            return Ok(());
+        }
+        self.remove_until(pipeline, life, run.since).await
+    }
+
+    /// Opens the dead letters again that these replays have taken, and deletes those that they have written. Idempotent.
+    ///
+    /// # Errors
+    /// If the object store is unavailable; the next call retries.
+    async fn undo_replays(&self, _pipeline: &PipelineId, _replays: &[PipelineId]) -> Result<()> {
         Ok(())
     }
 

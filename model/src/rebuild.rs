@@ -15,7 +15,9 @@ use crate::hash::fnv1a;
 use crate::life::Holder;
 use crate::plan::{Mode, Plan, SinkPlan};
 use crate::runs::WriteMode;
-use crate::{PipelineId, Result, RowRef};
+use crate::source::SourceConnector;
+use crate::trash::{Record, Retention};
+use crate::{Epoch, PipelineId, Result, RowRef};
 
 /// Whether a plan is a rebuild.
 pub fn is_rebuild(plan: &Plan) -> bool {
@@ -74,6 +76,19 @@ pub fn depends_on_reset_setting(plan: &Plan, registry: &Registry) -> bool {
         && plan.sinks().any(|(_, sink)| Support::of(sink, registry).can_replace() && appends(sink))
 }
 
+/// Whether the sinks of a plan store rows, and a rollback removes or overwrites them in each.
+pub fn can_take_back(plan: &Plan, registry: &Registry) -> bool {
+    let mut storing =
+        plan.sinks().filter(|(_, sink)| Support::of(sink, registry) != Support::KeepsNothing).peekable();
+    storing.peek().is_some()
+        && storing.all(|(_, sink)| {
+            registry.sinks.get(sink.connector.as_str()).is_some_and(|connector| {
+                connector.can_roll_back(&sink.config)
+                    || connector.write_mode(&sink.config, sink.delivery) == WriteMode::Upsert
+            })
+        })
+}
+
 /// The settings with which a sink is opened. Only a sink that can replace rows gets further keys.
 pub fn sink_config(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder) -> Value {
     let mut config = sink.config.clone();
@@ -85,12 +100,36 @@ pub fn sink_config(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder
         let siblings =
             plan.sinks().filter(|(_, other)| other.name != sink.name && other.connector == sink.connector);
         let siblings = siblings.map(|(_, other)| (other.name.clone(), other.config.clone())).collect();
-        let selection = selection(plan, registry);
-        ConfigFact::REBUILD.set(&mut config, &Rebuild { by, inputs: inputs.collect(), siblings, selection });
+        let rebuild = Rebuild {
+            by,
+            inputs: inputs.collect(),
+            siblings,
+            selection: selection(plan, registry),
+            reads_frames: plan.facts().reads_frames,
+            has_relative_input: any_source(plan, registry, has_relative_path),
+            reads_deliveries: any_source(plan, registry, |connector, of| connector.may_repeat_rows(of)),
+        };
+        ConfigFact::REBUILD.set(&mut config, &rebuild);
     } else if can_replace && plan.facts().reset_replaces {
         ConfigFact::RESET_REPLACES.set(&mut config, &true);
     }
     config
+}
+
+fn any_source(plan: &Plan, registry: &Registry, test: fn(&dyn SourceConnector, &Value) -> bool) -> bool {
+    plan.sources().any(|(_, source)| {
+        let connector = registry.sources.get(source.connector.as_str());
+        connector.is_some_and(|connector| test(connector.as_ref(), &source.config))
+    })
+}
+
+fn is_frame(connector: &dyn SourceConnector, config: &Value) -> bool {
+    connector.descriptor().abilities.files.is_some_and(|files| files.is_frame(config))
+}
+
+fn has_relative_path(connector: &dyn SourceConnector, config: &Value) -> bool {
+    let path = connector.descriptor().abilities.files.and_then(|files| files.path(config));
+    path.is_some_and(|path| !path.starts_with('/') && !path.contains("://"))
 }
 
 /// See [`Rebuild::selection`]. The names and the order of the sources do not count.
@@ -98,6 +137,9 @@ fn selection(plan: &Plan, registry: &Registry) -> u64 {
     let mut identities = BTreeSet::new();
     for (_, source) in plan.sources() {
         let place = match registry.sources.get(source.connector.as_str()) {
+            Some(connector) if plan.facts().reads_frames && is_frame(connector.as_ref(), &source.config) => {
+                json!(source.name)
+            }
             Some(connector) => connector.place(&source.config),
             None => source.config.clone(),
         };
@@ -105,6 +147,43 @@ fn selection(plan: &Plan, registry: &Registry) -> u64 {
     }
     fnv1a(json!([identities, plan.facts().parameters]).to_string())
 }
+
+/// What the commit of a rebuild has done to the earlier output of a sink.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Replacement {
+    /// The new result supersedes it.
+    #[default]
+    Superseded,
+    /// Some of it is in the trash.
+    Trashed,
+    /// These partitions are replaced, and all others stay.
+    Partitions(BTreeSet<String>),
+}
+
+/// A run of a rebuild that has read all its input. It decides what becomes of the dead letters of earlier runs.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct EndedRun {
+    /// The last epoch before the run, or 0.
+    pub since: Epoch,
+    /// Its last epoch.
+    pub last: Epoch,
+    /// The time of its end, in microseconds since 1970.
+    pub at_us: i64,
+    /// Rows have failed in the run.
+    pub has_dead_letters: bool,
+    /// The partitions that it has replaced in targets that keep their other partitions. Each is prefixed with its target.
+    pub partitions: BTreeSet<String>,
+    /// The entry of the trash for the earlier dead letters, if earlier output has gone to a trash.
+    pub trash: Option<Record>,
+    /// The pipeline's setting.
+    pub retention: Retention,
+}
+
+/// The end of the line that announces an entry of the trash, if the rebuild [reads deliveries](Rebuild::reads_deliveries).
+pub const ADVICE_FOR_DELIVERIES: &str = ". With `onReplace: read`, each run replaces the earlier deliveries: \
+    `laterRuns: incremental` collects them, and a rebuild without `onReplace` needs no trash";
 
 /// An incremental job whose output a rebuild would replace.
 #[derive(Debug, Clone)]

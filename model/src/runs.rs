@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
 use crate::connector::Registry;
+use crate::facts::PlanKind;
 pub use crate::markers::{CODE, FULL_RESULT};
 use crate::plan::{Edge, Mode, Node, NodeInput, NodeOutput, Plan, Port};
 use crate::step::{Op, Step};
@@ -51,6 +52,38 @@ pub enum WriteMode {
     Upsert,
     /// It can replace all of them: see [`Committer::replace_before`](crate::sink::Committer::replace_before).
     Replace,
+}
+
+/// What a later run does, if an incremental job reads only [plain queries](crate::connector::Abilities::is_plain_query).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Queries {
+    /// It asks them again, because it upserts their rows through stateless steps.
+    AskedAgain,
+    /// It does not ask them, because their rows would count twice.
+    AskedOnce,
+}
+
+impl Queries {
+    /// `None` for any other plan. Next to another source, a query may be a backfill, which must not overwrite newer rows.
+    pub fn of(plan: &Plan, registry: &Registry) -> Option<Self> {
+        let has_only_queries = plan.sources().all(|(_, source)| {
+            let connector = registry.sources.get(source.connector.as_str());
+            connector
+                .is_some_and(|connector| (connector.descriptor().abilities.is_plain_query)(&source.config))
+        });
+        if plan.mode != Mode::Job || plan.facts().kind != PlanKind::Incremental || !has_only_queries {
+            return None;
+        }
+        let modes = Vec::from_iter(plan.nodes.iter().filter_map(|node| write_mode(plan, node, registry)));
+        let upserts = !modes.is_empty() && modes.iter().all(|mode| *mode == WriteMode::Upsert);
+        Some(if upserts && is_stateless(plan) { Self::AskedAgain } else { Self::AskedOnce })
+    }
+}
+
+/// Whether no step of a plan remembers anything of earlier rows.
+pub fn is_stateless(plan: &Plan) -> bool {
+    plan.nodes.iter().flat_map(|node| &node.steps).all(|step| !step.op.properties().stateful)
 }
 
 /// The part of one node, which [`Role::inputs`] and [`Role::output`] summarize. Arrays have the main or left input, then the right one.

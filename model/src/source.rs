@@ -147,6 +147,10 @@ pub trait Source: Send {
     /// lack. The source must read these again before the next checkpoint. Called before the first read.
     fn set_missing_tables(&mut self, _names: &[String]) {}
 
+    /// Says that rows may be delivered again, because the job only upserts them. A [plain query](crate::runs::Queries) is then asked
+    /// again if it was read to its end, or if it cannot be resumed. Its rows get new identities. Called before the first read.
+    fn allow_repeats(&mut self) {}
+
     /// Takes the records of the last read that exist nowhere else after the commit, each with its position. A row that fails in a
     /// later step has its record in its dead letter.
     fn take_originals(&mut self) -> Vec<(u64, bytes::Bytes)> {

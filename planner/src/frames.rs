@@ -44,6 +44,7 @@ impl Objects {
         if graph.sinks.iter().all(|sink| outputs.iter().any(|(name, _)| *name == sink.def.name.value)) {
             (graph.dlq.path, graph.dlq.store) = (None, None);
         }
+        graph.reads_frames = !inputs.is_empty();
         graph.frame_sinks = outputs.iter().map(|(name, _)| name.clone()).collect();
         let registry = &self.shared.registry;
         rebuild_if_replacing(graph, registry);

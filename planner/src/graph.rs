@@ -47,6 +47,8 @@ pub(crate) struct Graph {
     pub(crate) time_zone: Option<Located<String>>,
     /// The sinks whose rows go to data frames.
     pub(crate) frame_sinks: Vec<String>,
+    /// Frames replace some of its sources or lookups.
+    pub(crate) reads_frames: bool,
     pub(crate) parallelism: Option<u32>,
     pub(crate) dlq: DlqPlan,
     pub(crate) placement: Wishes,
@@ -183,6 +185,7 @@ pub(crate) fn resolve(def: &PipelineDef, objects: &Shared, diags: &mut Diagnosti
         trash_keep_ms: def.trash_keep_ms,
         time_zone: def.time_zone.clone(),
         frame_sinks: Vec::new(),
+        reads_frames: false,
         parallelism: def.parallelism,
         dlq: def.dlq.clone(),
         placement: def.placement.clone(),

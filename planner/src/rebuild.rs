@@ -151,6 +151,7 @@ pub(crate) fn store<'g>(plan: &mut Plan, graph: &'g Graph, registry: &Registry) 
     plan.update_facts(|facts| {
         facts.kind = PlanKind::Rebuild;
         facts.strict_sources = strict_sources;
+        facts.reads_frames = graph.reads_frames;
     });
     for node in &mut plan.nodes {
         if let NodeOutput::Sink(sink) = &mut node.output

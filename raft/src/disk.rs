@@ -103,22 +103,37 @@ pub(crate) fn create_dir(dir: &Path) -> Result<()> {
     Ok(())
 }
 
+const LOCK: &str = "LOCK";
+
 /// Held as long as a process uses a data directory.
 pub(crate) struct DirLock(File);
 
 impl DirLock {
     /// Takes the lock, or reports which process holds it.
     pub(crate) fn take(dir: &Path) -> Result<Self> {
-        let path = dir.join("LOCK");
-        let failed = |e| crate::error::io("open its lock file", &path, e);
+        Self::take_file(dir, &dir.join(LOCK))
+    }
+
+    /// Takes a lock on the directory that excludes only [`Self::take`].
+    pub(crate) fn share(dir: &Path) -> Result<Self> {
+        Self::lock(dir, &dir.join(LOCK), File::try_lock_shared)
+    }
+
+    /// Like [`Self::take`], for a part of the directory that has a lock file of its own.
+    pub(crate) fn take_file(dir: &Path, path: &Path) -> Result<Self> {
+        Self::lock(dir, path, File::try_lock)
+    }
+
+    fn lock(dir: &Path, path: &Path, try_lock: fn(&File) -> Result<(), TryLockError>) -> Result<Self> {
+        let failed = |e| crate::error::io("open its lock file", path, e);
         let mut file = OpenOptions::new()
             .read(true)
             .write(true)
             .create(true)
             .truncate(false)
-            .open(&path)
+            .open(path)
             .map_err(failed)?;
-        match file.try_lock() {
+        match try_lock(&file) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => return Err(locked(dir, &mut file)),
             Err(TryLockError::Error(e)) => return Err(failed(e)),

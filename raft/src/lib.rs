@@ -14,6 +14,7 @@ mod replicated;
 mod restore;
 mod sealed;
 mod segment;
+mod shared;
 mod single;
 mod snapshot;
 mod state;
@@ -30,6 +31,7 @@ pub use replicated::{
     Change, Changes, Identity, Leadership, NodeAddress, NodeStatus, Reach, ReplicatedLog, Reply, Role, Rpc,
     Settings, Standing, Status, Transport, check_change,
 };
+pub use shared::SharedLog;
 pub use single::{Options, SingleVoterLog};
 pub use state::ClusterState;
 pub use view::LogView;

@@ -74,15 +74,9 @@ impl SingleVoterLog {
 #[async_trait]
 impl Log for SingleVoterLog {
     async fn propose(&self, command: Command) -> Result<Outcome> {
-        assert!(!matches!(command, Command::ChangeObjects { .. }), "its snapshots have no stored objects");
-        let bytes = encode_command(&command);
-        if bytes.len() > MAX_PAYLOAD {
-            let why = format!("a command of {} bytes is over the log's limit of {MAX_PAYLOAD}", bytes.len());
-            return Err(Error::bad_input(codes::COMMAND_TOO_LARGE, why));
-        }
-        let (answer, answered) = oneshot::channel();
+        let (proposal, answered) = proposal(command)?;
         let proposals = self.proposals.as_ref().expect("only taken when the log is dropped");
-        let sent = proposals.lock().send(Proposal { command, bytes, answer });
+        let sent = proposals.lock().send(proposal);
         sent.map_err(|_| stopped())?;
         answered.await.map_err(|_| stopped())?
     }
@@ -106,7 +100,19 @@ impl Drop for SingleVoterLog {
     }
 }
 
-fn stopped() -> Error {
+/// A command for the writer, and the receiver of its outcome.
+pub(crate) fn proposal(command: Command) -> Result<(Proposal, oneshot::Receiver<Result<Outcome>>)> {
+    assert!(!matches!(command, Command::ChangeObjects { .. }), "its snapshots have no stored objects");
+    let bytes = encode_command(&command);
+    if bytes.len() > MAX_PAYLOAD {
+        let why = format!("a command of {} bytes is over the log's limit of {MAX_PAYLOAD}", bytes.len());
+        return Err(Error::bad_input(codes::COMMAND_TOO_LARGE, why));
+    }
+    let (answer, answered) = oneshot::channel();
+    Ok((Proposal { command, bytes, answer }, answered))
+}
+
+pub(crate) fn stopped() -> Error {
     Error::runtime(
         codes::LOG_STOPPED,
         "the log's writer has stopped; the command may or may not have been applied",

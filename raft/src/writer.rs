@@ -99,6 +99,11 @@ impl Writer {
         }
     }
 
+    /// Whether a write has failed in a way that only a restart repairs.
+    pub(crate) fn is_broken(&self) -> bool {
+        self.broken.is_some()
+    }
+
     fn failure(&self, kind: io::ErrorKind, why: &str) -> Error {
         error::io("make a command durable", &self.path, io::Error::new(kind, why))
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::plan::{NodeOutput, Plan};
 use conveyor_model::progress::Member;
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::{NodeId, TaskId};
 use conveyor_planner::Placement;
 use serde::{Deserialize, Serialize};
@@ -75,6 +76,7 @@ impl Assignment {
     }
 
     /// Assigns each sink to the member of its first subtask, and the dead letters to the first member.
+    /// In a rebuild they go with its first sink, because what that sink has replaced decides which earlier ones stay.
     pub(crate) fn publishes(&self, plan: &Plan) -> BTreeMap<Member, Publishes> {
         let mut all: BTreeMap<Member, Publishes> = BTreeMap::new();
         for node in plan.nodes.iter().filter(|n| matches!(n.output, NodeOutput::Sink(_))) {
@@ -82,7 +84,10 @@ impl Assignment {
             all.entry(first).or_default().sinks.push(node.name.clone());
         }
         if plan.dlq.enabled {
-            all.entry(0).or_default().dead_letters = true;
+            let first_sink = plan.sinks().next().filter(|_| is_rebuild(plan));
+            let of_sink =
+                first_sink.and_then(|(node, _)| self.tasks.get(node.id.0 as usize)?.first().copied());
+            all.entry(of_sink.unwrap_or(0)).or_default().dead_letters = true;
         }
         all
     }

@@ -9,6 +9,7 @@
 //! pipelines/<namespace>/<name>/replayed/<random>.arrow
 //! pipelines/<namespace>/<name>/failures/<epoch>-<sha256>-<writer>
 //! pipelines/<namespace>/<name>/replay-times/<time>
+//! pipelines/<namespace>/<name>/ended-replays/<replay>.json
 //! pipelines/<namespace>/<name>/savepoints/<savepoint>.json
 //! pipelines/<namespace>/<name>/plans/<sha256>.json
 //! pipelines/<namespace>/<name>/versions/<version>-<time>.json
@@ -25,6 +26,9 @@
 //! _conveyor/staging/<namespace>.<name>/<incarnation>-<task>-<sequence>-<random>-<life>.staged
 //! _conveyor/replayed/<namespace>.<name>/<life>/<replay>-<epoch>.parquet
 //! _conveyor/replaying/<namespace>.<name>/<life>/<replay>-<epoch>.parquet
+//! _conveyor/kept/<namespace>.<name>/<life>/<epoch>-<epoch>.json
+//! _conveyor/trash/<id>.json
+//! _conveyor/trash/<id>/<key>.trashed
 //! _conveyor/purging/<random>.json
 //! _conveyor/purged/<key>
 //! _conveyor/joining/<folder>.json
@@ -41,7 +45,8 @@ use conveyor_model::{Epoch, Incarnation, PipelineId, TaskId};
 use sha2::{Digest, Sha256};
 
 pub(crate) use self::maintenance::{
-    compacting, compaction_intent, purge_intent, purged, purged_files, purging,
+    compacting, compaction_intent, ended_replay, ended_replays, kept_run, kept_runs, purge_intent, purged,
+    purged_files, purging,
 };
 
 /// Folder for internal dead-letter files, hidden from readers of the Parquet files.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use conveyor_model::cold_sort::ColdSort as _;
+use conveyor_model::facts::RunCounts;
 use conveyor_model::manifest::{FORMAT, Manifest, ManifestRef, Manifests as _};
 use conveyor_model::{Error, PipelineId, Result, Watermark};
 
@@ -12,6 +13,7 @@ use crate::{Store, codes, paths};
 /// The start of the names of automatic savepoints, and how many of them are retained.
 const BEFORE_EDIT: (&str, usize) = ("before-v", 5);
 const DAILY: (&str, usize) = ("daily-", 3);
+const RUN_END: (&str, usize) = ("run-end-", 10);
 /// The most savepoints of one pipeline that users have named.
 const NAMED: usize = 20;
 
@@ -28,7 +30,7 @@ pub struct Savepoint {
 }
 
 fn is_automatic(name: &str) -> bool {
-    [BEFORE_EDIT, DAILY]
+    [BEFORE_EDIT, DAILY, RUN_END]
         .iter()
         .filter_map(|(prefix, _)| name.strip_prefix(prefix))
         .any(|rest| rest.bytes().all(|b| b.is_ascii_digit() || b == b'-'))
@@ -108,6 +110,30 @@ impl Store {
         self.delete_savepoint(id, &name).await?;
         let is_saved = self.save(id, &name, checkpoint).await?;
         self.expire(id, BEFORE_EDIT).await.map(|()| is_saved)
+    }
+
+    /// Like [`Self::save`], for the checkpoint that has ended a run of a job. A run that has read nothing gets no savepoint,
+    /// and one that is followed by an edit gets no second one.
+    pub async fn save_run_end(
+        &self,
+        id: &PipelineId,
+        checkpoint: &ManifestRef,
+        last: &Manifest,
+    ) -> Result<()> {
+        let rows = |of: &Manifest| {
+            let mut totals = of.totals.clone();
+            RunCounts::remove(&mut totals);
+            (of.forgotten, totals.values().map(|rows| rows.rows_in).sum::<u64>())
+        };
+        let all = self.savepoints(id).await?;
+        let newest = all.iter().rfind(|one| is_automatic(&one.name) && one.name.starts_with(RUN_END.0));
+        let precedes_edit =
+            all.iter().any(|one| one.name.starts_with(BEFORE_EDIT.0) && one.manifest.epoch == last.epoch);
+        if precedes_edit || newest.is_some_and(|one| rows(&one.manifest) == rows(last)) {
+            return Ok(());
+        }
+        self.save(id, &format!("{}{}", RUN_END.0, last.epoch), checkpoint).await?;
+        self.expire(id, RUN_END).await
     }
 
     pub(crate) async fn save_daily(&self, id: &PipelineId, checkpoint: &ManifestRef) -> Result<()> {

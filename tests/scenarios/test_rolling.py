@@ -5,7 +5,7 @@ import time
 
 import pytest
 from clusters import is_complete, ticks
-from rigs import KILLS, SEED, numbered
+from rigs import KILLS, SEED, numbered, until
 
 
 def checkpoints(job, count):
@@ -44,14 +44,50 @@ def test_a_new_column_after_a_kill(job):
     job.start()
     checkpoints(job, 4)
     job.kill()
-    job.spec["steps"].append(step := {"compute": {"twice": "2 * id"}})
-    job.fails("files-open")
-    for steps in job.spec["steps"][:-1], [*job.spec["steps"][:-1], step]:
-        job.spec["steps"] = steps
-        job.start()
-        checkpoints(job, 3)
-        job.stop()
+    job.spec["steps"].append({"compute": {"twice": "2 * id"}})
+    job.start()
+    checkpoints(job, 4)
+    job.stop()
     assert is_complete([row["id"] for row in job.rows()])
+    assert {"twice" in row for row in job.rows()} == {False, True}
+
+
+@pytest.mark.parametrize("is_input_gone", [False, True])
+def test_a_reset_after_a_kill_writes_the_rows_of_open_files_once(is_input_gone, job):
+    job.add(numbered(0, 3))
+    sink = {"file": {"path": "out/", "format": "ndjson", "rollTime": "1h"}}
+    job.define(sink=sink, mode="streaming", edition=2, checkpoint={"interval": "200ms"}).start()
+    first = next(job.folder.glob("in/*"))
+
+    def with_open_files():
+        return sum("#held-rows" in file.read_text() for file in job.folder.glob(".conveyor/**/manifests/*.json"))
+
+    # A second checkpoint shows that the first is committed.
+    job.until(with_open_files)
+    job.add(numbered(3, 4))
+    job.until(lambda: with_open_files() > 1)
+    job.kill()
+    assert job.rows() == []
+    if is_input_gone:
+        first.unlink()
+    job.run("run", "--reset", "--drain-when-idle", "2s")
+    # A reset without `existing` adds to published files, so the row whose input is left may then be there twice.
+    assert job.numbers() in ([[0, 1, 2, 3], [0, 1, 2, 3, 3]] if is_input_gone else [[0, 1, 2, 3]])
+
+
+def test_a_failed_pipeline_publishes_before_a_new_column(job, pg, start_cluster):
+    pg.execute("CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (0), (1)")
+    cluster = start_cluster()
+    sink = {"file": {"path": "out/", "format": "ndjson", "rollTime": "1h"}}
+    spec = job.define(pg.changes("t"), sink, mode="streaming", edition=2, checkpoint={"interval": "200ms"}).spec
+    cluster.apply(spec)
+    until(lambda: cluster.pipeline().get("epoch"))
+    pg.execute("INSERT INTO t VALUES (2)")
+    pg.execute("ALTER TABLE t ADD note text; INSERT INTO t VALUES (3)")
+    until(lambda: cluster.pipeline()["phase"] == "failed")
+    assert job.rows() == []
+    cluster.apply(spec | {"sink": {"name": "out", "file": {"path": "out/", "format": "ndjson", "rollTime": "1s"}}})
+    until(lambda: job.numbers() == [0, 1, 2, 3])
 
 
 def test_a_cluster_publishes_before_a_new_column(job, start_cluster):

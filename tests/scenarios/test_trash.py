@@ -241,3 +241,66 @@ def test_quiet_does_not_hide_failed_rows_or_partial_totals(job):
     assert job.run("run", "--quiet") == ""
     job.add(numbered(3, 4))
     assert "cover only the rows of this run" in job.run("run", "--quiet")
+
+
+def test_an_empty_result_does_not_destroy_a_single_file(job):
+    (job.folder / "load.sql").write_text("COPY (FROM 'today.csv') TO 'report.parquet'")
+    printed = []
+    for rows in "1\n", "2\n", "", "":
+        (job.folder / "today.csv").write_text("n\n" + rows)
+        printed.append(ctl(job, "run", "load.sql", "--quiet"))
+    assert ["trash" in text for text in printed] == [False, False, True, False], printed
+    assert numbers(restore(job, printed[2])) == [2]
+    assert len(entries(job)) == 1
+
+
+@pytest.mark.parametrize("out", ["folder", "csv"], indirect=True)
+def test_a_rebuild_does_not_supersede_earlier_deliveries(out, job):
+    job.define({"file": {"path": "in/today.ndjson", "onReplace": "read"}}, out.sink, edition=2, laterRuns="rebuild")
+    for n in 1, 2:
+        (job.folder / "in/today.ndjson").write_text(json.dumps({"n": n}) + "\n")
+        printed = job.run()
+    assert "`laterRuns: incremental` collects them" in printed
+    assert numbers(restore(job, printed)) == [1]
+
+
+def test_a_rollback_keeps_the_rows_of_a_sink_that_is_left_out(job):
+    spec = job.define().spec
+    spec["sinks"] = [spec.pop("sink"), {"name": "more", "file": {"path": "more/", "format": "ndjson"}}]
+    for n in 0, 1:
+        job.add([{"n": n}])
+        job.run()
+        ctl(job, "savepoint", "create", "case", f"after-{n}")
+    spec["sinks"].pop()
+    assert "sink more: its target is left, and keeps its rows" in job.run("run", "--from-savepoint", "after-0", "--accept-state-loss")
+    assert job.numbers() == duckdb.sql(f"SELECT list(n ORDER BY n) FROM '{job.folder}/more/*.ndjson'").fetchall()[0][0] == [0, 1]
+
+
+def test_plan_lists_removals(job):
+    def removals(*flags):
+        job.run("validate")
+        [plan] = json.loads(subprocess.check_output([PROGRAM, "plan", "p.yaml", "-o", "json", *flags], cwd=job.folder))
+        return [(one["order"], one["scope"]) for one in plan["removals"]]
+
+    job.add([{"n": 0}])
+    job.define(edition=2).run()
+    assert (removals(), removals("--reset")) == ([], [("reset", "ownOutput")])
+    job.run(*RESET)
+    assert removals() == []
+    job.define(sink={"file": FOLDER["file"] | {"existing": "replace"}}, edition=2)
+    assert removals() == [("rebuild", "allRows")]
+    assert "the rebuild replaces all rows; the trash keeps what is not superseded for 30d" in job.run("plan")
+
+
+def test_a_job_does_not_overwrite_the_files_of_a_namesake_whose_ledger_a_rebuild_has_deleted(job, other):
+    sink = {"file": {"path": f"{job.folder}/lake/", "format": "parquet", "partitionBy": ["day"]}}
+    job.add([{"n": 8, "day": 1}, {"n": 9, "day": 2}])
+    job.define(sink=sink).run()
+    (job.folder / "in/all.csv").write_text("n,day\n1,1\n")
+    (job.folder / "daily.sql").write_text(DAILY.format("lake", "day", ", OVERWRITE_OR_IGNORE"))
+    ctl(job, "run", "daily.sql", "--set", "day=1", "--accept-state-loss")
+    other.add([{"n": 2, "day": 2}])
+    other.define(sink=sink).fails("ledger-ahead")
+    job.add([{"n": 10, "day": 2}])
+    job.run()
+    assert numbers(job.folder / "lake/day=2") == [9, 10]

@@ -97,7 +97,7 @@ impl AddedCommand {
             )
             .subcommand(
                 TrashCommand::augment_subcommands(Command::new("trash")).subcommand_required(true).about(
-                    "Lists, restores and purges the files that rebuilds, resets and rollbacks have removed",
+                    "Lists, restores and purges the output that rebuilds, resets and rollbacks have removed",
                 ),
             )
             .mut_subcommand("rollback", |verb| {

@@ -73,12 +73,12 @@ pub struct ApplyArgs {
     /// Fails unless the pipeline has this version.
     #[arg(long, value_name = "N")]
     pub if_version: Option<u64>,
-    /// Continues with a changed manifest even if that discards state. With `--reset` or a savepoint, it also removes output whose input is gone: files go to
-    /// the trash, and table rows are deleted. Without this flag, the error says what would be lost.
+    /// Continues with a changed manifest even if that discards state. With `--reset` or a savepoint, it also moves output whose input is gone
+    /// to the trash. Without this flag, the error says what would be lost.
     #[arg(long)]
     pub accept_state_loss: bool,
     /// Discards positions and state, and starts from the beginning. In a job of edition 2, or with `existing: replace`, it also removes
-    /// the pipeline's earlier files and table rows. Files go to the trash, unless the sources still have all their input.
+    /// the pipeline's earlier files and table rows. They go to the trash, unless the sources still have all their input.
     #[arg(long)]
     pub reset: bool,
     /// Waits up to this long until a job has finished, or any other pipeline is running and has committed or
@@ -202,12 +202,12 @@ pub struct RollbackArgs {
     /// The version to roll back to, as listed by `history`.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub to: u64,
-    /// Continues even if that discards state. With `--reset` or a savepoint, it also removes output whose input is gone: files go to
-    /// the trash, and table rows are deleted. Without this flag, the error says what would be lost.
+    /// Continues even if that discards state. With `--reset` or a savepoint, it also moves output whose input is gone
+    /// to the trash. Without this flag, the error says what would be lost.
     #[arg(long)]
     pub accept_state_loss: bool,
     /// Discards positions and state, and starts from the beginning. In a job of edition 2, or with `existing: replace`, it also removes
-    /// the pipeline's earlier files and table rows. Files go to the trash, unless the sources still have all their input.
+    /// the pipeline's earlier files and table rows. They go to the trash, unless the sources still have all their input.
     #[arg(long)]
     pub reset: bool,
 }

@@ -16,6 +16,7 @@ pub(crate) struct Embedding {
     pub(crate) correction: CorrectArgs,
     pub(crate) savepoint: FromSavepoint,
     pub(crate) purge: bool,
+    pub(crate) reset: bool,
 }
 
 #[derive(Default, ClapArgs)]
@@ -64,6 +65,13 @@ struct PurgeArgs {
     purge: bool,
 }
 
+#[derive(ClapArgs)]
+struct ResetArgs {
+    /// Lists what `--reset` would remove. Nothing is changed.
+    #[arg(long, conflicts_with = "out")]
+    reset: bool,
+}
+
 fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=').map(|(name, path)| (name.to_owned(), path.to_owned())).ok_or("write NAME=PATH")
 }
@@ -73,6 +81,7 @@ impl Embedding {
         ProcessArgs::augment_args(command)
             .mut_subcommand("run", FrameArgs::augment_args)
             .mut_subcommand("plan", FrameArgs::augment_args)
+            .mut_subcommand("plan", ResetArgs::augment_args)
             .mut_subcommand("run", |run| {
                 FromSavepoint::augment_args(run)
                     .mut_arg("from_savepoint", |flag| flag.conflicts_with_all(["dry_run", "restored"]))
@@ -90,7 +99,10 @@ impl Embedding {
                 (all.frames, all.savepoint) =
                     (FrameArgs::from_arg_matches(of)?, FromSavepoint::from_arg_matches(of)?)
             }
-            Some(("plan", of)) => all.frames = FrameArgs::from_arg_matches(of)?,
+            Some(("plan", of)) => {
+                all.frames = FrameArgs::from_arg_matches(of)?;
+                all.reset = ResetArgs::from_arg_matches(of)?.reset;
+            }
             Some(("apply", of)) => all.savepoint = FromSavepoint::from_arg_matches(of)?,
             Some(("delete", of)) => all.purge = PurgeArgs::from_arg_matches(of)?.purge,
             Some(("describe", of)) => all.wait = WaitArgs::from_arg_matches(of)?.wait,

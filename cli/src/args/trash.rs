@@ -6,7 +6,7 @@ use super::{DataDir, Format, OptionalFiles};
 
 #[derive(Subcommand)]
 pub(crate) enum TrashCommand {
-    /// Lists the entries in the trash of output folders.
+    /// Lists the entries in the trash of output folders, databases and dead-letter locations.
     List {
         #[command(flatten)]
         of: TrashOf,
@@ -14,14 +14,14 @@ pub(crate) enum TrashCommand {
         #[arg(short, long, value_enum, default_value_t = Format::Text)]
         output: Format,
     },
-    /// Copies the files of an entry to a new folder. The entry, the output and the pipeline stay as they are.
+    /// Copies the files of an entry to a new folder, or prints the SQL that returns its rows. The entry, the output and the pipeline stay as they are.
     Restore {
         /// The entry, as `trash list` shows it.
         #[arg(value_name = "ID")]
         id: String,
-        /// A folder that is new or empty.
+        /// For files: a folder that is new or empty.
         #[arg(long, value_name = "FOLDER")]
-        to: String,
+        to: Option<String>,
         #[command(flatten)]
         of: TrashOf,
     },
@@ -35,7 +35,7 @@ pub(crate) enum TrashCommand {
     },
 }
 
-// Selects output folders: the one that is named, those of manifests, or else those of the pipelines in a data directory.
+// Selects targets: the folder that is named, those of manifests, or else those of the pipelines in a data directory.
 #[derive(ClapArgs)]
 pub(crate) struct TrashOf {
     /// The output folder, as a local path or a URL. It needs neither a manifest nor a data directory.

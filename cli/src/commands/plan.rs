@@ -1,27 +1,35 @@
 //! `plan`: what would run, and what happens to state.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use conveyor_api::client::{ChangeOptions, ManifestOrigin as _};
+use conveyor_api::client::{ChangeOptions, ManifestOrigin as _, Typed};
 use conveyor_api::open::{AppliedPipeline, ObjectChange, Open};
-use conveyor_api::views::{ChangeAction, Changes, PlanBody};
-use conveyor_model::Error;
+use conveyor_api::views::{ApplyBody, ChangeAction, Changes, PlanBody};
+use conveyor_compile::migration::Accept;
+use conveyor_compile::start::{Caller, Checks, Removal};
+use conveyor_compile::targets::Targets;
+
+use conveyor_engine::SystemClock;
 use conveyor_model::connector::Registry;
+use conveyor_model::plan::Plan;
+use conveyor_model::{Clock, Error, PipelineId};
+use conveyor_store::Store;
 use serde_json::{Value, json};
 
 use super::plan_file::ApplySet;
-use crate::args::embedding::FrameArgs;
+use crate::args::embedding::Embedding;
 use crate::args::{Global, PlanArgs, PlanFormat};
 use crate::cluster::{Client, context};
 use crate::machine::{self, Machine};
 use crate::manifests::{self, Bundle, Failure};
-use crate::node::Node;
+use crate::node::{DataDirectory as _, Node};
 use crate::{codes, exit, output, probes};
 
 /// Shows plans. With `--detailed-exitcode`: 0 nothing to do, 1 error, 2 changes.
-pub(super) async fn run(global: &Global, args: &PlanArgs, frames: &FrameArgs, registry: &Registry) -> u8 {
+pub(super) async fn run(global: &Global, args: &PlanArgs, more: &Embedding, registry: &Registry) -> u8 {
     let shown = async {
-        let changes = show(args, frames, registry).await?;
+        let changes = show(args, more, registry).await?;
         if args.check {
             check(args, registry).await?;
         }
@@ -49,7 +57,7 @@ async fn check(args: &PlanArgs, registry: &Registry) -> Result<(), Failure> {
 }
 
 /// What a cluster would change.
-async fn remote(client: &Client, args: &PlanArgs, registry: &Registry) -> Result<bool, Failure> {
+async fn remote(client: &Client, args: &PlanArgs, reset: bool, registry: &Registry) -> Result<bool, Failure> {
     if args.files.parallelism.is_some() {
         let why = "--parallelism applies to pipelines that run in this process: a cluster's routers have their own setting";
         return Err(Error::bad_input(codes::PLAN_PARALLELISM, why)
@@ -63,9 +71,18 @@ async fn remote(client: &Client, args: &PlanArgs, registry: &Registry) -> Result
     }
     let own: Vec<_> = checked.pipelines.keys().cloned().collect();
     // Objects shared by several pipelines are sent once.
-    let manifest = Bundle::of(&checked.pipelines.into_values().flatten().collect::<BTreeSet<_>>());
-    let body = PlanBody { manifest: manifest.text.clone() };
-    let planned = client.dry_run(&body).await.map_err(|rejection| manifest.locate(rejection))?;
+    let pipelines = checked.pipelines;
+    let manifest = Bundle::of(pipelines.values().flatten().collect::<BTreeSet<_>>());
+    let planned = if reset {
+        let mut all = Vec::new();
+        for (id, parts) in &pipelines {
+            all.push(remote_reset(client, id, &Bundle::of(parts)).await?);
+        }
+        all
+    } else {
+        let body = PlanBody { manifest: manifest.text.clone() };
+        client.dry_run(&body).await.map_err(|rejection| manifest.locate(rejection))?
+    };
     if let Some(path) = &args.out {
         ApplySet::write(path, &manifest.text, &planned, &own)?;
     }
@@ -79,6 +96,43 @@ async fn remote(client: &Client, args: &PlanArgs, registry: &Registry) -> Result
     }
     manifests::show_warnings(&warnings);
     Ok(changes)
+}
+
+/// Validates a reset of one pipeline. A loss of state is shown, not refused.
+async fn remote_reset(
+    client: &Client,
+    id: &PipelineId,
+    manifest: &Bundle,
+) -> Result<Typed<AppliedPipeline>, Failure> {
+    let body = ApplyBody {
+        manifest: manifest.text.clone(),
+        accept_state_loss: true,
+        reset: true,
+        plan_sha256: None,
+    };
+    let options = ChangeOptions { validate_only: true, if_version: None };
+    client.apply(id, &body, options).await.map_err(|rejection| manifest.locate(rejection))
+}
+
+/// What the next run in this process may remove.
+async fn removals(
+    node: Option<&Node>,
+    plan: &Plan,
+    reset: bool,
+    args: &PlanArgs,
+    registry: &Registry,
+) -> Result<Vec<Removal>, Error> {
+    let (state, old) = match node {
+        Some(node) => node.known(plan, reset).await?,
+        None => Default::default(),
+    };
+    let store = match node {
+        Some(node) => node.store.clone(),
+        None => Arc::new(Store::open_existing(args.data.store_place()?)?),
+    };
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let checks = Checks::new(&store, Targets { registry, clock: &clock }, Caller::Run);
+    checks.removals(&state, old.as_ref(), plan, Accept { reset, state_loss: false }).await
 }
 
 /// What a cluster would change for manifests without pipelines.
@@ -164,9 +218,9 @@ fn suggest_cluster(failure: Failure) -> Failure {
     }
 }
 
-async fn show(args: &PlanArgs, frames: &FrameArgs, registry: &Registry) -> Result<bool, Failure> {
+async fn show(args: &PlanArgs, more: &Embedding, registry: &Registry) -> Result<bool, Failure> {
     if let Some(target) = context::target_unless(&args.data, &args.cluster)? {
-        return remote(&Client::new(&target)?, args, registry).await;
+        return remote(&Client::new(&target)?, args, more.reset, registry).await;
     }
     if args.out.is_some() {
         return Err(Error::bad_input(codes::PLAN_OUT, "--out requires a cluster to plan for")
@@ -174,7 +228,7 @@ async fn show(args: &PlanArgs, frames: &FrameArgs, registry: &Registry) -> Resul
             .into());
     }
     let known = Node::continued(&args.data, registry).await;
-    let loaded = match frames.given() {
+    let loaded = match more.frames.given() {
         Some(frames) => super::run::frames::load(&args.files, &args.data, frames, registry).await?,
         None => {
             manifests::load_in(&args.data, &args.files, registry, known).await.map_err(suggest_cluster)?
@@ -192,12 +246,13 @@ async fn show(args: &PlanArgs, frames: &FrameArgs, registry: &Registry) -> Resul
             None => conveyor_planner::diff(None, plan, registry),
         };
         changes |= !diff.is_empty();
+        let removals = removals(node.as_ref(), plan, more.reset, args, registry).await?;
         if args.output.documents().is_none() {
             let words = match args.output {
                 PlanFormat::Wide => conveyor_planner::explain(compiled),
                 _ => conveyor_planner::summarize(compiled),
             };
-            output::line(words.trim_end())?;
+            output::line((words + &Removal::section(&removals)).trim_end())?;
             output::line("")?;
             if let Some(manifest) = loaded.objects.manifest_of_script(plan) {
                 output::line(&format!("# The same job as a manifest:\n{manifest}"))?;
@@ -206,7 +261,7 @@ async fn show(args: &PlanArgs, frames: &FrameArgs, registry: &Registry) -> Resul
         } else {
             let plan = serde_json::to_value(plan)
                 .map_err(|e| Error::runtime(codes::PLAN_JSON, "the plan cannot be shown").because(e))?;
-            documents.push(json!({"plan": plan, "changes": !diff.is_empty(), "diff": diff.to_string()}));
+            documents.push(json!({"plan": plan, "changes": !diff.is_empty(), "diff": diff.to_string(), "removals": removals}));
         }
     }
     if let Some(format) = args.output.documents() {

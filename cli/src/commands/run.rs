@@ -6,6 +6,7 @@ mod dry;
 pub(super) mod failed_rows;
 pub(super) mod frames;
 mod host;
+mod open_files;
 mod options;
 mod outcome;
 mod pipeline;
@@ -24,6 +25,7 @@ use conveyor_engine::state::MemoryBudget;
 use conveyor_engine::{Shutdown, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::plan::{NodeInput, NodeOutput};
+use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::{Error, Result};
 use conveyor_net::{Tls, Tokens};
 use conveyor_planner::Compiled;
@@ -79,7 +81,7 @@ pub(super) async fn run_job(options: Options<'_>, registry: &Registry) -> Result
     if let Err(error) = &signals {
         tracing::warn!("{error}; Ctrl-C ends the process without a drain");
     }
-    let node = Node::open(&args.data).await?;
+    let node = open_node(args, &loaded.compiled).await?;
     let port = dashboard::Port::bind(args).await?;
     let mut accepted = Vec::new();
     let accept = Accept { state_loss: args.accept_state_loss, reset: args.reset };
@@ -135,8 +137,23 @@ pub(super) async fn run_job(options: Options<'_>, registry: &Registry) -> Result
     if let Some(clients) = clients {
         clients.close().await;
     }
-    let pipelines = running.iter().zip(ends).map(|(pipeline, end)| PipelineOutcome::new(pipeline, end));
-    Ok(Outcome { pipelines: pipelines.collect() })
+    let mut pipelines = Vec::new();
+    for (pipeline, mut end) in running.iter().zip(ends) {
+        if let Err(error) = end {
+            end = Err(accept::with_advice(&node, registry, &pipeline.current().plan, error).await);
+        }
+        pipelines.push(PipelineOutcome::new(pipeline, end));
+    }
+    Ok(Outcome { pipelines })
+}
+
+/// Opens the data directory. Rebuilds keep nothing that others need, so they lock only their own names.
+async fn open_node(args: &RunArgs, all: &[Compiled]) -> Result<Node> {
+    // The dashboard can apply any pipeline.
+    if args.dashboard.is_some() || args.restored || !all.iter().all(|compiled| is_rebuild(&compiled.plan)) {
+        return Node::open(&args.data).await;
+    }
+    Node::open_for(&args.data, &Vec::from_iter(all.iter().map(|compiled| compiled.plan.pipeline.clone())))
 }
 
 /// Compiles the pipelines, shows their warnings, and checks that they can share this process.

@@ -29,14 +29,31 @@ pub(super) async fn run(global: &Global, command: &TrashCommand, registry: &Regi
         command;
     let targets = open(&select(of, registry).await?, registry)?;
     let mut all = Vec::new();
+    // A target that does not answer must not hide the entries of the others.
+    let mut failure = None;
     for trash in targets.values() {
-        let entries = trash.list().await?;
-        all.extend(entries.into_iter().map(|entry| Found { trash: trash.as_ref(), entry }));
+        match trash.list().await {
+            Ok(entries) => {
+                all.extend(entries.into_iter().map(|entry| Found { trash: trash.as_ref(), entry }))
+            }
+            Err(error) => failure = failure.or(Some(error)),
+        }
     }
+    let find = |id: &str| {
+        let found = all.iter().find(|found| found.entry.id == id);
+        found.ok_or_else(|| failure.as_ref().map_or_else(|| unknown_entry(id), Error::duplicate))
+    };
     match command {
-        TrashCommand::List { output, .. } => list(&all, *output)?,
+        TrashCommand::List { output, .. } => {
+            list(&all, *output)?;
+            failure.map_or(Ok(()), Err)?;
+        }
         TrashCommand::Restore { id, to, .. } => {
-            let Found { trash, entry } = find(&all, id)?;
+            let Found { trash, entry } = find(id)?;
+            let Some(to) = to else {
+                let rows = entry.rows.as_ref().ok_or_else(no_folder)?;
+                return Ok(output::line(&rows.query)?);
+            };
             trash.restore(entry, to).await?;
             if !global.quiet {
                 talk(format_args!("{id}: copied to {to} ({})", amount(entry)));
@@ -44,7 +61,7 @@ pub(super) async fn run(global: &Global, command: &TrashCommand, registry: &Regi
         }
         TrashCommand::Purge { ids, .. } => {
             // A mistake in one id deletes nothing.
-            let chosen = ids.iter().map(|id| find(&all, id)).collect::<Result<Vec<_>>>()?;
+            let chosen = ids.iter().map(|id| find(id)).collect::<Result<Vec<_>>>()?;
             for Found { trash, entry } in chosen {
                 trash.purge(entry).await?;
                 if !global.quiet {
@@ -59,14 +76,10 @@ pub(super) async fn run(global: &Global, command: &TrashCommand, registry: &Regi
 /// The sinks that the arguments select.
 async fn select(of: &TrashOf, registry: &Registry) -> Result<Vec<SinkSettings>, Failure> {
     if let Some(path) = &of.path {
-        let sink = registry.file_sink().map(|(connector, files)| {
-            let settings = files.copy_to(path, &[], &[], &mut Vec::new());
-            (connector.to_owned(), settings)
-        });
-        return Ok(Vec::from_iter(sink));
+        return Ok(Vec::from_iter(folder(path, registry)));
     }
     if of.manifests.files.is_empty() {
-        return Ok(of_data_directory(of).await?);
+        return Ok(of_data_directory(of, registry).await?);
     }
     // The manifests are not compiled, because their input may be gone.
     let files = of.manifests.files(Vec::new());
@@ -76,8 +89,14 @@ async fn select(of: &TrashOf, registry: &Registry) -> Result<Vec<SinkSettings>, 
     Ok(checked.pipelines.keys().flat_map(|id| objects.sink_settings(id)).collect())
 }
 
-/// The sinks of the stored plans.
-async fn of_data_directory(of: &TrashOf) -> Result<Vec<SinkSettings>> {
+/// A sink that writes to this folder.
+fn folder(path: &str, registry: &Registry) -> Option<SinkSettings> {
+    let (connector, files) = registry.file_sink()?;
+    Some((connector.to_owned(), files.copy_to(path, &[], &[], &mut Vec::new())))
+}
+
+/// The sinks of the stored plans, and the local folders of their dead letters.
+async fn of_data_directory(of: &TrashOf, registry: &Registry) -> Result<Vec<SinkSettings>> {
     let namespace = of.manifests.namespace.as_deref();
     let wanted = of.manifests.pipeline.as_ref().map(|name| pipeline_id(name, namespace.unwrap_or(NAMESPACE)));
     let is_selected = |id: &PipelineId| match &wanted {
@@ -96,7 +115,12 @@ async fn of_data_directory(of: &TrashOf) -> Result<Vec<SinkSettings>> {
     }
     let mut sinks = Vec::new();
     for (.., plan) in plans {
-        sinks.extend(plan?.sinks().map(|(_, sink)| (sink.connector.clone(), sink.config.clone())));
+        let plan = plan?;
+        sinks.extend(plan.sinks().map(|(_, sink)| (sink.connector.clone(), sink.config.clone())));
+        let letters = Node::dlq_place(&of.data, &plan)?.location;
+        if !letters.contains("://") {
+            sinks.extend(folder(&format!("{letters}/"), registry));
+        }
     }
     Ok(sinks)
 }
@@ -114,19 +138,22 @@ fn open(sinks: &[SinkSettings], registry: &Registry) -> Result<BTreeMap<String, 
     Ok(all)
 }
 
-fn find<'a, 't>(all: &'a [Found<'t>], id: &str) -> Result<&'a Found<'t>> {
-    all.iter().find(|found| found.entry.id == id).ok_or_else(|| {
-        Error::bad_input(
-            codes::UNKNOWN_TRASH_ENTRY,
-            format!("the trash has no entry `{}`", id.escape_debug()),
-        )
-        .help("`conveyorctl trash list` shows the entries; --path selects another output folder")
-    })
+fn unknown_entry(id: &str) -> Error {
+    Error::bad_input(codes::UNKNOWN_TRASH_ENTRY, format!("the trash has no entry `{}`", id.escape_debug()))
+        .help("`conveyorctl trash list` shows the entries; -f selects the targets of a manifest, and --path a folder")
+}
+
+fn no_folder() -> Error {
+    Error::bad_input(codes::TRASH_NEEDS_FOLDER, "the entry has files, and no folder was given for them")
+        .help("add --to FOLDER")
 }
 
 fn amount(entry: &Entry) -> String {
-    let plural = if entry.files == 1 { "" } else { "s" };
-    format!("{} file{plural}, {}", entry.files, show_size(entry.bytes))
+    let plural = |count| if count == 1 { "" } else { "s" };
+    match &entry.rows {
+        Some(rows) => format!("{} row{}", rows.rows, plural(rows.rows)),
+        None => format!("{} file{}, {}", entry.files, plural(entry.files), show_size(entry.bytes)),
+    }
 }
 
 fn list(all: &[Found<'_>], format: Format) -> Result<()> {
@@ -145,10 +172,9 @@ fn list(all: &[Found<'_>], format: Format) -> Result<()> {
             Watermark(entry.at_us).to_string(),
             entry.pipeline.to_string(),
             entry.cause.name().to_owned(),
-            entry.files.to_string(),
-            show_size(entry.bytes),
-            trash.place(),
+            amount(entry),
+            entry.rows.as_ref().map_or_else(|| trash.place(), |rows| rows.table.clone()),
         ]
     };
-    output::table(&["ID", "TIME", "PIPELINE", "CAUSE", "FILES", "SIZE", "FOLDER"], all.iter().map(row))
+    output::table(&["ID", "TIME", "PIPELINE", "CAUSE", "CONTENTS", "FROM"], all.iter().map(row))
 }

@@ -223,6 +223,11 @@ pub(crate) fn exception(text: &str) -> Option<Error> {
     })
 }
 
+/// Whether an [`exception`] says that the user lacks a grant.
+pub(crate) fn is_access_denied(error: &Error) -> bool {
+    std::error::Error::source(error).is_some_and(|why| why.to_string().starts_with("Code: 497."))
+}
+
 pub(crate) fn unavailable(cause: impl Into<Cause>) -> Error {
     Error::unavailable(codes::CLICKHOUSE_UNAVAILABLE, "ClickHouse is not available")
         .because(cause)

@@ -11,6 +11,7 @@ mod layout;
 mod ledger;
 mod rebuild;
 mod recovery;
+mod trash;
 mod writer;
 
 use conveyor_connector_sdk::rounding;
@@ -22,7 +23,7 @@ use conveyor_connector_sdk::replace;
 use conveyor_connector_sdk::settings::{ConnectorSettings as _, invalid};
 use conveyor_connector_sdk::tables::{self, CHANGE};
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
-use conveyor_model::connector::Probe;
+use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::plan::{Delivery, Mode, SourcePlan};
 use conveyor_model::rebuild::{Rebuild, Support};
 use conveyor_model::replica::{self, ReplicaSink, TableReader};
@@ -77,6 +78,10 @@ async fn check(
 #[async_trait]
 impl TypedSink for TableSink {
     type Settings = Config;
+
+    fn declare_abilities(&self, abilities: &mut Abilities) {
+        abilities.trash = Some(trash::open);
+    }
 
     fn replica_support(&self) -> Option<&dyn ReplicaSink> {
         Some(self)
@@ -172,9 +177,12 @@ impl TypedSink for TableSink {
         context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
-        let is_rebuild = Rebuild::of(&context.config).is_some();
+        let rebuild = Rebuild::of(&context.config);
         let publisher = committer::Publisher::new(config, context, staging)?;
-        Ok(if is_rebuild { Box::new(rebuild::Replacer(publisher)) } else { Box::new(publisher) })
+        Ok(match rebuild {
+            Some(rebuild) => Box::new(rebuild::Replacer::new(publisher, rebuild)),
+            None => Box::new(publisher),
+        })
     }
 }
 

@@ -5,7 +5,7 @@ mod poll;
 use async_trait::async_trait;
 use conveyor_connector_sdk::plain::NoSplits;
 use conveyor_connector_sdk::reread;
-use conveyor_connector_sdk::settings::invalid;
+use conveyor_connector_sdk::settings::{ConnectorSettings as _, invalid};
 use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
 use conveyor_formats::TextFormat;
 use conveyor_model::connector::Abilities;
@@ -17,9 +17,28 @@ use conveyor_model::{Positions, Result};
 use serde_json::{Value, json};
 
 use self::poll::Config;
+use crate::client::Server;
+use crate::codes;
 use crate::relation::Converter;
+use crate::sql::TableName;
 
 pub(crate) struct QuerySource;
+
+/// Whether a source with these settings reads a `MergeTree` of the server `of`, also through a view. The settings of a lookup give false.
+pub(crate) async fn reads_table(config: &Value, of: &Server, table: &TableName) -> Result<bool> {
+    let Ok(Config { selected, .. }) = Config::from_config(config) else { return Ok(false) };
+    if selected.server.identity()[0] != of.identity()[0] {
+        return Ok(false);
+    }
+    let database: String = of.client()?.value(&format!("SELECT {}", table.database_value())).await?;
+    let relation = selected.open().await?;
+    let estimate = format!("SELECT database, table FROM (EXPLAIN ESTIMATE SELECT * FROM {})", relation.from);
+    match relation.client.rows::<(String, String)>(&estimate).await {
+        // Not every query can be explained, and not by every user.
+        Err(error) if error.code() == codes::CLICKHOUSE_REFUSED => Ok(false),
+        read => Ok(read?.contains(&(database, table.name.clone()))),
+    }
+}
 
 #[async_trait]
 impl TypedSource for QuerySource {
@@ -27,6 +46,7 @@ impl TypedSource for QuerySource {
 
     fn declare_abilities(&self, abilities: &mut Abilities) {
         abilities.finds_all_missing_input = |config| !config["incremental"].is_null();
+        abilities.is_plain_query = |config| config["incremental"].is_null();
     }
 
     async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
@@ -42,7 +62,7 @@ impl TypedSource for QuerySource {
                      after one with the same or a greater `{name}`"
                 )
             })?,
-            None => "the result is read once, unless the job has `laterRuns: rebuild`; \
+            None => "the result is read once, unless the job is a rebuild or only upserts; \
                      an interrupted run continues if it begins with the same rows"
                 .to_owned(),
         };

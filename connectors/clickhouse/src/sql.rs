@@ -61,6 +61,12 @@ pub(crate) struct TableName {
 }
 
 impl TableName {
+    /// The name with double quotes, which the server accepts too. Messages put SQL between backticks.
+    pub(crate) fn plain(&self) -> String {
+        let quote = |name: &String| format!("\"{}\"", name.replace('\\', r"\\").replace('"', "\\\""));
+        Vec::from_iter(self.database.iter().chain([&self.name]).map(quote)).join(".")
+    }
+
     pub(crate) fn parse(text: &str) -> Result<Self> {
         match split(text, '.')[..] {
             [name] => Ok(Self { database: None, name: unquoted(name) }),

@@ -96,6 +96,11 @@ impl Table {
         ["MergeTree", "ReplicatedMergeTree", "SharedMergeTree"].contains(&self.engine().0)
     }
 
+    /// Whether it removes or moves rows by their age.
+    pub(crate) fn has_ttl(&self) -> bool {
+        split(&self.storage, ' ').contains(&"TTL")
+    }
+
     pub(crate) fn marks_inserts(&self) -> bool {
         self.column(INSERT).is_some_and(|column| column.is_computed && column.kind == "UInt64")
     }

@@ -14,6 +14,7 @@ mod renames;
 mod search;
 mod staged;
 mod target;
+mod trash;
 mod verify;
 
 use conveyor_connector_sdk::rounding;
@@ -26,7 +27,7 @@ use conveyor_connector_sdk::replace;
 use conveyor_connector_sdk::settings::{ConnectorSettings as _, invalid};
 use conveyor_connector_sdk::tables::{self, CHANGE};
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
-use conveyor_model::connector::Probe;
+use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::plan::{Delivery, Mode, SourcePlan};
 use conveyor_model::rebuild::{Rebuild, Support};
 use conveyor_model::replica::{self, ReplicaSink, TableReader};
@@ -44,6 +45,10 @@ pub(crate) struct TableSink;
 #[async_trait]
 impl TypedSink for TableSink {
     type Settings = Config;
+
+    fn declare_abilities(&self, abilities: &mut Abilities) {
+        abilities.trash = Some(trash::open);
+    }
 
     fn replica_support(&self) -> Option<&dyn ReplicaSink> {
         Some(self)
@@ -165,12 +170,15 @@ impl TypedSink for TableSink {
         context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
-        let is_rebuild = Rebuild::of(&context.config).is_some();
+        let rebuild = Rebuild::of(&context.config);
         let context =
-            if is_rebuild { SinkContext { name: replace::SINK.into(), ..context } } else { context };
+            if rebuild.is_some() { SinkContext { name: replace::SINK.into(), ..context } } else { context };
         let publisher =
             committer::Publisher::new(Target::new(config, context.schema.clone())?, context, staging);
-        Ok(if is_rebuild { Box::new(rebuild::Replacer(publisher)) } else { Box::new(publisher) })
+        Ok(match rebuild {
+            Some(rebuild) => Box::new(rebuild::Replacer::new(publisher, rebuild)),
+            None => Box::new(publisher),
+        })
     }
 }
 

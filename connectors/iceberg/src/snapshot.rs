@@ -31,6 +31,11 @@ pub(crate) struct Edit {
 /// The manifest's spec, and whether it has deletes.
 type Group = (i32, bool);
 
+/// The rows of the data files among these, including deleted ones.
+pub(crate) fn rows_of(files: &[Arc<Entry>]) -> u64 {
+    files.iter().filter(|of| of.file.content == Content::Data).map(|of| of.file.rows as u64).sum()
+}
+
 pub(crate) fn new_id() -> i64 {
     let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
     (high ^ low) as i64 & i64::MAX

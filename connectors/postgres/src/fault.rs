@@ -68,6 +68,11 @@ impl Fault {
         }
     }
 
+    /// Whether the server has refused the statement for lack of a privilege.
+    pub(super) fn lacks_privilege(&self) -> bool {
+        self.state() == "42501"
+    }
+
     /// The server's error, if a row can cause it: a value, constraint, limit, policy or trigger exception.
     pub(super) fn of_rows(self) -> Result<Box<Refusal>, Error> {
         match self {

@@ -3,6 +3,8 @@
 //! A poll notes the column's maximum, waits for the transactions open at that moment, and then reads up to
 //! that value. Rows with equal values are distinguished by a digest.
 
+mod plain;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +37,7 @@ pub(super) struct Settings {
     /// With `mode: query`: a `SELECT`.
     #[setting(alters_rows)]
     pub(super) query: String,
-    /// With `mode: query`: a column that increases with each new or changed row. Without it the query is read once.
+    /// With `mode: query`: a column that increases with each new or changed row. Without it, only a rebuild or a job that upserts asks the query again.
     #[setting(purpose = Incremental)]
     pub(super) incremental: Option<String>,
     /// With `mode: query`: columns that distinguish rows with the same value of `incremental`. By default all columns.
@@ -121,6 +123,9 @@ pub(super) struct Progress {
     digest_of: u64,
     /// Without an incremental column: the sum of the hashes of the rows read.
     sum: u64,
+    /// Without an incremental column: the number of rows that earlier results have had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    earlier_rows: Option<u64>,
     /// The values that the settings in [`FIXED_STYLE`] had when the digests were made. `None` stands for the fixed ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     style: Option<Vec<String>>,
@@ -226,46 +231,6 @@ struct Query<'a> {
 }
 
 impl Query<'_> {
-    /// After a restart the rows that were delivered are skipped, provided that they are still the first ones.
-    async fn once(&mut self) -> Result<()> {
-        if self.at.closed {
-            return Ok(());
-        }
-        self.connection
-            .set(&[("synchronize_seqscans", "off"), ("max_parallel_workers_per_gather", "0")])
-            .await?;
-        let mut rows =
-            self.connection.stream(&format!("SELECT {} FROM {}", self.selected, self.from)).await?;
-        let hash_of = |row: &tokio_postgres::SimpleQueryRow| {
-            (0..row.len()).fold(0, |all: u64, at| fnv1a((all ^ row.get(at).map_or(0, fnv1a)).to_le_bytes()))
-        };
-        let mut skipped = 0_u64;
-        for _ in 0..self.feed.rows {
-            let Some(row) = rows.next().await? else { break };
-            skipped = skipped.wrapping_add(hash_of(&row));
-        }
-        if skipped != self.at.sum {
-            return Err(Error::bad_input(
-                codes::POSTGRES_QUERY_CHANGED,
-                "the query no longer begins with the rows that were read before it was interrupted",
-            )
-            .help(
-                "read it from the beginning with `--reset`; `incremental` lets a query resume while its rows \
-                 change",
-            ));
-        }
-        let mut texts = Texts::new(self.columns.len());
-        while let Some(row) = rows.next().await? {
-            texts.push(|at| row.get(at));
-            self.at.sum = self.at.sum.wrapping_add(hash_of(&row));
-            if texts.is_full(self.feed.batch_rows()) {
-                self.feed.send(texts.take(&self.columns), &self.at).await?;
-            }
-        }
-        self.at.closed = true;
-        self.feed.send(texts.take(&self.columns), &self.at).await
-    }
-
     async fn follow(&mut self, column: &str) -> Result<()> {
         let digest = digest(if self.settings.key.is_empty() { &self.columns } else { &self.settings.key });
         // Digests over different columns cannot identify the rows already read.

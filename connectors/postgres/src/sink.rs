@@ -20,6 +20,7 @@ mod replay_order;
 mod result;
 mod sequences;
 mod target;
+mod trash;
 mod truncations;
 mod unchanged;
 mod validation;
@@ -33,7 +34,7 @@ use conveyor_connector_sdk::replace;
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_connector_sdk::tables::PLACEHOLDER;
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
-use conveyor_model::connector::Probe;
+use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::rebuild::{Rebuild, Support};
 use conveyor_model::relational::is_keyed_result;
@@ -214,6 +215,10 @@ pub struct PostgresSink;
 impl TypedSink for PostgresSink {
     type Settings = Config;
 
+    fn declare_abilities(&self, abilities: &mut Abilities) {
+        abilities.trash = Some(trash::open);
+    }
+
     fn replica_support(&self) -> Option<&dyn conveyor_model::replica::ReplicaSink> {
         Some(self)
     }
@@ -382,8 +387,11 @@ impl TypedSink for PostgresSink {
         context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
-        let is_rebuild = Rebuild::of(&context.config).is_some();
+        let rebuild = Rebuild::of(&context.config);
         let publisher = committer::Publisher::open(Settings::new(config)?, context, staging).await?;
-        Ok(if is_rebuild { Box::new(rebuild::Replacer(publisher)) } else { Box::new(publisher) })
+        Ok(match rebuild {
+            Some(rebuild) => Box::new(rebuild::Replacer::new(publisher, rebuild)),
+            None => Box::new(publisher),
+        })
     }
 }

@@ -2,6 +2,7 @@
 
 mod feed;
 mod missing;
+mod overlap;
 mod reader;
 mod replica;
 
@@ -21,6 +22,7 @@ use conveyor_model::{Error, Positions, Result};
 use serde_json::{Value, json};
 
 pub(super) use self::feed::Feed;
+pub(super) use self::overlap::reads_table;
 use super::connection::Connection;
 use super::rows::{Records, project};
 use super::server::{self, READER, Server};
@@ -122,6 +124,7 @@ impl TypedSource for PostgresSource {
 
     fn declare_abilities(&self, abilities: &mut Abilities) {
         abilities.finds_all_missing_input = |config| !config["incremental"].is_null();
+        abilities.is_plain_query = |config| !config["query"].is_null() && config["incremental"].is_null();
         abilities.consumes_position = |config| config["query"].is_null();
     }
 

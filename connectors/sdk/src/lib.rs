@@ -7,6 +7,7 @@ pub mod checksums;
 mod codes;
 #[cfg(feature = "conformance")]
 pub mod conformance;
+pub mod lineage;
 #[cfg(feature = "http-client")]
 pub mod oauth;
 pub mod plain;
@@ -21,6 +22,7 @@ pub mod staged;
 pub mod tables;
 #[cfg(feature = "tls")]
 pub mod tls;
+pub mod trash;
 
 /// The version of Arrow whose batches and schemas connectors exchange with Conveyor.
 pub use arrow;

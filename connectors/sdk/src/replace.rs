@@ -53,7 +53,10 @@ pub fn check_own(table: impl Display, rows: u64, recorded: &Entry) -> Result<()>
         format!("the table {table} has rows that this rebuild did not write"),
     )
     .because(format!("it has {rows} rows, and the last rebuild has left {own}"))
-    .help("set `existing: replace` on the sink to replace them too"))
+    .help(
+        "set `existing: replace` on the sink to replace them too, which moves them to the trash if the database allows one. \
+         To keep them in the table, write to another table, or set `laterRuns: incremental`",
+    ))
 }
 
 /// The mark of a table whose columns a rebuild has chosen, from the name and the type of each. While the mark matches them, nobody else
@@ -65,7 +68,9 @@ pub fn mark(columns: impl IntoIterator<Item = (impl Display, impl Display)>) -> 
 
 /// What to do after the data directory was lost; see [`Committer::start_over`](conveyor_model::sink::Committer::start_over).
 pub fn start_over(table: impl Display) -> String {
-    format!("empty the table {table}, and add `--reset`")
+    format!(
+        "empty the table {table}, and add `--reset`. Rows whose input is gone do not come back, so copy the table first"
+    )
 }
 
 /// The [holdings](conveyor_model::sink::Committer::holdings) of a table, which are known only if it `is_empty`. That is asked only for a job

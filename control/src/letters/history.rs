@@ -43,6 +43,10 @@ impl<'a> History<'a> {
     ) -> Result<DeadLetterReader> {
         let mut locations = BTreeSet::from([self.locate(current)?.location]);
         let mut kept = BTreeMap::<Epoch, BTreeSet<String>>::new();
+        let mut kept_runs = BTreeSet::new();
+        for era in own {
+            kept_runs.extend(reader.kept_runs(&current.pipeline, &era.life).await?);
+        }
         for failed in self.store.failed_under(&current.pipeline).await? {
             let sources = kept.entry(failed.since).or_default();
             let plan = match self.store.get_plan(&failed.plan).await {
@@ -67,7 +71,7 @@ impl<'a> History<'a> {
                 locations.insert(place.location);
             }
             if failed.writer == current.pipeline {
-                sources.extend(self.not_read_again(&plan, current));
+                sources.extend(self.not_read_again(&plan, current, kept_runs.contains(&failed.since)));
             }
         }
         for era in own {
@@ -96,8 +100,9 @@ impl<'a> History<'a> {
     }
 
     /// The values of `source` in the dead letters of `plan` whose rows a reset does not bring back: sources that cannot
-    /// be read again, and the steps that make new rows from theirs.
-    fn not_read_again(&self, plan: &Plan, current: &Plan) -> Vec<String> {
+    /// be read again, and the steps that make new rows from theirs. In a run that `is_kept`, a rebuild has written partitions that
+    /// later runs have left alone, so that holds for all sources.
+    fn not_read_again(&self, plan: &Plan, current: &Plan, is_kept: bool) -> Vec<String> {
         let rereads = |source: &SourcePlan| {
             let connector = self.registry.sources.get(source.connector.as_str());
             connector.is_none_or(|connector| connector.can_read_again(&source.config))
@@ -110,7 +115,7 @@ impl<'a> History<'a> {
         let (mut names, mut reached) = (Vec::new(), BTreeSet::new());
         for node in &plan.nodes {
             match &node.input {
-                NodeInput::Source(source) if !rereads(source) && !rereads_now(source) => {
+                NodeInput::Source(source) if is_kept || !rereads(source) && !rereads_now(source) => {
                     names.push(source.name.clone())
                 }
                 _ if plan.inputs(node.id).any(|edge| reached.contains(&edge.from)) => {}

@@ -5,7 +5,7 @@ pub(crate) use conveyor_model::codes::*;
 #[cfg(feature = "failpoints")]
 /// An armed crash point has injected a failure for a test. (unavailable)
 pub(crate) const CRASH_POINT: &str = "crash-point";
-/// An edit changes a sink whose files are still open. Drain the pipeline first. (input)
+/// A change would lose the rows of files that are still open. Drain the pipeline first. (input)
 pub(crate) const FILES_OPEN: &str = "files-open";
 /// A checkpoint manifest does not match the log. (corrupt)
 pub(crate) const MANIFEST_MISMATCH: &str = "manifest-mismatch";

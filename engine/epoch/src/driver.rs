@@ -249,6 +249,10 @@ impl Driver {
     /// Startup barrier: no member starts until all have recovered, and no epoch begins until all are running.
     async fn assemble(&mut self, drain: &CancellationToken) -> Result<()> {
         while !self.roll.are_running() {
+            // Before the start, so that the sources of a drained start read nothing.
+            if drain.is_cancelled() && !self.progress.borrow().drain {
+                self.drain(self.close.is_cancelled());
+            }
             if self.roll.have_recovered() && !self.progress.borrow().start {
                 self.progress.send_modify(|p| p.start = true);
             }

@@ -34,16 +34,17 @@ pub fn check(last: &Manifest, before: &Plan, now: &Plan, registry: &Registry) ->
     let mut lost = affected(before, now, registry)
         .into_iter()
         .filter(|node| last.has_held_rows(node) && !now.forget.steps.contains(*node));
-    lost.next().map_or(Ok(()), |node| {
-        Err(Error::bad_input(
-            codes::FILES_OPEN,
-            "the sink has rows in files that are still open, \
-             and this edit changes its columns, format or target",
-        )
-        .at(node)
-        .help(
-            "start the pipeline with its previous manifest, and drain it, which publishes them; \
-             --accept-state-loss discards them",
-        ))
-    })
+    lost.next().map_or(Ok(()), |node| Err(refusal().at(node)))
+}
+
+/// The error for an edit that would lose such rows.
+pub fn refusal() -> Error {
+    Error::bad_input(
+        codes::FILES_OPEN,
+        "a sink has rows in files that are still open, and the pipeline would not publish them after this change",
+    )
+    .help(
+        "start the pipeline with its previous manifest, and drain it, which publishes them; \
+         --accept-state-loss discards them",
+    )
 }

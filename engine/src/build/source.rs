@@ -5,6 +5,7 @@ use std::sync::Arc;
 use conveyor_epoch::Backoff;
 use conveyor_model::plan::{Node, SourcePlan};
 use conveyor_model::rebuild::is_rebuild;
+use conveyor_model::runs::Queries;
 use conveyor_model::source::{Source, SourceContext};
 use conveyor_model::{Error, Result, TaskId, level};
 
@@ -88,6 +89,9 @@ impl Builder<'_> {
                     opened.set_waiting(waits.place());
                     if is_rebuild(self.plan()) {
                         opened.set_rebuild();
+                    }
+                    if Queries::of(self.plan(), &self.components.registry) == Some(Queries::AskedAgain) {
+                        opened.allow_repeats();
                     }
                     if let Some(event_time) = &source.event_time {
                         let reader = Arc::new(TimeReader::new(self.plan(), node)?);

@@ -36,6 +36,8 @@ pub struct Abilities {
     pub finds_all_missing_input: fn(&Value) -> bool,
     /// Whether a source's position names something on the server that reading uses up, so that two pipelines cannot share it.
     pub consumes_position: fn(&Value) -> bool,
+    /// Whether a source reads the result of a query once, and cannot tell which rows of a later result are new.
+    pub is_plain_query: fn(&Value) -> bool,
     /// A sink moves the output that it removes to a trash in its target.
     pub trash: Option<OpenTrash>,
     /// The kind of process that it starts, whatever its settings.
@@ -92,6 +94,7 @@ impl Default for Abilities {
             needs_check_before_start: false,
             finds_all_missing_input: |_| false,
             consumes_position: |_| false,
+            is_plain_query: |_| false,
             trash: None,
             process: None,
         }

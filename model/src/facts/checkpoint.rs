@@ -12,6 +12,8 @@ use crate::Epoch;
 pub struct CheckpointFacts {
     /// If the checkpoint is a copy of a savepoint: the last epoch whose output stays.
     pub restored: Option<Epoch>,
+    /// If it is such a copy: the names of the replays of dead letters that the rollback undoes.
+    pub undone_replays: BTreeSet<String>,
     /// What the nodes have recorded, by their names.
     pub nodes: BTreeMap<String, BTreeSet<NodeFact>>,
     /// The counts of a job with `dlq.ratioOf: step`.
@@ -73,6 +75,8 @@ pub enum StateKey<'a> {
     },
     /// [`CheckpointFacts::restored`]. The object is not read.
     Restored(Epoch),
+    /// One of [`CheckpointFacts::undone_replays`]. The object is not read.
+    UndoneReplay(&'a str),
     /// A fact of the task's node. The object is not read.
     Fact(NodeFact),
 }

@@ -60,6 +60,15 @@ pub struct Rebuild {
     /// A hash of the sources' identities and the values of parameters. Runs that differ in it may have unrelated rows.
     #[serde(default)]
     pub selection: u64,
+    /// See [`PlanFacts::reads_frames`](super::PlanFacts::reads_frames). Their paths are no part of the selection.
+    #[serde(default)]
+    pub reads_frames: bool,
+    /// A source has a relative path, so the working directory belongs to the selection.
+    #[serde(default)]
+    pub has_relative_input: bool,
+    /// A source takes an overwritten file for a new delivery, so a later result never supersedes an earlier one.
+    #[serde(default)]
+    pub reads_deliveries: bool,
 }
 
 /// How the changes of a query's result apply to its target.

@@ -33,6 +33,8 @@ pub struct PlanFacts {
     pub trash_keep: Option<Duration>,
     /// In a rebuild that has parameters: a hash of their values.
     pub parameters: Option<u64>,
+    /// In a rebuild: sources are replaced by data frames, whose files have another path in each run.
+    pub reads_frames: bool,
     /// The targets that are filled again when this version of the plan starts.
     pub refills: BTreeSet<Refill>,
     /// The removed sinks whose last checkpoint may stay unpublished.

@@ -1,14 +1,13 @@
 //! The part of a sink that makes committed rows visible.
 
-use std::time::Duration;
-
 use async_trait::async_trait;
 
 use crate::life::Holder;
 use crate::manifest::StagedRef;
-use crate::rebuild::{Claim, Clearable};
+use crate::rebuild::{Claim, Clearable, Replacement};
+use crate::trash::Retention;
 use crate::waits::Waiting;
-use crate::{Epoch, Incarnation, Result};
+use crate::{Epoch, Incarnation, PipelineId, Result};
 
 /// How many of a pipeline's published rows a target holds, according to its ledger.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -87,11 +86,11 @@ pub trait Committer: Send {
     fn keep_earlier_output(&mut self) {}
 
     /// Says that the sources have all input of the output from before the last reset, so a sink that replaces this output needs no
-    /// [trash](crate::trash). Called before anything is committed.
+    /// [trash](crate::trash). Called before anything is committed or cleared.
     fn supersede_earlier_output(&mut self) {}
 
-    /// Sets how long removed output stays in the [trash](crate::trash). With zero, it is deleted at once. Called before anything is removed.
-    fn set_trash_retention(&mut self, _keep: Duration) {}
+    /// Sets how long removed output stays in the [trash](crate::trash). Called before anything is removed.
+    fn set_trash_retention(&mut self, _retention: Retention) {}
 
     /// The other sinks of a pipeline with this name that have a ledger at this target; empty if unknown. Read-only.
     async fn other_sinks(&mut self) -> Vec<String> {
@@ -163,6 +162,19 @@ pub trait Committer: Send {
     /// # Errors
     /// If the target cannot be written.
     async fn discard(&mut self, _staged: &[StagedRef]) -> Result<()> {
+        Ok(())
+    }
+
+    /// In a rebuild: what its commit has done to the earlier output.
+    fn replacement(&self) -> Replacement {
+        Replacement::Superseded
+    }
+
+    /// For a rollback to a savepoint: removes the rows that these replays of dead letters have written, if it can. Idempotent.
+    ///
+    /// # Errors
+    /// If the target cannot be written.
+    async fn remove_replayed(&mut self, _replays: &[PipelineId]) -> Result<()> {
         Ok(())
     }
 

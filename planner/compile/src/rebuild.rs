@@ -3,18 +3,20 @@
 use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Log, Outcome, Phase, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests};
-use conveyor_model::plan::Plan;
-use conveyor_model::rebuild::is_rebuild;
+use conveyor_model::plan::{Mode, Plan};
+use conveyor_model::rebuild::{can_take_back, is_rebuild};
+use conveyor_model::runs::is_stateless;
 use conveyor_model::state::StateStore as _;
 use conveyor_model::transform::RemoteStep;
 use conveyor_model::{Error, Kind, Result};
 use conveyor_store::Store;
 
-use crate::answer::{Answer, ask};
+use crate::answer::{Answer, ask, if_usable};
 use crate::codes;
 use crate::targets::Targets;
 
-/// Resets a rebuild unless it can continue, and returns whether it starts from the beginning. For a new run of any job, it records the time for `now()`.
+/// Resets a rebuild unless it can continue, and returns whether it starts from the beginning. For a new run of any job, it records the time for `now()`,
+/// and may retain the end of the last run.
 ///
 /// # Errors
 /// Those of the log and the store.
@@ -26,6 +28,10 @@ pub async fn prepare_start(
     version: u64,
 ) -> Result<bool> {
     let starts_over = start_over(log, store, targets, plan, version).await?;
+    if plan.mode == Mode::Job && !is_rebuild(plan) {
+        save_run_end(store, targets.registry, &conveyor_epoch::read(log, &plan.pipeline).await?, plan)
+            .await?;
+    }
     if plan.facts().uses_run_start {
         let id = &plan.pipeline;
         let state = conveyor_epoch::read(log, &plan.pipeline).await?;
@@ -36,6 +42,29 @@ pub async fn prepare_start(
         }
     }
     Ok(starts_over)
+}
+
+/// Before a run of an incremental job, retains the end of the last one if the correction of a file could return to it. The state of such a job is only its record of files.
+async fn save_run_end(store: &Store, registry: &Registry, state: &PipelineState, plan: &Plan) -> Result<()> {
+    let reads_files = plan.sources().any(|(_, source)| {
+        registry.sources.get(source.connector.as_str()).is_some_and(|connector| {
+            connector.descriptor().abilities.files.is_some() && !connector.may_repeat_rows(&source.config)
+        })
+    });
+    let is_useful = reads_files && is_stateless(plan) && can_take_back(plan, registry);
+    let Some(committed) = state.committed.as_ref().filter(|_| is_useful && state.is_settled()) else {
+        return Ok(());
+    };
+    // The start reports a damaged checkpoint.
+    let saved = async {
+        let last = store.read(&plan.pipeline, &committed.manifest).await?;
+        if last.finished {
+            store.save_run_end(&plan.pipeline, &committed.manifest, &last).await
+        } else {
+            Ok(())
+        }
+    };
+    if_usable(saved.await).map(drop)
 }
 
 async fn start_over(

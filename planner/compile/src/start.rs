@@ -19,16 +19,19 @@ mod warnings;
 
 use std::time::Duration;
 
+use conveyor_epoch::open_files;
 use conveyor_model::log::{Log, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests as _};
-use conveyor_model::plan::{NodeOutput, Plan};
+use conveyor_model::plan::{Mode, NodeOutput, Plan};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::reset::Superseded;
 use conveyor_model::{Epoch, NodeId, PipelineId, Result};
 use conveyor_store::Store;
 
+use self::clearing::Cleared;
 use self::only_copy::Checked;
 use self::removals::Removals;
+pub use self::removals::announce::{Order, Removal, Scope};
 use self::request::Request;
 use crate::answer::if_usable;
 use crate::migration::Accept;
@@ -65,8 +68,7 @@ pub struct Admitted {
     pub stale_targets: Vec<String>,
     /// A new value for [`Store::missing_input`].
     missing_input: Option<input::MissingInput>,
-    /// The nodes of the sinks whose targets are cleared before the reset.
-    cleared: Vec<NodeId>,
+    cleared: Cleared,
     removals: Removals,
     /// The output that the reset may delete. The rest of what it replaces goes to the trash.
     superseded: Option<Superseded>,
@@ -137,14 +139,14 @@ impl<'a> Checks<'a> {
         }
 
         let request = self.request(state, old, &plan, accept);
-        let mut cleared = Vec::new();
+        let mut cleared = Cleared::default();
         let mut stale_targets = Vec::new();
         let Checked { missing_input, holdings } = if is_rebuild(&plan) {
             Checked { missing_input: into_rebuild::check(self, request).await?, ..Checked::default() }
         } else if accept.reset {
             cleared = clearing::choose(self, request, &removals).await?;
-            let rest = without_sinks(&plan, &cleared);
-            if state.committed.is_some() || !cleared.is_empty() {
+            let rest = without_sinks(&plan, &cleared.sinks);
+            if state.committed.is_some() || !cleared.sinks.is_empty() {
                 self.targets.check_reset(&rest, state, self.time_limit()).await?;
             }
             only_copy::check(self, Request { plan: &rest, ..request }, &removals).await?
@@ -157,6 +159,32 @@ impl<'a> Checks<'a> {
         Ok(Admitted { plan, accept, stale_targets, missing_input, cleared, removals, superseded })
     }
 
+    /// Whether the pipeline has rows in open files that the stored plan `old` has to publish, in a start that is drained at once.
+    /// `next` is what follows. Check the request again after that start.
+    ///
+    /// # Errors
+    /// The store's errors.
+    pub async fn must_close_files(&self, state: &PipelineState, old: &Plan, next: &Admitted) -> Result<bool> {
+        if old.mode != Mode::Streaming {
+            return Ok(false);
+        }
+        let Some((last, before)) = if_usable(self.checkpoint(state, Some(old)).await)?.flatten() else {
+            return Ok(false);
+        };
+        if !next.accept.reset {
+            let affected = open_files::affected(&before, &next.plan, self.targets.registry);
+            return Ok(affected.into_iter().any(|node| last.has_held_rows(node)));
+        }
+        // A reset reads the rows again if it can. They would then arrive twice, also in a folder that the user has emptied.
+        let request = self.request(state, Some(old), &next.plan, next.accept);
+        for (node, _) in before.sinks().filter(|(node, _)| last.has_held_rows(&node.name)) {
+            if input::gather(self, request, node).await.possible_loss().is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Clears the targets that a reset replaces, and saves what later checks need. Call it before the log takes the plan or the reset.
     ///
     /// # Errors
@@ -164,8 +192,12 @@ impl<'a> Checks<'a> {
     pub async fn prepare(&self, state: &PipelineState, admitted: &Admitted) -> Result<()> {
         let plan = &admitted.plan;
         let after = PipelineState { forgotten: state.newest_published(), ..state.clone() };
-        for sink in plan.sinks().filter(|(node, _)| admitted.cleared.contains(&node.id)) {
-            self.targets.open(plan, sink, &after).await?.clear().await.map_err(|e| e.at(&sink.1.name))?;
+        for sink in plan.sinks().filter(|(node, _)| admitted.cleared.sinks.contains(&node.id)) {
+            let mut target = self.targets.open(plan, sink, &after).await?;
+            if admitted.cleared.superseded.contains(&sink.0.id) {
+                target.supersede_earlier_output();
+            }
+            target.clear().await.map_err(|e| e.at(&sink.1.name))?;
         }
         admitted.removals.record(self, &plan.pipeline).await?;
         // The record of an earlier command must not hold for this one.

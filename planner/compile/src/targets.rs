@@ -11,7 +11,8 @@ use conveyor_model::log::PipelineState;
 use conveyor_model::plan::{Delivery, Node, Plan, SinkPlan};
 use conveyor_model::rebuild::sink_config;
 use conveyor_model::sink::{Committer, Holdings, NoStaging, SinkContext};
-use conveyor_model::{Clock, Epoch, Error, Kind, PipelineId, Result, trash};
+use conveyor_model::trash::Retention;
+use conveyor_model::{Clock, Epoch, Error, Kind, PipelineId, Result};
 
 use crate::answer::{Answer, NoAnswer, ask, if_usable};
 use crate::codes;
@@ -67,7 +68,7 @@ impl Targets<'_> {
         };
         let mut committer =
             connector.committer_staged(context, Arc::new(NoStaging)).await.map_err(|e| e.at(&sink.name))?;
-        committer.set_trash_retention(trash::retention(plan));
+        committer.set_trash_retention(Retention::of(plan));
         Ok(committer)
     }
 

@@ -166,7 +166,7 @@ static TRASH: Table = Table {
     fields: &[key(
         "keep",
         Shape::Duration,
-        "How long removed files stay in the trash of their folder; 30d by default. With `0s` they are deleted at once.",
+        "How long removed output stays in the trash of its target; 30d by default. With `0s` it is deleted at once.",
     )],
 };
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use conveyor_compile::start::Admitted;
+use conveyor_epoch::open_files;
 use conveyor_epoch::reset::one_time_source;
 use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Command, Expected, Outcome, Phase, PipelineState, Refusal};
@@ -112,7 +114,7 @@ impl Control {
             self.check_windows_closed(id).await?;
         } else if self.keeps_files_open(id).await? {
             // Open files may have the only copy of many checkpoints. A drain that fails does not stop a forced deletion.
-            if let Err(error) = self.publish_all(id, &StopCause::Deleting, expect).await {
+            if let Err(error) = self.publish_open_files(id, &StopCause::Deleting, expect).await {
                 tracing::warn!(pipeline = %id, %error, "the rows of open files are discarded");
             }
         }
@@ -138,7 +140,12 @@ impl Control {
     }
 
     /// Publishes all acknowledged rows of a running pipeline whose sources cannot be read again, and returns its state afterwards.
-    pub(super) async fn drain_for_reset(&self, plan: &Plan, state: PipelineState) -> Result<PipelineState> {
+    pub(super) async fn drain_for_reset(
+        &self,
+        plan: &Plan,
+        state: PipelineState,
+        accept: Accept,
+    ) -> Result<PipelineState> {
         let (id, registry) = (&plan.pipeline, &self.0.registry);
         let runs = matches!(state.phase, Phase::Running | Phase::Draining | Phase::Degraded);
         // A standalone process drains before any change.
@@ -148,10 +155,17 @@ impl Control {
         {
             return Ok(state);
         }
-        self.publish_all(id, &StopCause::Resetting, Some(state.version)).await.map_err(|error| {
+        let published = self.publish_all(id, &StopCause::Resetting, Some(state.version)).await;
+        if accept.state_loss {
+            if let Err(error) = published {
+                tracing::warn!(pipeline = %id, %error, "the reset discards the rows that are not published");
+            }
+            return self.state(id).await;
+        }
+        published.map_err(|error| {
             error.help(
-                "nothing was reset, as its source cannot be read again: \
-                 fix the cause and repeat it, or add --accept-state-loss",
+                "nothing was reset, as its source cannot be read again: fix the cause and repeat it; \
+                 --accept-state-loss discards the rows that are not published",
             )
         })?;
         let drained = self.state(id).await?;
@@ -159,31 +173,53 @@ impl Control {
         Ok(drained)
     }
 
-    /// Drains a running pipeline if `plan` could not continue the open files of its sinks, and returns its state afterwards.
+    /// Publishes the open files of the stored plan `old` if the admitted plan would not. Returns whether it has drained the pipeline.
     pub(super) async fn close_files(
         &self,
         old: &Plan,
-        plan: &Plan,
-        state: PipelineState,
-        accept: Accept,
-    ) -> Result<PipelineState> {
+        next: &Admitted,
+        state: &PipelineState,
+    ) -> Result<bool> {
         let runs = matches!(state.phase, Phase::Running | Phase::Draining | Phase::Degraded);
-        if self.is_standalone()
-            || !runs
-            || conveyor_epoch::open_files::affected(old, plan, &self.0.registry).is_empty()
-        {
-            return Ok(state);
+        let has_rows = self.checks().must_close_files(state, old, next).await?;
+        // A standalone process drains before any change. If its pipeline has failed, it has nothing to start one with.
+        if self.is_standalone() {
+            return if has_rows && !runs && !next.accept.state_loss {
+                Err(open_files::refusal())
+            } else {
+                Ok(false)
+            };
+        }
+        let may_get_rows =
+            runs && !next.accept.reset && !open_files::affected(old, &next.plan, &self.0.registry).is_empty();
+        if !has_rows && !may_get_rows {
+            return Ok(false);
         }
         if let Err(error) =
-            self.publish_all(&old.pipeline, &StopCause::ClosingFiles, Some(state.version)).await
-            && !accept.state_loss
+            self.publish_open_files(&old.pipeline, &StopCause::ClosingFiles, Some(state.version)).await
+            && !next.accept.state_loss
         {
             return Err(error.help(
                 "the edit was not applied: fix the cause and repeat it; \
                  --accept-state-loss discards the rows of the open files",
             ));
         }
-        self.state(&old.pipeline).await
+        Ok(true)
+    }
+
+    /// Like [`Self::publish_all`], but a stopped pipeline is started for it. Its sources then read nothing.
+    async fn publish_open_files(
+        &self,
+        id: &PipelineId,
+        cause: &StopCause,
+        expect: Option<u64>,
+    ) -> Result<()> {
+        let decide = |state: &PipelineState| {
+            let stands = matches!(state.phase, Phase::Failed | Phase::Paused) && !state.is_settled();
+            Ok(stands.then(|| (Phase::Draining, cause.clone())))
+        };
+        self.change_phase(id, expect, decide).await?;
+        self.publish_all(id, cause, expect).await
     }
 
     /// Drains a pipeline until all that it has committed is published.

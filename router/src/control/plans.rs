@@ -5,7 +5,7 @@ mod warnings;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use conveyor_compile::start::Admitted;
+use conveyor_compile::start::{Admitted, Removal};
 use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Command, Outcome, Phase, PipelineState, Refusal};
 use conveyor_model::manifest::Manifests as _;
@@ -213,9 +213,11 @@ impl Control {
         warnings: &[Diagnostic],
         accept: Accept,
     ) -> Result<(PlanProposal, PipelineState)> {
-        let explained = conveyor_planner::explain(&compiled);
-        let summary = conveyor_planner::summarize(&compiled);
         let (state, old) = self.known(&compiled.plan, accept).await?;
+        let removals =
+            Removal::section(&self.checks().removals(&state, old.as_ref(), &compiled.plan, accept).await?);
+        let explained = conveyor_planner::explain(&compiled) + &removals;
+        let summary = conveyor_planner::summarize(&compiled) + &removals;
         let diff =
             migration::diff(&self.0.store, &self.0.registry, &state, old.as_ref(), &compiled.plan).await?;
         let version = if state.plan.is_some() { state.version } else { 0 };
@@ -330,6 +332,7 @@ impl Control {
             isolation.check_plan(&plan, &self.0.registry)?;
         }
         let mut retries = 0..3;
+        let mut may_close_files = !validate_only;
         let (state, old, admitted) = loop {
             let (state, old) = self.known(&plan, accept).await?;
             let current = if state.plan.is_some() { state.version } else { 0 };
@@ -338,22 +341,27 @@ impl Control {
             }
             match self.checks().admit(&state, old.as_ref(), plan.clone(), accept).await {
                 Err(error) if may_be_outdated(&error) && retries.next().is_some() => {}
-                other => break (state, old, other?),
+                Err(error) => return Err(error),
+                Ok(admitted) => {
+                    self.check_settings_supported(&admitted.plan).await?;
+                    // The drain commits a checkpoint, so the checks are repeated.
+                    if let Some(old) = old.as_ref().filter(|_| std::mem::take(&mut may_close_files))
+                        && self.close_files(old, &admitted, &state).await?
+                    {
+                        continue;
+                    }
+                    break (state, old, admitted);
+                }
             }
         };
         let (plan, accept) = (&admitted.plan, admitted.accept);
-        self.check_settings_supported(plan).await?;
         if validate_only {
             return Ok(None);
         }
         self.checks().prepare(&state, &admitted).await?;
-        let state = match old.as_ref().filter(|_| !accept.reset) {
-            Some(old) => self.close_files(old, plan, state, accept).await?,
-            None => state,
-        };
         self.checks().save_before_edit(self.log(), &admitted).await?;
-        let state = match old.filter(|_| accept.reset && !accept.state_loss) {
-            Some(old) => self.drain_for_reset(&old, state).await?,
+        let state = match old.filter(|_| accept.reset) {
+            Some(old) => self.drain_for_reset(&old, state, accept).await?,
             None => state,
         };
         let reference = self.0.store.put_plan(plan).await?;

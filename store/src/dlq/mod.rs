@@ -12,6 +12,7 @@ mod group;
 mod id;
 mod json;
 mod json_types;
+mod kept_runs;
 mod moved;
 mod numbers;
 mod purge;
@@ -21,6 +22,7 @@ mod replayed;
 pub mod schema;
 mod store;
 mod tally;
+mod trash;
 mod writer;
 
 pub use corrected::{Corrected, CorrectedRecords, CorrectionNote};

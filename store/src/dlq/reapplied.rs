@@ -24,7 +24,7 @@ fn schema() -> SchemaRef {
 }
 
 /// A dead letter's row as JSON, or else its record.
-fn content(letters: &RecordBatch, row: usize) -> &[u8] {
+pub(super) fn content(letters: &RecordBatch, row: usize) -> &[u8] {
     match letters[ROW_JSON].is_valid(row) {
         true => letters[ROW_JSON].as_string_view().value(row).as_bytes(),
         false => letters[RAW].as_binary::<i32>().value(row),

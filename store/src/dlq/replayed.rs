@@ -139,6 +139,24 @@ impl DeadLetterReader {
         self.withdraw(pipeline, replay).await
     }
 
+    /// Deletes the dead letters that these replays have written, and then their records. Idempotent.
+    pub(super) async fn undo_replays(&self, pipeline: &PipelineId, replays: &[PipelineId]) -> Result<()> {
+        for replay in replays {
+            for file in self.files(Some(replay)).await? {
+                self.purge(&file).await?;
+            }
+        }
+        for folder in [paths::corrected(pipeline, ""), paths::replayed(pipeline, "")] {
+            for (key, _) in self.objects.list(&folder).await? {
+                let name = paths::parse_replay_record(&key).map(|(name, _)| name);
+                if replays.iter().any(|replay| Some(&replay.name) == name.as_ref()) {
+                    self.objects.delete(&key).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The replay history. A caller that also needs [`Self::claimed`] must call that first.
     ///
     /// # Errors

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use conveyor_model::dead_letter::{DeadLetterContext, DeadLetterQueue, DeadLetters};
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Plan;
-use conveyor_model::rebuild::Corrections;
+use conveyor_model::rebuild::{Corrections, EndedRun};
 use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, PipelineId, Result, RowRef};
 use conveyor_objects::{StoreLocation, StoreOptions};
 use futures::{StreamExt, TryStreamExt};
@@ -143,14 +143,17 @@ impl DeadLetterQueue for DeadLetterStore {
     }
 
     async fn remove_until(&self, pipeline: &PipelineId, life: &Life, until: Epoch) -> Result<()> {
-        let reader = self.reader();
-        for file in reader.files(None).await? {
-            let is_earlier = file.pipeline.is_replay() || file.epoch <= until;
-            if is_earlier && file.pipeline.original() == *pipeline && file.life == life.id {
-                reader.purge(&file).await?;
-            }
-        }
-        Ok(())
+        let mut run = EndedRun::default();
+        run.since = until;
+        self.end_rebuild(pipeline, life, &run).await
+    }
+
+    async fn end_rebuild(&self, pipeline: &PipelineId, life: &Life, run: &EndedRun) -> Result<()> {
+        self.reader().end_rebuild(pipeline, &life.id, run).await
+    }
+
+    async fn undo_replays(&self, pipeline: &PipelineId, replays: &[PipelineId]) -> Result<()> {
+        self.reader().undo_replays(pipeline, replays).await
     }
 
     async fn remove_between(

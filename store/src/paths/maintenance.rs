@@ -1,5 +1,7 @@
 //! The keys with which purges and compactions of dead letters record their progress.
 
+use conveyor_model::{Epoch, PipelineId};
+
 use super::{DLQ_HIDDEN, part};
 
 /// Purges under way.
@@ -29,4 +31,24 @@ pub(crate) fn compacting() -> String {
 /// The intent of the pending compaction in a folder of published files.
 pub(crate) fn compaction_intent(folder: &str) -> String {
     format!("{}{}.json", compacting(), part(folder))
+}
+
+/// Folder of the records of the replays that a rollback may have to undo.
+pub(crate) fn ended_replays(id: &PipelineId) -> String {
+    format!("{}/ended-replays/", super::pipeline(id))
+}
+
+/// The record of one of them.
+pub(crate) fn ended_replay(replay: &PipelineId) -> String {
+    format!("{}{}.json", ended_replays(&replay.original()), super::part(&replay.name))
+}
+
+/// Folder of the records of a rebuild's runs whose dead letters stay.
+pub(crate) fn kept_runs(id: &PipelineId, life: &str) -> String {
+    super::records("kept", id, life)
+}
+
+/// The record of the run after the epoch `since`, as the run after `version` has left it. Later versions sort last.
+pub(crate) fn kept_run(id: &PipelineId, life: &str, since: Epoch, version: Epoch) -> String {
+    format!("{}{:020}-{:020}.json", kept_runs(id, life), since.0, version.0)
 }

@@ -62,7 +62,12 @@ fn savepoints() {
 
 #[test]
 fn trash() {
-    pytest(&["test_trash.py", "test_trash_sequences.py"]);
+    pytest(&["test_trash.py", "test_trash_tables.py", "test_later_runs.py"]);
+}
+
+#[test]
+fn trash_sequences() {
+    pytest(&["test_trash_sequences.py"]);
 }
 
 #[test]

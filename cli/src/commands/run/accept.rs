@@ -19,8 +19,10 @@ use conveyor_router::control::Accept;
 use conveyor_store::Store;
 use futures::future::join_all;
 
+use super::open_files;
 use crate::args::RunArgs;
 use crate::codes;
+use crate::commands::with_flags;
 use crate::manifests::Loaded;
 use crate::node::Node;
 use crate::output::talk;
@@ -46,16 +48,23 @@ pub(super) struct Output {
 }
 
 impl Accepted {
-    /// Checks whether the plan can take over. Changes nothing.
+    /// Checks whether the plan can take over. Its only change is to publish open files that this plan would lose.
     /// Fails if another log owns the store, state would be lost without consent, or a target would refuse a reset.
     pub(super) async fn check(node: &Node, registry: &Registry, plan: Plan, accept: Accept) -> Result<Self> {
         let id = plan.pipeline.clone();
-        let (state, old) = node.known(&plan, accept.reset).await?;
+        let (mut state, old) = node.known(&plan, accept.reset).await?;
         let (old, clock) = (old.as_ref(), Arc::new(SystemClock::new()) as Arc<dyn Clock>);
         let targets = Targets { registry, clock: &clock };
         let checks = Checks::new(&node.store, targets, Caller::Run);
 
-        let admitted = checks.admit(&state, old, plan, accept).await.map_err(crate::commands::with_flags)?;
+        let mut admitted = checks.admit(&state, old, plan.clone(), accept).await.map_err(with_flags)?;
+        if let Some(stored) = old
+            && checks.must_close_files(&state, stored, &admitted).await?
+        {
+            open_files::publish(node, registry, stored, state.version, accept).await?;
+            state = node.current(&id).await?.0;
+            admitted = checks.admit(&state, old, plan, accept).await.map_err(with_flags)?;
+        }
         let reset = admitted.accept.reset && state.committed.is_some();
         let mut accepted =
             Self { state: state.clone(), reset, warnings: Vec::new(), outputs: Vec::new(), admitted };
@@ -181,6 +190,16 @@ pub(super) async fn check_identities(
         instances::record(known, registry, (&loaded.objects, plan), is_accepted).await?;
     }
     Ok(warnings)
+}
+
+/// Replaces the advice of an error that has stopped a pipeline, if the checks before a start know better.
+pub(super) async fn with_advice(node: &Node, registry: &Registry, plan: &Plan, error: Error) -> Error {
+    if error.code() != conveyor_model::codes::FILE_CHANGED {
+        return error;
+    }
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let checks = Checks::new(&node.store, Targets { registry, clock: &clock }, Caller::Run);
+    checks.advise_on_changed_file(node.log.as_ref(), plan, error).await
 }
 
 async fn reset(node: &Node, id: &PipelineId) -> Result<()> {

@@ -64,6 +64,9 @@ impl PipelineOutcome {
         let outputs = check_outputs(&pipeline.outputs, &done);
         let mut warnings = Vec::from_iter(summary::aside(&nodes));
         warnings.extend(summary::refused(&nodes));
+        if start.is_later_run && done.finished && done.nodes.iter().all(|node| node.counters.rows_in == 0) {
+            warnings.extend(summary::unasked_queries(&start.plan));
+        }
         warnings.extend(outputs.iter().flatten().cloned());
         let ending = if let Some(error) = start.ratio_error(&done) {
             Ending::TooManyFailedRows(error)

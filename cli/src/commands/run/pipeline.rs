@@ -49,6 +49,8 @@ pub(super) struct Start {
     pub(super) metrics: Arc<Metrics>,
     /// Empty until it has ended.
     pub(super) windows: Windows,
+    /// The start continues from a checkpoint.
+    pub(super) is_later_run: bool,
     /// The checkpoint that has ended a job whose steps are checked against `dlq.maxRatio`.
     last: Option<Arc<Manifest>>,
 }
@@ -61,6 +63,7 @@ impl Start {
             plan,
             version,
             windows: Windows::default(),
+            is_later_run: false,
             last: None,
         }
     }
@@ -115,6 +118,8 @@ impl PipelineRun {
             room: resources.room.clone(),
             ..Config::default()
         };
+        let is_later_run = node.log.read(&self.id).await?.is_some_and(|state| state.committed.is_some());
+        self.current.lock().is_later_run = is_later_run;
         let had_finished = last_epoch(node, &plan).await?.is_some_and(|epoch| epoch.finished);
         let (log, close) = (node.log.clone(), resources.close.clone());
         let done =

@@ -7,6 +7,8 @@ use arrow::array::{ArrayRef, RecordBatch, UInt64Array};
 use async_trait::async_trait;
 use conveyor_connector_sdk::replace;
 use conveyor_connector_sdk::retry::Retry;
+use conveyor_connector_sdk::staged::Entry;
+use conveyor_connector_sdk::trash::Policy;
 use conveyor_model::changes::TABLE;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
@@ -15,6 +17,7 @@ use conveyor_model::rebuild::Clearable;
 use conveyor_model::relational::is_keyed_result;
 use conveyor_model::sink::{Committer, Holdings, SinkContext, Staging};
 use conveyor_model::text::hex;
+use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Result};
 use sha2::{Digest as _, Sha256};
@@ -24,6 +27,7 @@ use super::ddl;
 use super::layout::Layout;
 use super::ledger::{Current, Ledger, State};
 use super::recovery::{Insert, new_mark};
+use super::trash::DatabaseTrash;
 use crate::client::{Client, broken};
 use crate::codes;
 use crate::sql::{TableName, list, literal, quoted};
@@ -35,6 +39,8 @@ pub(super) struct Publisher {
     pub(super) context: SinkContext,
     pub(super) client: Client,
     pub(super) staging: Arc<dyn Staging>,
+    pub(super) policy: Policy,
+    pub(super) trash: DatabaseTrash,
     ledger: Ledger,
     state: State,
     holder: Option<Holder>,
@@ -48,6 +54,8 @@ impl Publisher {
         let (client, retry) = (config.server.client()?, config.server.retry());
         let ledger = Ledger::new(client.clone(), &config, &context)?;
         Ok(Self {
+            policy: Policy::default(),
+            trash: DatabaseTrash::new(client.clone(), &config)?,
             config,
             context,
             client,
@@ -330,25 +338,48 @@ impl Committer for Publisher {
         Ok(Some(Clearable::Table(ddl::count(&self.client, &self.config.name()?).await?)))
     }
 
+    fn supersede_earlier_output(&mut self) {
+        self.policy.is_superseded = true;
+    }
+
+    fn set_trash_retention(&mut self, retention: Retention) {
+        self.policy.retention = retention;
+    }
+
     async fn clear(&mut self) -> Result<()> {
         let name = self.config.name()?;
         let table = Table::describe(&self.client, &name).await?;
         // The rows stay if the run could not write new ones.
         Layout::of_rows(&self.config, &self.context.schema, table.as_ref())?;
         let has_rows = ddl::count(&self.client, &name).await? > 0;
-        if has_rows && table.is_some_and(|table| !table.views.is_empty() || table.engine().0 == "Distributed")
+        if has_rows
+            && table
+                .as_ref()
+                .is_some_and(|table| !table.views.is_empty() || table.engine().0 == "Distributed")
         {
             return Err(unfit(&name, "its rows are also in other tables, where they would count twice")
                 .help("empty it and those tables, and repeat this command"));
         }
+        let life = self.ledger.read().await?.entry.life;
+        let record = self.policy.record(&self.context, &life, Cause::Reset, &self.config.table);
+        let trashed = match record.zip(table) {
+            Some((record, table)) => self.trash.keep(self.policy, record, &name, &table).await?,
+            None => None,
+        };
+        Ledger::of_lineage(self.client.clone(), &self.config, &self.context)?
+            .replace(Entry::default())
+            .await?;
         // The ledger is first: if the rest does not follow, the next start finds that epochs are missing.
-        self.ledger.read().await?;
         self.ledger.write(&State::default()).await?;
         ddl::run(
             &self.client,
             Vec::from_iter(has_rows.then(|| format!("TRUNCATE TABLE {name} SYNC"))).as_slice(),
         )
-        .await
+        .await?;
+        if let Some(record) = trashed {
+            record.announce(&self.trash.query(&record), "");
+        }
+        Ok(())
     }
 
     async fn is_empty(&mut self) -> Result<Option<bool>> {
@@ -373,7 +404,9 @@ impl Committer for Publisher {
             self.check_empty().await?;
         }
         self.holder = Some(by.clone());
-        self.ledger.write(&self.state).await
+        self.ledger.write(&self.state).await?;
+        self.policy.expire(&self.trash, &self.context, &by.life).await;
+        Ok(())
     }
 
     fn check_has(&self, epoch: Epoch) -> Result<()> {

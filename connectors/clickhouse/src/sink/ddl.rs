@@ -118,6 +118,19 @@ pub(super) async fn count(client: &Client, table: &TableName) -> Result<u64> {
     }
 }
 
+/// The number of rows that a `MergeTree` has once all its parts are merged.
+pub(super) async fn count_merged(client: &Client, name: &TableName, table: &Table) -> Result<u64> {
+    client
+        .value(&format!("SELECT count() FROM {name}{}", if table.keeps_rows() { "" } else { " FINAL" }))
+        .await
+}
+
+/// The ids of the partitions that have rows.
+pub(super) async fn partitions(client: &Client, table: &TableName) -> Result<Vec<String>> {
+    let all = client.rows::<(String,)>(&format!("SELECT DISTINCT _partition_id FROM {table}")).await?;
+    Ok(all.into_iter().map(|(id,)| id).collect())
+}
+
 pub(super) async fn is_empty(client: &Client, table: &TableName) -> Result<bool> {
     Ok(client.rows::<(u8,)>(&format!("SELECT 1 FROM {table} LIMIT 1")).await?.is_empty())
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use conveyor_connector_sdk::lineage;
 use conveyor_connector_sdk::staged::Entry;
 use conveyor_model::sink::SinkContext;
 use conveyor_model::{Epoch, Error, Incarnation, Result};
@@ -83,6 +84,21 @@ impl Ledger {
             exists: false,
             version: 0,
         })
+    }
+
+    /// The [lineage] of the sink's table.
+    pub(super) fn of_lineage(client: Client, config: &Config, context: &SinkContext) -> Result<Self> {
+        let context =
+            SinkContext { pipeline: lineage::pipeline(), name: lineage::SINK.into(), ..context.clone() };
+        Self::new(client, config, &context)
+    }
+
+    /// Stores an entry without further state, unless it is the current one.
+    pub(super) async fn replace(&mut self, entry: Entry) -> Result<()> {
+        if self.read().await?.entry == entry {
+            return Ok(());
+        }
+        self.write(&State { entry, ..State::default() }).await
     }
 
     /// Behind a load balancer, a read can reach a replica that lacks the last write.

@@ -4,11 +4,16 @@
 
 use arrow::datatypes::{DataType, Field, Schema};
 use async_trait::async_trait;
+use conveyor_connector_sdk::lineage::{Earlier, Lineage};
 use conveyor_connector_sdk::replace::{self, Existing};
+use conveyor_connector_sdk::staged::Entry;
+use conveyor_connector_sdk::trash::TableRecord;
 use conveyor_model::hash::fnv1a;
+use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::Clearable;
+use conveyor_model::rebuild::{Clearable, Rebuild, Replacement};
 use conveyor_model::sink::{Committer, SinkContext};
+use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Result};
 
@@ -17,11 +22,18 @@ use super::config::Config;
 use super::ddl;
 use super::layout::Layout;
 use super::ledger::{Ledger, State};
+use crate::client::is_access_denied;
+use crate::source::reads_table;
 use crate::sql::{TableName, literal};
 use crate::table::{Table, unfit};
 use crate::types::Type;
 
-pub(super) struct Replacer(pub(super) Publisher);
+pub(super) struct Replacer {
+    sink: Publisher,
+    rebuild: Rebuild,
+    lineage: Lineage,
+    replacement: Replacement,
+}
 
 fn follows_rows(config: &Config, table: &Table) -> bool {
     config.create
@@ -53,9 +65,14 @@ pub(super) async fn fixed_columns(config: &Config) -> Result<Vec<Field>> {
 }
 
 impl Replacer {
+    pub(super) fn new(sink: Publisher, rebuild: Rebuild) -> Self {
+        let lineage = Lineage::new(&sink.context.pipeline, &rebuild);
+        Self { sink, rebuild, lineage, replacement: Replacement::Superseded }
+    }
+
     /// The table, if it exists and may be replaced.
     async fn table(&self) -> Result<Option<Table>> {
-        let (Publisher { config, client, context, .. }, name) = (&self.0, self.0.config.name()?);
+        let (Publisher { config, client, context, .. }, name) = (&self.sink, self.sink.config.name()?);
         let Some(table) = Table::describe(client, &name).await? else {
             let has_no_partitions = config.existing == Some(Existing::ReplacePartitions);
             let unpartitioned = || {
@@ -88,7 +105,11 @@ impl Replacer {
             );
         }
         if config.existing.is_none() {
-            replace::check_own(&name, ddl::count(client, &name).await?, &self.record()?.read().await?.entry)?;
+            replace::check_own(
+                &name,
+                ddl::count_merged(client, &name, &table).await?,
+                &self.record()?.read().await?.entry,
+            )?;
         }
         Layout::of_rows(
             config,
@@ -100,15 +121,15 @@ impl Replacer {
 
     fn record(&self) -> Result<Ledger> {
         Ledger::new(
-            self.0.client.clone(),
-            &self.0.config,
-            &SinkContext { name: replace::SINK.into(), ..self.0.context.clone() },
+            self.sink.client.clone(),
+            &self.sink.config,
+            &SinkContext { name: replace::SINK.into(), ..self.sink.context.clone() },
         )
     }
 
     /// Records that the table has at most this many rows of the pipeline.
     async fn record_rows(&self, rows: u64) -> Result<()> {
-        if self.0.config.existing.is_some() {
+        if self.sink.config.existing.is_some() {
             return Ok(());
         }
         let mut record = self.record()?;
@@ -118,7 +139,7 @@ impl Replacer {
 
     /// Creates the empty table `new`, like the sink's or for the rows.
     async fn create(&self, new: &TableName, old: Option<&Table>) -> Result<Table> {
-        let Publisher { config, client, context, .. } = &self.0;
+        let Publisher { config, client, context, .. } = &self.sink;
         let model = old.filter(|table| !is_outdated(config, &context.schema, table));
         let statements = match model {
             Some(table) => {
@@ -146,35 +167,108 @@ impl Replacer {
         Ok(table)
     }
 
-    async fn replace(&self, new: &TableName, staged: &[StagedRef]) -> Result<()> {
-        let (Publisher { config, client, staging, .. }, name) = (&self.0, self.0.config.name()?);
+    async fn replace(&self, new: &TableName, staged: &[StagedRef]) -> Result<Replacement> {
+        let (Publisher { config, client, staging, .. }, name) = (&self.sink, self.sink.config.name()?);
         let table = self.create(new, self.table().await?.as_ref()).await?;
         for (number, object) in staged.iter().enumerate() {
             for rows in staging.get(object).await? {
                 let (rows, id) = (
-                    self.0.refitted(&Layout::of_staged(&rows)?, &table, &rows)?,
+                    self.sink.refitted(&Layout::of_staged(&rows)?, &table, &rows)?,
                     format!("{}-{number}", new.name),
                 );
                 client.insert(new, &rows, Vec::new(), &id, &id).await?;
             }
         }
-        let statements = match self.table().await? {
-            None => vec![format!("RENAME TABLE {new} TO {name}")],
-            Some(_) if config.existing == Some(Existing::ReplacePartitions) => {
-                let all =
-                    client.rows::<(String,)>(&format!("SELECT DISTINCT _partition_id FROM {new}")).await?;
-                all.iter()
-                    .map(|(id,)| {
-                        format!("ALTER TABLE {name} REPLACE PARTITION ID {} FROM {new}", literal(id))
-                    })
-                    .collect()
+        let old = self.table().await?;
+        if config.existing != Some(Existing::ReplacePartitions) {
+            return self.exchange((new, &table), old).await;
+        }
+        let partitions = ddl::partitions(client, new).await?;
+        self.forget_lineage().await?;
+        let replace =
+            |id: &String| format!("ALTER TABLE {name} REPLACE PARTITION ID {} FROM {new}", literal(id));
+        ddl::run(client, &Vec::from_iter(partitions.iter().map(replace))).await?;
+        Ok(Replacement::Partitions(partitions.into_iter().collect()))
+    }
+
+    /// Puts the filled table in the place of the `old` one.
+    async fn exchange(&self, (new, table): (&TableName, &Table), old: Option<Table>) -> Result<Replacement> {
+        let (Publisher { client, trash, .. }, name) = (&self.sink, self.sink.config.name()?);
+        let rows = ddl::count_merged(client, new, table).await?;
+        let mut lineage = self.lineage_ledger().await?;
+        let mut trashed = None;
+        let statement = match &old {
+            None => format!("RENAME TABLE {new} TO {name}"),
+            Some(old) => {
+                let mut earlier = Earlier::default();
+                if let Some(ledger) = &mut lineage {
+                    let old_rows = ddl::count_merged(client, &name, old).await?;
+                    earlier.recorded = Some((ledger.read().await?.entry, old_rows));
+                    self.record_rows(rows.max(old_rows)).await?;
+                }
+                trashed = self.keep_unless_superseded(old, earlier, rows).await?;
+                format!("EXCHANGE TABLES {new} AND {name}")
             }
-            Some(_) => vec![format!("EXCHANGE TABLES {new} AND {name}")],
         };
-        let rows = staged.iter().map(|object| object.rows).sum::<u64>();
-        self.record_rows(rows.max(ddl::count(client, &name).await?)).await?;
-        ddl::run(client, &statements).await?;
-        self.record_rows(rows).await
+        if old.is_none() {
+            self.record_rows(rows).await?;
+        }
+        ddl::run(client, &[statement]).await?;
+        if let Some(record) = &trashed {
+            record.announce(&trash.query(record), self.lineage.advice());
+        }
+        self.record_rows(rows).await?;
+        if let Some(ledger) = &mut lineage {
+            ledger.replace(self.lineage.entry(rows)).await?;
+        }
+        Ok(if trashed.is_some() { Replacement::Trashed } else { Replacement::Superseded })
+    }
+
+    /// Copies the table to the trash, unless a result with this many rows supersedes it.
+    async fn keep_unless_superseded(
+        &self,
+        old: &Table,
+        mut earlier: Earlier,
+        rows: u64,
+    ) -> Result<Option<TableRecord>> {
+        let (Publisher { config, context, policy, trash, .. }, name) = (&self.sink, self.sink.config.name()?);
+        earlier.shares_a_column =
+            context.schema.fields().iter().any(|field| old.column(field.name()).is_some());
+        for input in &self.rebuild.inputs {
+            earlier.is_input |= reads_table(input, &config.server, &name).await?;
+        }
+        if self.lineage.supersedes(rows, &earlier) {
+            return Ok(None);
+        }
+        self.forget_lineage().await?;
+        match policy.record(context, &self.rebuild.by.life, Cause::Rebuild, &config.table) {
+            Some(record) => trash.keep(*policy, record, &name, old).await,
+            None => Ok(None),
+        }
+    }
+
+    /// The entry with the lineage of the table, unless the user may not write a ledger. The ledger is created if it is missing.
+    async fn lineage_ledger(&self) -> Result<Option<Ledger>> {
+        let Publisher { config, client, context, .. } = &self.sink;
+        let mut ledger = Ledger::of_lineage(client.clone(), config, context)?;
+        let rewritten = async {
+            let state = ledger.read().await?;
+            ledger.write(&state).await
+        };
+        match rewritten.await {
+            // A sink with `existing` works without grants on the ledger.
+            Err(error) if is_access_denied(&error) && config.existing.is_some() => Ok(None),
+            rewritten => rewritten.map(|()| Some(ledger)),
+        }
+    }
+
+    /// After other rows have arrived, the entry must not describe them.
+    async fn forget_lineage(&self) -> Result<()> {
+        let Publisher { config, client, context, .. } = &self.sink;
+        match Ledger::of_lineage(client.clone(), config, context)?.replace(Entry::default()).await {
+            Err(error) if is_access_denied(&error) => Ok(()),
+            replaced => replaced,
+        }
     }
 
     /// Drops the tables of this pipeline's attempts, also those of runs that were killed.
@@ -184,13 +278,13 @@ impl Replacer {
             prefix.database_value(),
             literal(&prefix.name)
         );
-        let names = self.0.client.rows::<(String,)>(&query).await?;
+        let names = self.sink.client.rows::<(String,)>(&query).await?;
         let drops = Vec::from_iter(
             names
                 .into_iter()
                 .map(|(name,)| format!("DROP TABLE IF EXISTS {}", TableName { name, ..prefix.clone() })),
         );
-        ddl::run(&self.0.client, &drops).await
+        ddl::run(&self.sink.client, &drops).await
     }
 }
 
@@ -202,21 +296,38 @@ impl Committer for Replacer {
     }
 
     async fn clearable(&mut self) -> Result<Option<Clearable>> {
-        self.0.clearable().await
+        self.sink.clearable().await
     }
 
     async fn can_resume(&mut self, _: &[StagedRef]) -> Result<bool> {
         Ok(true)
     }
 
+    /// A rebuild claims nothing. Each start calls this, so old entries of the trash are deleted here.
+    async fn claim(&mut self, by: &Holder) -> Result<()> {
+        self.sink.policy.expire(&self.sink.trash, &self.sink.context, &by.life).await;
+        Ok(())
+    }
+
+    fn set_trash_retention(&mut self, retention: Retention) {
+        self.sink.set_trash_retention(retention);
+    }
+
+    fn replacement(&self) -> Replacement {
+        self.replacement.clone()
+    }
+
     fn set_waiting(&mut self, waiting: Waiting) {
-        self.0.set_waiting(waiting);
+        self.sink.set_waiting(waiting);
     }
 
     async fn commit(&mut self, _: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
-        let name = self.0.config.name()?;
+        let name = self.sink.config.name()?;
         let prefix = TableName {
-            name: format!("conveyor_rebuild_{:016x}_", fnv1a(format!("{} {name}", self.0.context.pipeline))),
+            name: format!(
+                "conveyor_rebuild_{:016x}_",
+                fnv1a(format!("{} {name}", self.sink.context.pipeline))
+            ),
             ..name
         };
         loop {
@@ -228,10 +339,15 @@ impl Committer for Replacer {
             if let Err(error) = self.drop_attempts(if replaced.is_ok() { &prefix } else { &new }).await {
                 tracing::warn!(%error, "{new} could not be dropped; the next run will retry");
             }
-            let Err(error) = replaced else { break };
-            self.0.retry.pause(error).await?;
+            match replaced {
+                Ok(replacement) => {
+                    self.replacement = replacement;
+                    break;
+                }
+                Err(error) => self.sink.retry.pause(error).await?,
+            }
         }
-        self.0.retry.done();
+        self.sink.retry.done();
         Ok(())
     }
 }

@@ -67,6 +67,8 @@ struct Poller {
     converter: Converter,
     mode: Mode,
     position: Position,
+    /// See [`Source::allow_repeats`].
+    may_repeat: bool,
     retry: Retry,
     out: Output<Position>,
 }
@@ -84,6 +86,7 @@ pub(super) async fn open(
         converter,
         mode,
         position,
+        may_repeat: false,
         retry,
         out,
     })
@@ -117,6 +120,13 @@ impl Poll for Poller {
         self.retry.set_waiting(waiting);
     }
 
+    fn allow_repeats(&mut self) {
+        self.may_repeat = true;
+        if self.position.done {
+            self.begin_new_result();
+        }
+    }
+
     fn is_done(position: &Position) -> bool {
         position.done
     }
@@ -132,6 +142,10 @@ impl Poller {
         Ok(())
     }
 
+    fn begin_new_result(&mut self) {
+        self.position = Position { offset: self.position.offset, ..Position::default() };
+    }
+
     async fn read_once(&mut self) -> Result<()> {
         // A sort of the whole table would not fit the server's memory.
         let order = list(self.relation.order.iter().map(column));
@@ -141,7 +155,14 @@ impl Poller {
             Some(_) => format!("ORDER BY {order}, conveyor_hash"),
             None => String::new(),
         };
-        self.read("toUInt64(0)", &clauses).await.map(|_| self.position.done = true)
+        loop {
+            match self.read("toUInt64(0)", &clauses).await {
+                Err(error) if error.code() == codes::CLICKHOUSE_RESULT_CHANGED && self.may_repeat => {
+                    self.begin_new_result()
+                }
+                read => return read.map(|_| self.position.done = true),
+            }
+        }
     }
 
     async fn poll(&mut self) -> Result<()> {

@@ -5,19 +5,19 @@ mod replaced;
 mod superseded;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::{Claim, Rebuild};
+use conveyor_model::rebuild::{Claim, Rebuild, Replacement};
 use conveyor_model::sink::{Committer, Holdings};
-use conveyor_model::trash::Cause;
+use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::{Epoch, Error, Result};
 use conveyor_objects::Pieces;
 
 use self::journal::Change;
+use super::trash::Record;
 use super::writers::Writer;
 use super::{FileCommitter, bulk, compact};
 use crate::codes;
@@ -36,6 +36,7 @@ pub(crate) struct Replacer {
     /// What a repeated commit must know: the single file is in place, or the number of the journal entry that was tried last.
     is_replaced: bool,
     tried: Option<u64>,
+    replacement: Replacement,
 }
 
 impl Replacer {
@@ -46,6 +47,7 @@ impl Replacer {
             rebuild,
             is_replaced: false,
             tried: None,
+            replacement: Replacement::Superseded,
         }
     }
 
@@ -77,17 +79,25 @@ impl Replacer {
         Ok(others)
     }
 
+    /// The record for a removal by this run; `None` if the pipeline keeps no trash.
+    fn trash_record(&self, removal: &str) -> Option<Record> {
+        let mut record = self.sink.trash_record(&self.rebuild.by.life, Cause::Rebuild, removal)?;
+        record.has_deliveries = self.rebuild.reads_deliveries;
+        Some(record)
+    }
+
     async fn replace_file(&mut self, name: &str, staged: &[StagedRef]) -> Result<()> {
         let FileCommitter { target, plan, .. } = &self.sink;
         let writers = self.replaced().await?.writers;
         if !self.is_replaced {
             self.verify(staged).await?;
             // A file that an incremental job has written is not the result of a rebuild.
-            if writers.iter().any(|writer| !writer.pipeline.is_replay())
-                && let Some(record) =
-                    self.sink.trash_record(&self.rebuild.by.life, Cause::Rebuild, &self.names.staged("whole"))
-            {
-                record.take_copy(target, name).await?;
+            let is_collected = writers.iter().any(|writer| !writer.pipeline.is_replay());
+            let is_empty = staged.iter().all(|part| part.rows == 0);
+            let is_superseded = !is_collected && !is_empty && !self.rebuild.reads_deliveries;
+            let mut copied = None;
+            if let Some(record) = self.trash_record(&self.names.staged("whole")).filter(|_| !is_superseded) {
+                copied = record.copy(target, name).await?.map(|bytes| (record, bytes));
             }
             let mut ordered = staged.to_vec();
             ordered.cold_sort_by(|a, b| a.publish.cmp(&b.publish));
@@ -108,6 +118,17 @@ impl Replacer {
             }
             fail::fail_point!("file-join-after");
             self.is_replaced = true;
+            match copied {
+                // The earlier result was empty too.
+                Some((record, bytes)) if is_empty && !is_collected && bytes == target.size(name).await? => {
+                    record.purge(target).await?
+                }
+                Some((record, bytes)) => {
+                    record.announce(target, 1, bytes);
+                    self.replacement = Replacement::Trashed;
+                }
+                None => {}
+            }
         }
         bulk::delete(target, &Vec::from_iter(self.staged_paths(RebuildNames::is_superseded).await?)).await?;
         for writer in writers {
@@ -130,6 +151,11 @@ impl Replacer {
             let change = self.change(by.clone(), staged, next).await?;
             if self.sink.plan.config.existing.is_by_partition() {
                 target.put_new(&by_partition(&self.sink.context.pipeline), Vec::new()).await?;
+                self.replacement = Replacement::Partitions(
+                    self.partitions_of(staged).iter().map(|folders| folders.join("/")).collect(),
+                );
+            } else if change.trash.is_some() {
+                self.replacement = Replacement::Trashed;
             }
             self.tried = Some(next);
             journal::propose(&target, next, &change).await?;
@@ -209,8 +235,12 @@ impl Committer for Replacer {
         Ok(())
     }
 
-    fn set_trash_retention(&mut self, keep: Duration) {
-        self.sink.trash_keep = keep;
+    fn set_trash_retention(&mut self, retention: Retention) {
+        self.sink.retention = retention;
+    }
+
+    fn replacement(&self) -> Replacement {
+        self.replacement.clone()
     }
 
     async fn claims(&mut self) -> Result<Vec<Claim>> {

@@ -3,7 +3,7 @@
 
 use conveyor_model::rebuild::reset_replaces;
 use conveyor_model::trash::Cause;
-use conveyor_model::{Epoch, Error, Result};
+use conveyor_model::{Epoch, Error, PipelineId, Result};
 
 use super::writers::{Writer, tag_of, visible_files};
 use super::{FileCommitter, append_lock, bulk, trash};
@@ -103,6 +103,22 @@ impl FileCommitter {
         Ok(files)
     }
 
+    /// The newest epoch among the sink's files, after a rebuild of some partitions has deleted its ledger. A pipeline of the same name
+    /// from another data directory would give its files the same names.
+    pub(super) async fn epoch_without_ledger(&self) -> Result<Option<Epoch>> {
+        if self.plan.single.is_some() || self.layout.replays() || self.target.names(JOURNAL).await?.is_empty()
+        {
+            return Ok(None);
+        }
+        let tag = Layout::tag(&self.context.pipeline, &self.context.name);
+        let files = visible_files(&self.target).await?;
+        let names = files
+            .iter()
+            .map(|path| split_file(path).1)
+            .filter(|name| rebuild_names::publisher(name).is_none());
+        Ok(names.filter_map(Layout::origin).filter(|(of, _)| *of == tag).map(|(_, epoch)| epoch).max())
+    }
+
     /// Refuses to write the rows of those files a second time.
     pub(super) async fn check_rebuilt(&self) -> Result<()> {
         let are_replaced = self.is_replaced_on_reset() && self.context.forgotten.is_some();
@@ -169,6 +185,24 @@ impl FileCommitter {
         bulk::sync(&self.target, bulk::folders_of(paths.iter())).await?;
         self.newest = None;
         self.ledger.write_rollback(after, before).await
+    }
+
+    /// Moves the files of these replays to the trash, and then deletes their ledgers.
+    pub(super) async fn undo_replays(&self, replays: &[PipelineId]) -> Result<()> {
+        if self.plan.single.is_some() {
+            return Ok(());
+        }
+        let mut writers = Writer::all(&self.target, &self.ledger, &self.plan).await?;
+        writers.retain(|writer| replays.contains(&writer.pipeline));
+        let mut paths = visible_files(&self.target).await?;
+        paths.retain(|path| writers.iter().any(|writer| writer.has_written(path)));
+        let removal = String::from_iter(replays.iter().map(|replay| replay.name.as_str()));
+        let record = self.trash_record_in_life(Cause::Rollback, &removal).await?;
+        trash::remove(&self.target, record.as_ref(), &paths).await?;
+        for writer in writers {
+            bulk::delete(&self.target, &writer.ledger.paths().await?).await?;
+        }
+        Ok(())
     }
 
     /// See [`Committer::clear`](conveyor_model::sink::Committer::clear).

@@ -10,12 +10,12 @@ mod access;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
-use conveyor_model::hash::fnv1a;
-use conveyor_model::trash::{Cause, LOG_TARGET};
-use conveyor_model::units::{show_duration, show_size};
-use conveyor_model::{Error, PipelineId, Result, nested};
+use conveyor_model::rebuild::ADVICE_FOR_DELIVERIES;
+use conveyor_model::sink::SinkContext;
+use conveyor_model::trash::{self, Cause, FOLDER, LOG_TARGET, SUFFIX, record_path, shell_word, trashed_path};
+use conveyor_model::units::show_size;
+use conveyor_model::{Error, Result, nested};
 use futures::{TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
@@ -28,43 +28,27 @@ use crate::base::store::unescape;
 use crate::codes;
 use crate::write::target::{Target, aside};
 
-const FOLDER: &str = "_conveyor/trash";
-const SUFFIX: &str = ".trashed";
-const FORMAT: u32 = 1;
-
 /// The record of an entry.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Record {
-    format: u32,
-    id: String,
-    pipeline: PipelineId,
-    /// Tells the pipeline from those of the same name in other data directories.
-    life: String,
-    cause: Cause,
-    at_us: i64,
-    /// The retention at the time of the removal. Other pipelines that write to the folder apply it.
-    keep_ms: u64,
+    #[serde(flatten)]
+    removal: trash::Record,
     /// A rebuild has removed whole partitions, because they got no rows.
     #[serde(default)]
     pub(super) has_dropped_partitions: bool,
+    /// See [`Rebuild::reads_deliveries`](conveyor_model::rebuild::Rebuild::reads_deliveries).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_deliveries: bool,
 }
 
 impl FileCommitter {
     /// The record for a removal; `None` if the pipeline keeps no trash. A retry has the same `removal`, and so finds the same entry.
     pub(super) fn trash_record(&self, life: &str, cause: Cause, removal: &str) -> Option<Record> {
-        let pipeline = self.context.pipeline.clone();
-        let hash = fnv1a(format!("{pipeline}/{} {life} {} {removal}", self.context.name, cause.name()));
-        (!self.trash_keep.is_zero()).then(|| Record {
-            format: FORMAT,
-            id: format!("{hash:016x}"),
-            pipeline,
-            life: life.to_owned(),
-            cause,
-            at_us: self.context.clock.wall_us(),
-            keep_ms: self.trash_keep.as_millis() as u64,
-            has_dropped_partitions: false,
-        })
+        let SinkContext { pipeline, name, clock, .. } = &self.context;
+        let removal = format!("{name} {removal}");
+        let removal = trash::Record::new((pipeline, life), cause, &removal, self.retention, clock.wall_us())?;
+        Some(Record { removal, has_dropped_partitions: false, has_deliveries: false })
     }
 
     /// Like [`Self::trash_record`], for the life that owns the sink's ledger.
@@ -87,7 +71,7 @@ impl FileCommitter {
     async fn purge_expired(&self, life: &str) -> Result<()> {
         let now_us = self.context.clock.wall_us();
         for record in records(&self.target).await? {
-            if record.has_expired(&self.context.pipeline, life, self.trash_keep, now_us) {
+            if record.has_expired_for((&self.context.pipeline, life), self.retention, now_us) {
                 purge(&self.target, &record.id).await?;
             }
         }
@@ -121,7 +105,7 @@ impl Record {
                 Ok::<(), Error>(())
             })
             .await?;
-        let trashed = Vec::from_iter(paths.iter().map(|path| trashed_path(&self.id, path)));
+        let trashed = Vec::from_iter(paths.iter().map(|path| trashed_path(&self.removal.id, path)));
         bulk::sync(target, folders_of(trashed.iter())).await?;
         bulk::sync(target, folders_of(paths.iter())).await?;
         self.announce(target, files.load(Relaxed), bytes.load(Relaxed));
@@ -133,7 +117,7 @@ impl Record {
         fail::fail_point!("file-clean-before-delete");
         let moved = match target.size(path).await {
             Ok(size) => {
-                let renamed = target.rename(path, &trashed_path(&self.id, path), size).await;
+                let renamed = target.rename(path, &trashed_path(&self.removal.id, path), size).await;
                 renamed.map(|was_there| was_there.then_some(size))
             }
             Err(error) => Err(error),
@@ -145,32 +129,40 @@ impl Record {
         moved
     }
 
-    /// Adds a copy of a single file that is about to be replaced. A retry keeps the first copy, since the file may be the new one by then.
+    /// Adds a copy of a single file that is about to be replaced.
     pub(super) async fn take_copy(&self, target: &Target, name: &str) -> Result<()> {
-        let copy = trashed_path(&self.id, name);
-        if target.exists(&copy).await? || !target.exists(name).await? {
-            return Ok(());
-        }
-        self.write(target).await?;
-        if target.keep(name, &copy).await? {
-            self.announce(target, 1, target.size(&copy).await?);
+        if let Some(bytes) = self.copy(target, name).await? {
+            self.announce(target, 1, bytes);
         }
         Ok(())
     }
 
+    /// The same without telling the user. Returns the size of the copy, if there is one.
+    /// A retry keeps the first copy, since the file may be the new one by then.
+    pub(super) async fn copy(&self, target: &Target, name: &str) -> Result<Option<u64>> {
+        let copy = trashed_path(&self.removal.id, name);
+        if !target.exists(&copy).await? {
+            if !target.exists(name).await? {
+                return Ok(None);
+            }
+            self.write(target).await?;
+            if !target.keep(name, &copy).await? {
+                return Ok(None);
+            }
+        }
+        target.size(&copy).await.map(Some)
+    }
+
+    /// Deletes the entry.
+    pub(super) async fn purge(&self, target: &Target) -> Result<()> {
+        purge(target, &self.removal.id).await
+    }
+
     async fn write(&self, target: &Target) -> Result<()> {
-        target.put_new(&record_path(&self.id), pretty(self)?).await.map(drop)
+        target.put_new(&record_path(&self.removal.id), pretty(self)?).await.map(drop)
     }
 
-    /// `keep` is the current retention of the pipeline `running`.
-    fn has_expired(&self, running: &PipelineId, life: &str, keep: Duration, now_us: i64) -> bool {
-        let is_own = self.pipeline == *running && self.life == life;
-        let keep = if is_own { keep } else { Duration::from_millis(self.keep_ms) };
-        let age_us = u64::try_from(now_us.saturating_sub(self.at_us)).unwrap_or(0);
-        Duration::from_micros(age_us) >= keep
-    }
-
-    fn announce(&self, target: &Target, files: u64, bytes: u64) {
+    pub(super) fn announce(&self, target: &Target, files: u64, bytes: u64) {
         let place = place(target);
         let amount = match files {
             0 => return,
@@ -182,40 +174,25 @@ impl Record {
             true => format!("--path {}", shell_word(&place)),
             false => "-f MANIFEST".to_owned(),
         };
-        let advice = match self.has_dropped_partitions {
-            true => {
-                ". To keep partitions that get no rows, use `existing: replacePartitions` (OVERWRITE_OR_IGNORE)"
-            }
-            false => "",
+        let advice = if self.has_deliveries {
+            ADVICE_FOR_DELIVERIES
+        } else if self.has_dropped_partitions {
+            ". To keep partitions that get no rows, use `existing: replacePartitions` (OVERWRITE_OR_IGNORE)"
+        } else {
+            ""
         };
         tracing::warn!(
             target: LOG_TARGET,
-            "the {} has moved {amount} from {place} to the trash, which keeps the old values for {}. \
-             `conveyorctl trash restore {} {selection} --to FOLDER` copies them back, and `trash purge` deletes them{advice}",
-            self.cause.name(),
-            show_duration(self.keep_ms),
-            self.id,
+            "{}. `conveyorctl trash restore {} {selection} --to FOLDER` copies them back, and `trash purge` deletes them{advice}",
+            self.removal.announcement(&format!("{amount} from {place}")),
+            self.removal.id,
         );
     }
-}
-
-fn record_path(id: &str) -> String {
-    format!("{FOLDER}/{id}.json")
-}
-
-fn trashed_path(id: &str, path: &str) -> String {
-    format!("{FOLDER}/{id}/{path}{SUFFIX}")
 }
 
 /// The folder's location, with a slash at its end so that it is never taken for a file.
 fn place(target: &Target) -> String {
     format!("{}/", target.display("").trim_end_matches('/'))
-}
-
-/// A text as one word of a shell command.
-fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-=".contains(c));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 async fn any_exists(target: &Target, paths: &[String]) -> Result<bool> {
@@ -228,7 +205,7 @@ async fn any_exists(target: &Target, paths: &[String]) -> Result<bool> {
 }
 
 /// The records of all entries, in the order of their ids.
-async fn records(target: &Target) -> Result<Vec<Record>> {
+async fn records(target: &Target) -> Result<Vec<trash::Record>> {
     let mut all = Vec::new();
     for name in target.names(FOLDER).await? {
         let Some(id) = name.strip_suffix(".json") else { continue };
@@ -238,8 +215,8 @@ async fn records(target: &Target) -> Result<Vec<Record>> {
             Err(error) if error.code() == codes::FILE_NOT_FOUND => continue,
             bytes => bytes?,
         };
-        let record = nested::from_json::<Record>(&bytes).ok();
-        let Some(record) = record.filter(|record| record.format == FORMAT && record.id == id) else {
+        let record = nested::from_json::<trash::Record>(&bytes).ok();
+        let Some(record) = record.filter(|record| record.is_valid(id)) else {
             let why = "the record of an entry in the trash is damaged, or from a newer release";
             return Err(Error::corrupt(codes::LEDGER_UNREADABLE, why)
                 .in_split(target.display(&path))
@@ -293,26 +270,5 @@ mod tests {
     fn the_first_format_is_read_and_written() {
         let record: Record = serde_json::from_str(GOLDEN).unwrap();
         assert_eq!(serde_json::to_string(&record).unwrap(), GOLDEN);
-    }
-
-    #[test]
-    fn only_its_own_pipeline_changes_the_retention_of_an_entry() {
-        let record: Record = serde_json::from_str(GOLDEN).unwrap();
-        let has_expired = |name, keep_seconds, now_seconds: i64| {
-            let running = PipelineId::new("default", name);
-            record.has_expired(&running, "ours", Duration::from_secs(keep_seconds), now_seconds * 1_000_000)
-        };
-        assert!(has_expired("p", 1, 2));
-        assert!(!has_expired("p", 60, 10));
-        assert!(!has_expired("other", 1, 5));
-        assert!(has_expired("other", 60, 6));
-        assert!(!has_expired("p", 1, 0), "the clock was set back");
-        assert!(!record.has_expired(&record.pipeline, "theirs", Duration::ZERO, 2_000_000));
-    }
-
-    #[test]
-    fn a_path_is_one_word_in_the_printed_command() {
-        assert_eq!(shell_word("/data/day=1/"), "/data/day=1/");
-        assert_eq!(shell_word("/it's $HOME/"), r"'/it'\''s $HOME/'");
     }
 }

@@ -338,5 +338,5 @@ pub(super) async fn continues(
 /// The error for other content under the name of a file that was read.
 fn replaced(url: &str) -> Error {
     file_changed(url).help(
-        "if it is a correction or a complete new export, add `--reset`, which reads all input again (in a job, `onReset: replace` or edition 2 moves earlier files to the trash, and deletes earlier table rows). If it grows or is rotated, set `follow: true`. If each file of this name has only new rows, set `onReplace: read` next to `path`",)
+        "if it is a correction or a complete new export, add `--reset`, which reads all input again (in a job, `onReset: replace` or edition 2 moves the earlier output to the trash). If it grows or is rotated, set `follow: true`. If each file of this name has only new rows, set `onReplace: read` next to `path`",)
 }

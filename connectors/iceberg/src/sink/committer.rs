@@ -9,31 +9,34 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use conveyor_connector_sdk::replace;
 use conveyor_connector_sdk::retry::Retry;
+use conveyor_connector_sdk::trash::Policy;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::rebuild::Clearable;
 use conveyor_model::relational::is_keyed_result;
 use conveyor_model::sink::{Committer, Holdings, SinkContext, Staging};
+use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Result};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::config::WriteMode;
-use super::ledger::{Ledger, Record};
+use super::ledger::{LINEAGE, Ledger, Record};
 use super::merge::{Merge, Work};
 use super::staged::{self, Part, Step};
 use super::target::{COMMITTED, Target, check_version};
-use super::{append, compact, evolve, expire};
+use super::{append, compact, evolve, expire, trash};
 use crate::codes;
 use crate::errors::{damaged, unfit};
 use crate::rest::TableName;
-use crate::snapshot::{self, Edit};
-use crate::spec::manifest::{Content, Entry};
+use crate::snapshot::{self, Edit, rows_of};
+use crate::spec::manifest::Entry;
 use crate::table::{CONCURRENCY, Manifests, Table};
 
 pub(super) struct Publisher {
     pub(super) target: Target,
-    context: SinkContext,
+    pub(super) context: SinkContext,
+    pub(super) policy: Policy,
     pub(super) staging: Arc<dyn Staging>,
     pub(super) ledger: Ledger,
     holder: Option<Holder>,
@@ -68,6 +71,7 @@ impl Publisher {
             target,
             context,
             staging,
+            policy: Policy::default(),
             holder: None,
             seen: BTreeMap::new(),
             reached: None,
@@ -123,8 +127,10 @@ impl Publisher {
         let (now_ms, manifests) = (self.now_ms(), self.manifests.entry(base.name.clone()).or_default());
         updates.extend(edit.updates(&evolved, manifests, record.snapshot, now_ms).await?);
         updates.push(self.ledger.update(&record));
-        if let Some(mark) = edit.summary.get(COLUMNS_MARK) {
-            updates.push(serde_json::json!({"action": "set-properties", "updates": {COLUMNS_MARK: mark}}));
+        for property in [COLUMNS_MARK, LINEAGE] {
+            if let Some(value) = edit.summary.get(property) {
+                updates.push(serde_json::json!({"action": "set-properties", "updates": {property: value}}));
+            }
         }
         let table = self.target.catalog.commit(base, updates).await?;
         self.seen.insert(base.name.clone(), record.entry.epoch);
@@ -309,11 +315,6 @@ impl Publisher {
     }
 }
 
-/// The rows of the data files among these, including deleted ones.
-pub(super) fn rows_of(files: &[Arc<Entry>]) -> u64 {
-    files.iter().filter(|of| of.file.content == Content::Data).map(|of| of.file.rows as u64).sum()
-}
-
 /// Others remove files that no snapshot lists after a few days.
 pub(super) async fn check_files(table: &Table, edit: &Edit) -> Result<()> {
     for file in &edit.added {
@@ -368,12 +369,28 @@ impl Committer for Publisher {
         Ok(Some(Clearable::Table(rows_of(&self.live(&table).await?))))
     }
 
+    fn supersede_earlier_output(&mut self) {
+        self.policy.is_superseded = true;
+    }
+
+    fn set_trash_retention(&mut self, retention: Retention) {
+        self.policy.retention = retention;
+    }
+
     async fn clear(&mut self) -> Result<()> {
         let Some(table) = self.target.catalog.find(&self.target.config.name()?).await? else { return Ok(()) };
         // The rows stay if the run could not write new ones.
         self.target.fitted(&table)?;
-        let edit = Edit { removed: self.live(&table).await?, ..Edit::default() };
-        self.send(&table, table.clone(), edit, Record::default()).await.map(drop)
+        let mut edit = Edit { removed: self.live(&table).await?, ..Edit::default() };
+        Ledger::forget_lineage(&table, &mut edit);
+        let life = self.ledger.read(&table)?.unwrap_or_default().entry.life;
+        let record = self.policy.record(&self.context, &life, Cause::Reset, &table.name);
+        let trashed = trash::keep(record, &mut edit);
+        self.send(&table, table.clone(), edit, Record::default()).await?;
+        if let Some(record) = trashed {
+            trash::announce(&record, &table, "");
+        }
+        Ok(())
     }
 
     async fn owner(&mut self) -> Result<Option<String>> {

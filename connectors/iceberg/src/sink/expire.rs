@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
+use conveyor_connector_sdk::trash::TableRecord;
 use conveyor_model::Result;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::json;
@@ -20,6 +21,26 @@ const MAX_COUNT: &str = "conveyor.max-snapshots";
 const USUAL_COUNT: usize = 10_000;
 /// Expiry reads the manifests of all snapshots, so it waits until one in this many has expired.
 const SHARE: usize = 10;
+
+/// The key of the record of an entry of the trash, in the summary of the snapshot that has removed its rows.
+pub(super) const TRASH_RECORD: &str = "conveyor.trash";
+
+/// An entry of the trash.
+pub(super) struct Trashed<'a> {
+    pub(super) record: TableRecord,
+    /// The snapshot that has the rows.
+    pub(super) earlier: &'a Snapshot,
+    /// The snapshot that has the record.
+    removal: &'a Snapshot,
+}
+
+/// The entries whose snapshots still exist.
+pub(super) fn trashed(table: &Metadata) -> impl Iterator<Item = Trashed<'_>> {
+    table.snapshots.iter().filter_map(|removal| {
+        let record = TableRecord::parse(removal.summary.get(TRASH_RECORD)?)?;
+        Some(Trashed { record, earlier: table.snapshot(removal.parent_snapshot_id?)?, removal })
+    })
+}
 
 /// A retention setting of the main branch, or else of the table.
 fn retention(table: &Metadata, name: &str) -> Option<i64> {
@@ -55,6 +76,9 @@ fn expired(table: &Metadata, keep: Option<Duration>, now_ms: i64) -> Vec<&Snapsh
         .ancestors(table.current())
         .take(retention(table, "min-snapshots-to-keep").unwrap_or(1).max(1) as usize);
     held.extend(newest.map(|of| of.snapshot_id));
+    for entry in trashed(table).filter(|entry| !entry.record.removal.has_expired(now_ms * 1000)) {
+        held.extend([entry.earlier.snapshot_id, entry.removal.snapshot_id]);
+    }
     // An age that someone has chosen is kept whole.
     let most = table.property::<i64>(MAX_COUNT).filter(|_| keep.is_none() && age_ms == USUAL_AGE_MS);
     let is_surplus =
@@ -82,12 +106,23 @@ pub(super) async fn run(catalog: &Catalog, table: &Table, keep: Option<Duration>
     {
         return Ok(());
     }
+    match remove_snapshots(catalog, table, expired).await {
+        Err(error) if error.code() == codes::ICEBERG_CONFLICT => Ok(()),
+        removed => removed,
+    }
+}
+
+/// Removes snapshots, and deletes the files that only they list.
+pub(super) async fn remove_snapshots(
+    catalog: &Catalog,
+    table: &Table,
+    expired: Vec<&Snapshot>,
+) -> Result<()> {
     let ids = Vec::from_iter(expired.iter().map(|snapshot| snapshot.snapshot_id));
-    let now =
-        match catalog.commit(table, vec![json!({"action": "remove-snapshots", "snapshot-ids": ids})]).await {
-            Err(error) if error.code() == codes::ICEBERG_CONFLICT => return Ok(()),
-            other => other?,
-        };
+    let now = catalog.commit(table, vec![json!({"action": "remove-snapshots", "snapshot-ids": ids})]).await?;
+    if table.metadata.property("gc.enabled") == Some(false) {
+        return Ok(());
+    }
     let gone =
         Vec::from_iter(expired.into_iter().filter(|of| now.metadata.snapshot(of.snapshot_id).is_none()));
     let (kept, mut old) = (

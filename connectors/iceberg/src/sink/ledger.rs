@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::codes;
+use crate::snapshot::Edit;
 use crate::table::Table;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -28,6 +29,9 @@ pub(super) struct Record {
     pub(super) columns: Vec<i32>,
 }
 
+/// The table property with its [lineage](conveyor_connector_sdk::lineage). A snapshot that has it in its summary sets it.
+pub(super) const LINEAGE: &str = "conveyor.lineage";
+
 pub(super) struct Ledger {
     /// The start of the properties of all sinks of the pipeline.
     prefix: String,
@@ -38,6 +42,18 @@ impl Ledger {
     pub(super) fn new(pipeline: &PipelineId, sink: &str) -> Self {
         let prefix = format!("conveyor.{pipeline}/");
         Self { property: format!("{prefix}{sink}"), prefix }
+    }
+
+    /// The [lineage](conveyor_connector_sdk::lineage) of the table.
+    pub(super) fn of_lineage() -> Self {
+        Self { prefix: String::new(), property: LINEAGE.to_owned() }
+    }
+
+    /// Makes an edit empty the table's lineage, if it has one.
+    pub(super) fn forget_lineage(table: &Table, edit: &mut Edit) {
+        if table.metadata.properties.contains_key(LINEAGE) {
+            edit.summary.insert(LINEAGE.to_owned(), json!(Record::default()).to_string());
+        }
     }
 
     pub(super) fn read(&self, table: &Table) -> Result<Option<Record>> {

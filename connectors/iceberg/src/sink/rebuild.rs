@@ -3,30 +3,38 @@
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
+use conveyor_connector_sdk::lineage::{Earlier, Lineage};
 use conveyor_connector_sdk::replace::{self, Existing};
+use conveyor_connector_sdk::trash::TableRecord;
 use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::Clearable;
+use conveyor_model::rebuild::{Clearable, Rebuild, Replacement};
 use conveyor_model::sink::Committer;
+use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Result};
 
-use super::committer::{COLUMNS_MARK, Publisher, check_files, rows_of};
+use super::committer::{COLUMNS_MARK, Publisher, check_files};
 use super::config::Config;
 use super::evolve::{self, Evolution};
-use super::expire;
-use super::ledger::Record;
+use super::ledger::{LINEAGE, Ledger, Record};
 use super::staged::{Part, Step};
 use super::target::{Target, written_fields};
+use super::{expire, trash};
 use crate::catalog::Catalog;
 use crate::errors::unfit;
-use crate::snapshot::Edit;
+use crate::snapshot::{Edit, rows_of};
 use crate::spec::manifest::DataFile;
 use crate::spec::types::{Field, Type};
 use crate::table::Table;
 
-/// Its publisher has the ledger of the sink [`replace::SINK`].
-pub(super) struct Replacer(pub(super) Publisher);
+pub(super) struct Replacer {
+    /// It has the ledger of the sink [`replace::SINK`].
+    sink: Publisher,
+    rebuild: Rebuild,
+    lineage: Lineage,
+    replacement: Replacement,
+}
 
 /// A type without the ids of its members, which the catalog assigns.
 fn shape(kind: &Type) -> String {
@@ -106,14 +114,43 @@ fn evolved(target: &Target, table: &Table) -> Result<Table> {
 }
 
 impl Replacer {
+    pub(super) fn new(sink: Publisher, rebuild: Rebuild) -> Self {
+        let lineage = Lineage::new(&sink.context.pipeline, &rebuild);
+        Self { sink, rebuild, lineage, replacement: Replacement::Superseded }
+    }
+
+    /// Adds the lineage of this run to an edit that replaces all rows. Returns the entry of the trash, unless they are superseded.
+    fn keep_unless_superseded(
+        &self,
+        table: &Table,
+        edit: &mut Edit,
+        rows: u64,
+    ) -> Result<Option<TableRecord>> {
+        let Publisher { context, policy, .. } = &self.sink;
+        let is_column =
+            |name: &String| table.metadata.schema().fields.iter().any(|field| field.name == *name);
+        let is_target = |input: &serde_json::Value| {
+            ["table", "catalog"].iter().all(|key| input[key] == context.config[key])
+        };
+        let mut earlier = Earlier::default();
+        earlier.recorded =
+            Some((Ledger::of_lineage().read(table)?.unwrap_or_default().entry, rows_of(&edit.removed)));
+        earlier.shares_a_column = context.schema.fields().iter().any(|field| is_column(field.name()));
+        earlier.is_input = self.rebuild.inputs.iter().any(is_target);
+        let lineage = Record { entry: self.lineage.entry(rows), ..Record::default() };
+        edit.summary.insert(LINEAGE.to_owned(), serde_json::json!(lineage).to_string());
+        let record = policy.record(context, &self.rebuild.by.life, Cause::Rebuild, &table.name);
+        Ok(trash::keep(record.filter(|_| !self.lineage.supersedes(rows, &earlier)), edit))
+    }
+
     async fn find(&self) -> Result<Option<Table>> {
-        self.0.target.catalog.find(&self.0.target.config.name()?).await
+        self.sink.target.catalog.find(&self.sink.target.config.name()?).await
     }
 
     async fn files(&self, staged: &[StagedRef]) -> Result<Vec<DataFile>> {
         let mut all = Vec::new();
         for object in staged {
-            if let Step::Append(files) = Part::get(object, &*self.0.staging).await?.0.step {
+            if let Step::Append(files) = Part::get(object, &*self.sink.staging).await?.0.step {
                 all.extend(files);
             }
         }
@@ -122,12 +159,12 @@ impl Replacer {
 
     /// The edit that replaces a table's files with `added`, if it may be replaced.
     async fn edit(&mut self, table: &Table, added: Vec<DataFile>) -> Result<Edit> {
-        let mut removed = self.0.live(table).await?;
-        match self.0.target.config.existing {
+        let mut removed = self.sink.live(table).await?;
+        match self.sink.target.config.existing {
             None => replace::check_own(
                 &table.name,
                 rows_of(&removed),
-                &self.0.ledger.read(table)?.unwrap_or_default().entry,
+                &self.sink.ledger.read(table)?.unwrap_or_default().entry,
             )?,
             Some(Existing::ReplacePartitions) => {
                 let metadata = &table.metadata;
@@ -151,7 +188,7 @@ impl Replacer {
     /// `id` recognizes the snapshot of an earlier attempt whose answer was lost.
     async fn replace(&mut self, staged: &[StagedRef], id: &str) -> Result<Table> {
         const RUN: &str = "conveyor.run";
-        let (table, evolved) = tables(&self.0.target).await?;
+        let (table, evolved) = tables(&self.sink.target).await?;
         if table
             .metadata
             .snapshots
@@ -169,14 +206,24 @@ impl Replacer {
         let mut edit = self.edit(&table, self.files(staged).await?).await?;
         check_files(&table, &edit).await?;
         edit.summary.insert(RUN.to_owned(), id.to_owned());
-        if follows_rows(&self.0.target.config, &table) {
+        if follows_rows(&self.sink.target.config, &table) {
             edit.summary.insert(COLUMNS_MARK.to_owned(), mark(&evolved.metadata.schema().fields));
         }
-        let record = Record {
-            entry: replace::record(staged.iter().map(|object| object.rows).sum()),
-            ..Record::default()
+        let rows = staged.iter().map(|object| object.rows).sum();
+        let mut trashed = None;
+        self.replacement = if self.sink.target.config.existing == Some(Existing::ReplacePartitions) {
+            Ledger::forget_lineage(&table, &mut edit);
+            Replacement::Partitions(edit.added.iter().map(|file| format!("{:?}", file.partition)).collect())
+        } else {
+            trashed = self.keep_unless_superseded(&table, &mut edit, rows)?;
+            if trashed.is_some() { Replacement::Trashed } else { Replacement::Superseded }
         };
-        self.0.send(&table, evolved, edit, record).await
+        let record = Record { entry: replace::record(rows), ..Record::default() };
+        let replaced = self.sink.send(&table, evolved, edit, record).await?;
+        if let Some(record) = trashed {
+            trash::announce(&record, &table, self.lineage.advice());
+        }
+        Ok(replaced)
     }
 }
 
@@ -189,12 +236,12 @@ impl Committer for Replacer {
     }
 
     async fn clearable(&mut self) -> Result<Option<Clearable>> {
-        self.0.clearable().await
+        self.sink.clearable().await
     }
 
     async fn can_resume(&mut self, staged: &[StagedRef]) -> Result<bool> {
         let Some(table) = self.find().await? else { return Ok(false) };
-        let expected = label(&evolved(&self.0.target, &table)?);
+        let expected = label(&evolved(&self.sink.target, &table)?);
         Ok(staged.iter().all(|object| object.publish == expected))
     }
 
@@ -208,8 +255,16 @@ impl Committer for Replacer {
         Ok(())
     }
 
+    fn set_trash_retention(&mut self, retention: Retention) {
+        self.sink.set_trash_retention(retention);
+    }
+
+    fn replacement(&self) -> Replacement {
+        self.replacement.clone()
+    }
+
     fn set_waiting(&mut self, waiting: Waiting) {
-        self.0.set_waiting(waiting);
+        self.sink.set_waiting(waiting);
     }
 
     async fn commit(&mut self, _: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
@@ -217,11 +272,11 @@ impl Committer for Replacer {
         let table = loop {
             match self.replace(staged, &id).await {
                 Ok(table) => break table,
-                Err(error) => self.0.retry.pause(error).await?,
+                Err(error) => self.sink.retry.pause(error).await?,
             }
         };
-        self.0.retry.done();
-        self.0.maintain(table).await;
+        self.sink.retry.done();
+        self.sink.maintain(table).await;
         Ok(())
     }
 }

@@ -7,6 +7,7 @@ use arrow::compute::concat_batches;
 use async_trait::async_trait;
 use conveyor_connector_sdk::replace;
 use conveyor_connector_sdk::staged::Entry;
+use conveyor_connector_sdk::trash::Policy;
 use conveyor_model::batch::BATCH_ROWS;
 use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
@@ -16,6 +17,7 @@ use conveyor_model::rebuild::Clearable;
 use conveyor_model::relational::is_keyed_result;
 use conveyor_model::results::{ResultEpoch, target_emptied};
 use conveyor_model::sink::{Committer, Holdings, Refused, SinkContext, Staging};
+use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Result, level};
 
@@ -29,7 +31,7 @@ use super::replay_order::NewestChanges;
 use super::target::Target;
 use super::unchanged::load;
 use super::validation::{self, Validation};
-use super::{Settings, WriteMode, many, result, target};
+use super::{Settings, WriteMode, many, result, target, trash};
 use crate::codes;
 use crate::connection::Connection;
 use crate::fault::Fault;
@@ -40,7 +42,8 @@ use crate::server::Outage;
 pub(super) struct Publisher {
     pub(super) settings: Settings,
     pub(super) context: SinkContext,
-    staging: Arc<dyn Staging>,
+    pub(super) staging: Arc<dyn Staging>,
+    pub(super) trash: Policy,
     ledger: Ledger,
     /// Dropped after any failure, which rolls back its transaction.
     connection: Option<Connection>,
@@ -66,6 +69,7 @@ impl Publisher {
         Ok(Self {
             ledger: Ledger::new(&settings, &context.pipeline, &context.name),
             connection: Some(settings.connect().await?),
+            trash: Policy::default(),
             temporary: String::new(),
             holder: None,
             newest: None,
@@ -371,22 +375,40 @@ impl Committer for Publisher {
         Ok(Some(Clearable::Table(target::count(&self.take_connection().await?, &self.settings.table).await?)))
     }
 
+    fn supersede_earlier_output(&mut self) {
+        self.trash.is_superseded = true;
+    }
+
+    fn set_trash_retention(&mut self, retention: Retention) {
+        self.trash.retention = retention;
+    }
+
     async fn clear(&mut self) -> Result<()> {
         let connection = self.take_connection().await?;
-        self.ledger.begin(&connection).await?;
-        if target::count(&connection, &self.settings.table).await? > 0 {
+        let Self { settings, context, ledger, .. } = &*self;
+        let life = ledger.begin(&connection).await?.life;
+        let mut trashed = None;
+        if target::count(&connection, &settings.table).await? > 0 {
             // The rows stay if the run could not write new ones.
-            Target::open(&connection, &self.settings, &self.context.schema).await?;
-            target::delete_all(&connection, &self.settings.table).await?;
+            let table = Target::open(&connection, settings, &context.schema).await?.table;
+            if let Some(record) = self.trash.record(context, &life, Cause::Reset, &settings.table) {
+                trashed = trash::keep(&connection, settings, self.trash, record, (&table, "true")).await?;
+            }
+            target::delete(&connection, &table, "true").await?;
         }
-        self.ledger.create(&connection).await?;
+        ledger.create(&connection).await?;
+        let lineage = Ledger::of_lineage(settings);
+        if lineage.read(&connection).await? != Entry::default() {
+            connection.run(&lineage.upsert(&Entry::default())).await?;
+        }
         // If the reset does not follow, the next start finds that epochs are missing.
-        self.ledger
-            .commit(
-                &connection,
-                &Entry { epoch: self.context.forgotten.map(|_| Epoch(0)), ..Entry::default() },
-            )
-            .await
+        ledger
+            .commit(&connection, &Entry { epoch: context.forgotten.map(|_| Epoch(0)), ..Entry::default() })
+            .await?;
+        if let Some(record) = trashed {
+            record.announce(&trash::query(settings, &record), "");
+        }
+        Ok(())
     }
 
     async fn other_sinks(&mut self) -> Vec<String> {
@@ -433,6 +455,7 @@ impl Committer for Publisher {
         if let Some(refused) = self.ledger.refused_so_far(&connection).await? {
             tracing::warn!(sink = %self.context.name, "{refused}");
         }
+        trash::expire(&connection, &self.settings, self.trash, &self.context, &by.life).await;
         (self.connection, self.holder) = (Some(connection), Some(by.clone()));
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! The sink's own tables in the database: the ledger, and rows rejected too late to become dead letters.
 
 use arrow::array::{Array, RecordBatch};
+use conveyor_connector_sdk::lineage;
 use conveyor_connector_sdk::staged::Entry;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::hash::fnv1a;
@@ -38,6 +39,11 @@ impl Ledger {
             table,
             key,
         }
+    }
+
+    /// The [lineage] of the sink's table.
+    pub(super) fn of_lineage(settings: &Settings) -> Self {
+        Self::new(settings, &lineage::pipeline(), lineage::SINK)
     }
 
     /// Begins a transaction that excludes other dry runs and commits on the target, and reads the entry. The
@@ -103,6 +109,11 @@ impl Ledger {
 
     /// Writes the entry and commits the transaction.
     pub(super) async fn commit(&self, connection: &Connection, entry: &Entry) -> Result<()> {
+        Ok(connection.run(&format!("{}; COMMIT", self.upsert(entry))).await?)
+    }
+
+    /// The statement that writes the entry.
+    pub(super) fn upsert(&self, entry: &Entry) -> String {
         let epoch = nullable(entry.epoch.map(|epoch| epoch.0.to_string()).as_deref());
         let values = format!(
             "{}, {}, {}, {}, {epoch}",
@@ -111,13 +122,12 @@ impl Ledger {
             entry.incarnation.0,
             literal(&entry.start)
         );
-        let upsert = format!(
+        format!(
             "INSERT INTO {} VALUES ({}, {values})
-            ON CONFLICT (target, pipeline, sink) DO UPDATE SET (format, life, incarnation, start, epoch) = ({values}); COMMIT",
+            ON CONFLICT (target, pipeline, sink) DO UPDATE SET (format, life, incarnation, start, epoch) = ({values})",
             self.table.sql(),
             self.key
-        );
-        Ok(connection.run(&upsert).await?)
+        )
     }
 
     /// No-op statements that fail if the user may not write to the tables.

@@ -1,56 +1,90 @@
 //! The committer of a rebuild: deletes the table's rows and writes the new ones in one transaction.
 
 pub(super) mod columns;
+mod upsert;
 
 use async_trait::async_trait;
+use conveyor_connector_sdk::lineage::{Earlier, Lineage};
 use conveyor_connector_sdk::replace;
+use conveyor_connector_sdk::trash::TableRecord;
+use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::Clearable;
+use conveyor_model::rebuild::{Clearable, Rebuild, Replacement};
 use conveyor_model::sink::Committer;
+use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Result};
+use conveyor_model::{Epoch, Error, Result};
 
+use self::upsert::MissingKeys;
 use super::committer::Publisher;
 use super::ledger::Ledger;
-use super::target::{check_deletable, count, delete_all};
+use super::target::{check_deletable, count, delete};
+use super::trash;
 use crate::catalog::Table;
+use crate::codes;
 use crate::connection::Connection;
+use crate::source::reads_table;
 
-pub(super) struct Replacer(pub(super) Publisher);
+pub(super) struct Replacer {
+    sink: Publisher,
+    rebuild: Rebuild,
+    lineage: Lineage,
+    replacement: Replacement,
+}
 
 impl Replacer {
-    /// The record of how many rows the last run has left.
-    fn record(&self) -> Ledger {
-        Ledger::new(&self.0.settings, &self.0.context.pipeline, replace::SINK)
+    pub(super) fn new(sink: Publisher, rebuild: Rebuild) -> Self {
+        let lineage = Lineage::new(&sink.context.pipeline, &rebuild);
+        Self { sink, rebuild, lineage, replacement: Replacement::Superseded }
     }
 
-    async fn check_own(&self, connection: &Connection) -> Result<()> {
-        let table = &self.0.settings.table;
-        if self.0.settings.existing.is_some() {
-            return Ok(());
+    /// The record of how many rows the last run has left.
+    fn record(&self) -> Ledger {
+        Ledger::new(&self.sink.settings, &self.sink.context.pipeline, replace::SINK)
+    }
+
+    /// Returns the number of rows, if the check needs it.
+    async fn check_own(&self, connection: &Connection) -> Result<Option<u64>> {
+        let table = &self.sink.settings.table;
+        if self.sink.settings.existing.is_some() {
+            return Ok(None);
         }
-        replace::check_own(table, count(connection, table).await?, &self.record().read(connection).await?)
+        let rows = count(connection, table).await?;
+        replace::check_own(table, rows, &self.record().read(connection).await?).map(|()| Some(rows))
     }
 
     /// It can be repeated, whether or not an earlier attempt has committed.
     async fn replace(&mut self, epoch: Epoch, staged: &[StagedRef]) -> Result<()> {
-        let (connection, record) = (self.0.take_connection().await?, self.record());
-        let (settings, schema) = (self.0.settings.clone(), self.0.context.schema.clone());
+        let (connection, record) = (self.sink.take_connection().await?, self.record());
+        let (settings, schema) = (self.sink.settings.clone(), self.sink.context.schema.clone());
+        let mut earlier = Earlier::default();
+        for input in &self.rebuild.inputs {
+            earlier.is_input |= reads_table(input, &settings.server, &settings.table).await?;
+        }
         record.begin(&connection).await?;
         // The time of these statements grows with the table.
         connection.run("SET LOCAL statement_timeout = 0").await?;
+        let needs_ledger = settings.existing.is_none() || settings.set_aside_refused;
+        let has_lineage = needs_ledger || self.may_write_ledger(&connection).await?;
+        let mut trashed = None;
         if connection.is(&settings.table.exists()).await? {
             // Readers continue, and other writers wait.
             connection.run(&format!("LOCK {} IN SHARE ROW EXCLUSIVE MODE", settings.table.sql())).await?;
-            self.check_own(&connection).await?;
-            delete_all(&connection, &settings.table).await?;
+            let counted = self.check_own(&connection).await?;
+            if has_lineage {
+                let rows = match counted {
+                    Some(rows) => rows,
+                    None => self.count_if_readable(&connection).await?,
+                };
+                earlier.recorded = Some((Ledger::of_lineage(&settings).read(&connection).await?, rows));
+            }
+            trashed = self.remove_rows(&connection, earlier, staged).await?;
         }
         columns::adapt(&connection, &settings, &schema).await?;
-        let needs_ledger = settings.existing.is_none() || settings.set_aside_refused;
         if needs_ledger {
             record.create(&connection).await?;
         }
-        let refused = self.0.write(&connection, epoch, staged).await?;
+        let refused = self.sink.write(&connection, epoch, staged).await?;
         if refused > 0 {
             tracing::error!(
                 "{} refuses {refused} rows: they are kept in {} with the reason",
@@ -58,12 +92,81 @@ impl Replacer {
                 record.refused
             );
         }
-        match needs_ledger {
-            true => {
-                record.commit(&connection, &replace::record(count(&connection, &settings.table).await?)).await
-            }
-            false => Ok(connection.run("COMMIT").await?),
+        let mut statements = Vec::new();
+        if has_lineage {
+            let rows = self.count_if_readable(&connection).await?;
+            statements.push(Ledger::of_lineage(&settings).upsert(&self.lineage.entry(rows)));
+            statements.extend(needs_ledger.then(|| record.upsert(&replace::record(rows))));
         }
+        statements.push("COMMIT".to_owned());
+        connection.run(&statements.join("; ")).await?;
+        if let Some(record) = trashed {
+            record.announce(&trash::query(&settings, &record), self.lineage.advice());
+            self.replacement = Replacement::Trashed;
+        }
+        Ok(())
+    }
+
+    /// Creates the ledger and returns true, unless the user may not write one, or a publication would get a new table.
+    /// A sink with `existing` works without it.
+    async fn may_write_ledger(&self, connection: &Connection) -> Result<bool> {
+        let ledger = self.record();
+        let existed = connection.is(&ledger.table.exists()).await?;
+        connection.run("SAVEPOINT ledger").await?;
+        let tried = async {
+            ledger.create(connection).await?;
+            connection.run(&ledger.try_rights()).await?;
+            Ok::<_, Error>(existed || trash::publication_of(connection, &ledger.table).await?.is_none())
+        };
+        let may_write = match tried.await {
+            Err(error) if error.code() == codes::POSTGRES_RIGHTS => false,
+            tried => tried?,
+        };
+        connection
+            .run(if may_write { "RELEASE ledger" } else { "ROLLBACK TO ledger; RELEASE ledger" })
+            .await?;
+        Ok(may_write)
+    }
+
+    /// A sink with `existing` needs no privilege to read the table. Its rows then count as none.
+    async fn count_if_readable(&self, connection: &Connection) -> Result<u64> {
+        let table = &self.sink.settings.table;
+        let is_readable = format!("has_any_column_privilege((SELECT oid {}), 'SELECT')", table.in_catalog());
+        if connection.is(&is_readable).await? { count(connection, table).await } else { Ok(0) }
+    }
+
+    /// Deletes the rows that the new ones replace. Returns the entry of the trash, if some were not superseded.
+    async fn remove_rows(
+        &self,
+        connection: &Connection,
+        mut earlier: Earlier,
+        staged: &[StagedRef],
+    ) -> Result<Option<TableRecord>> {
+        let Publisher { settings, context, trash: policy, .. } = &self.sink;
+        let table = Table::get(connection, &settings.table).await?;
+        earlier.shares_a_column =
+            context.schema.fields().iter().any(|field| table.column(field.name()).is_some());
+        let is_superseded = self.lineage.supersedes(staged.iter().map(|object| object.rows).sum(), &earlier);
+        // An upsert deletes nothing by itself, so only `existing` says that the rows of other keys are outdated.
+        let keeps_other_keys = settings.mode == super::WriteMode::Upsert && settings.existing.is_none();
+        let record = policy
+            .record(context, &self.rebuild.by.life, Cause::Rebuild, &settings.table)
+            .filter(|_| !is_superseded || keeps_other_keys);
+        let missing = MissingKeys::new(connection, &self.sink, &table).await?;
+        let has_other_columns = missing.as_ref().is_some_and(MissingKeys::has_other_columns);
+        let condition = match &missing {
+            Some(missing) if record.is_some() || has_other_columns => {
+                missing.condition(connection, &*self.sink.staging, staged).await?
+            }
+            _ => "true".to_owned(),
+        };
+        let trashed = match record {
+            Some(record) => trash::keep(connection, settings, *policy, record, (&table, &condition)).await?,
+            None => None,
+        };
+        // New rows may swap the values of a unique index, so earlier ones stay only if they have something to keep.
+        delete(connection, &table, if has_other_columns { &condition } else { "true" }).await?;
+        Ok(trashed)
     }
 }
 
@@ -71,8 +174,8 @@ impl Replacer {
 impl Committer for Replacer {
     /// There are no epochs. This only refuses a table that must not be replaced.
     async fn ledger(&mut self) -> Result<Option<Epoch>> {
-        let connection = self.0.take_connection().await?;
-        let Some(table) = Table::find(&connection, &self.0.settings.table).await? else { return Ok(None) };
+        let connection = self.sink.take_connection().await?;
+        let Some(table) = Table::find(&connection, &self.sink.settings.table).await? else { return Ok(None) };
         check_deletable(&connection, &table).await?;
         // The lock keeps a concurrent run from changing the rows and the record in between.
         self.record().begin(&connection).await?;
@@ -82,27 +185,45 @@ impl Committer for Replacer {
     }
 
     async fn clearable(&mut self) -> Result<Option<Clearable>> {
-        Ok(Some(Clearable::Table(count(&self.0.take_connection().await?, &self.0.settings.table).await?)))
+        Ok(Some(Clearable::Table(
+            count(&self.sink.take_connection().await?, &self.sink.settings.table).await?,
+        )))
     }
 
     /// A new writer would not find the conflicts with the rows that are staged already.
     async fn can_resume(&mut self, _: &[StagedRef]) -> Result<bool> {
-        let connection = self.0.take_connection().await?;
+        let connection = self.sink.take_connection().await?;
         connection.run("BEGIN").await?;
-        let target = columns::as_replaced(&connection, &self.0.settings, &self.0.context.schema).await?;
+        let target =
+            columns::as_replaced(&connection, &self.sink.settings, &self.sink.context.schema).await?;
         connection.run("ROLLBACK").await?;
         Ok(!target.rows_interact())
     }
 
+    /// A rebuild claims nothing. Each start calls this, so old entries of the trash are deleted here.
+    async fn claim(&mut self, by: &Holder) -> Result<()> {
+        let connection = self.sink.take_connection().await?;
+        trash::expire(&connection, &self.sink.settings, self.sink.trash, &self.sink.context, &by.life).await;
+        Ok(())
+    }
+
+    fn set_trash_retention(&mut self, retention: Retention) {
+        self.sink.set_trash_retention(retention);
+    }
+
+    fn replacement(&self) -> Replacement {
+        self.replacement.clone()
+    }
+
     fn set_waiting(&mut self, waiting: Waiting) {
-        self.0.set_waiting(waiting);
+        self.sink.set_waiting(waiting);
     }
 
     async fn commit(&mut self, epoch: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
         while let Err(error) = self.replace(epoch, staged).await {
-            tokio::time::sleep(self.0.outage.pause(&self.0.settings.server, error)?).await;
+            tokio::time::sleep(self.sink.outage.pause(&self.sink.settings.server, error)?).await;
         }
-        self.0.outage.end(&self.0.settings.server);
+        self.sink.outage.end(&self.sink.settings.server);
         Ok(())
     }
 }

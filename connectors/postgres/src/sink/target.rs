@@ -169,9 +169,13 @@ pub(super) async fn check_deletable(connection: &Connection, table: &Table) -> R
 
 /// Deletes all rows. A `TRUNCATE` would lock readers out, and show an empty table to older snapshots.
 pub(super) async fn delete_all(connection: &Connection, name: &TableName) -> Result<()> {
-    let table = Table::get(connection, name).await?;
-    check_deletable(connection, &table).await?;
-    connection.run(&format!("DELETE FROM {}", table.only())).await.map_err(|fault| {
+    delete(connection, &Table::get(connection, name).await?, "true").await
+}
+
+/// Deletes the rows that match a condition, in which the table is called `target`.
+pub(super) async fn delete(connection: &Connection, table: &Table, condition: &str) -> Result<()> {
+    check_deletable(connection, table).await?;
+    connection.run(&format!("DELETE FROM {} target WHERE {condition}", table.only())).await.map_err(|fault| {
         let is_referenced = fault.state() == "23503";
         let error = Error::from(fault);
         if is_referenced {

@@ -52,6 +52,7 @@ pub(super) struct Reader {
     /// The tables to read again, until a position has recorded that.
     missing: Vec<String>,
     migration: Migration,
+    may_repeat: bool,
 }
 
 impl Reader {
@@ -65,6 +66,7 @@ impl Reader {
             planned: Vec::new(),
             missing: Vec::new(),
             migration: Migration::default(),
+            may_repeat: false,
             server,
             schema: project(&context.full_schema, &context.projection)?,
             batch_rows: Arc::new(context.batch_rows.into()),
@@ -110,6 +112,7 @@ impl Reader {
             is_between_commits: self.is_between_commits,
             planned: self.planned.clone(),
             migration: self.migration,
+            may_repeat: self.may_repeat,
             warned: self.warned.clone(),
             schema: self.schema.clone(),
             split: self.settings.split().into(),
@@ -240,6 +243,10 @@ impl Source for Reader {
 
     fn set_migration(&mut self, needs: Migration) {
         self.migration = needs;
+    }
+
+    fn allow_repeats(&mut self) {
+        self.may_repeat = true;
     }
 
     fn set_missing_tables(&mut self, names: &[String]) {

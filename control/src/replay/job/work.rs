@@ -18,6 +18,8 @@ use conveyor_model::facts::StateKey;
 use conveyor_model::log::{Command, Committed, Outcome};
 use conveyor_model::manifest::{Manifest, ManifestRef, Manifests};
 use conveyor_model::plan::{NodeInput, Plan};
+use conveyor_model::rebuild::can_take_back;
+use conveyor_model::runs::is_stateless;
 use conveyor_model::state::{ReplayState, StateRef};
 use conveyor_model::{Error, PipelineId, Result};
 use conveyor_store::DeadLetterReader;
@@ -183,6 +185,9 @@ impl Replay<'_> {
             Some(letters) => reader.record_claimed(&self.plan.pipeline, &id.name, era, letters).await?,
             None => reader.record_replayed(&self.plan.pipeline, &id.name, era, self.letters(id)?).await?,
         }
+        let has_no_state = is_stateless(&plan) && !plan.nodes.iter().any(is_inbox);
+        let can_be_undone = has_no_state && can_take_back(self.plan, self.registry);
+        self.node.store.record_ended_replay(id, can_be_undone).await?;
         self.forget(id).await?;
         self.observer.finished(&plan, &end);
         Ok(self.report_inboxes(&plan, &end))

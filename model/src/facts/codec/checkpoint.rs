@@ -19,6 +19,9 @@ impl Manifest {
             for key in task.ack.state.keys() {
                 match StateKey::parse(key) {
                     StateKey::Restored(epoch) => facts.restored = Some(epoch),
+                    StateKey::UndoneReplay(name) => {
+                        facts.undone_replays.insert(name.to_owned());
+                    }
                     StateKey::Fact(fact) => {
                         facts.nodes.entry(task.node.clone()).or_default().insert(fact);
                     }
@@ -76,6 +79,8 @@ impl<'a> StateKey<'a> {
             u64::from_str_radix(hash, 16).ok().map(Self::Written)
         } else if let Some(last_kept) = key.strip_prefix(markers::RESTORED) {
             epoch(last_kept).map(Self::Restored)
+        } else if let Some(name) = key.strip_prefix(markers::UNDONE_REPLAY) {
+            Some(Self::UndoneReplay(name))
         } else if let Some(after) = key.strip_prefix(markers::WHOLE_AFTER) {
             Some(Self::Fact(NodeFact::WholeAfter(epoch(after)?)))
         } else {
@@ -96,6 +101,7 @@ impl fmt::Display for StateKey<'_> {
             Self::HeldRows(number) => write!(f, "{}{number:06}", markers::HELD_ROWS),
             Self::Inbox { reset, input } => write!(f, "{}{reset}:{input}", markers::INBOX),
             Self::Restored(last_kept) => write!(f, "{}{last_kept}", markers::RESTORED),
+            Self::UndoneReplay(name) => write!(f, "{}{name}", markers::UNDONE_REPLAY),
             Self::Fact(NodeFact::KeptLeft) => f.write_str(markers::KEPT_LEFT),
             Self::Fact(NodeFact::KeptRight) => f.write_str(markers::KEPT_RIGHT),
             Self::Fact(NodeFact::LaterRun) => f.write_str(markers::LATER_RUN),

@@ -12,6 +12,7 @@ pub(super) const DUCKDB: &str = "#dialect: duckdb";
 pub(super) const POSTGRES: &str = "#dialect: postgres";
 pub(super) const RUN_START: &str = "#now()";
 pub(super) const ZONE: &str = "#timeZone: ";
+pub(super) const FRAMES: &str = "#frames";
 pub(super) const TRASH_KEEP: &str = "#trash.keep: ";
 pub(super) const PARAMETERS: &str = "#params: ";
 
@@ -52,6 +53,8 @@ pub const STAGED_ROWS: &str = "staged-rows:";
 pub const HELD_ROWS: &str = "#held-rows:";
 /// Begins the key that marks a checkpoint as a copy of a savepoint. The savepoint's epoch follows.
 pub const RESTORED: &str = "#restored:";
+/// Begins a key of such a copy that names a replay which the rollback undoes.
+pub(super) const UNDONE_REPLAY: &str = "#undone-replay:";
 /// Begins the key of an inbox, in records and in the state of an ack.
 pub const INBOX: &str = "#inbox:";
 /// What stands for the step's id among a source task's states.

@@ -20,6 +20,7 @@ const FLAGS: &[(&str, Flag)] = &[
     (markers::RESET_REPLACES, |facts| &mut facts.reset_replaces),
     (markers::REFUSES_REDELIVERY, |facts| &mut facts.refuses_redelivery),
     (markers::RATIO_OF_STEP, |facts| &mut facts.ratio_of_step),
+    (markers::FRAMES, |facts| &mut facts.reads_frames),
 ];
 
 impl Plan {

@@ -66,7 +66,7 @@ prop_compose! {
         kind in select(vec![PlanKind::Incremental, PlanKind::Rebuild]),
         dialect in select(vec![SqlDialect::DataFusion, SqlDialect::DuckDb, SqlDialect::Postgres]),
         zone in any::<Option<String>>(),
-        flags in any::<[bool; 5]>(),
+        flags in any::<[bool; 6]>(),
         strict_sources in btree_set(any::<u32>().prop_map(NodeId), 0..3),
         trash_keep_ms in any::<Option<u32>>(),
         parameters in any::<Option<u64>>(),
@@ -82,6 +82,7 @@ prop_compose! {
             reset_replaces: flags[2],
             refuses_redelivery: flags[3],
             ratio_of_step: flags[4],
+            reads_frames: flags[5],
             strict_sources,
             trash_keep: trash_keep_ms.map(|ms| std::time::Duration::from_millis(ms.into())),
             parameters,
@@ -132,7 +133,7 @@ proptest! {
         earlier.store(&mut stored.totals);
         run.store(&mut stored.totals);
         let nodes = BTreeMap::from([("out".to_owned(), of_node)]);
-        let wanted = CheckpointFacts { restored, nodes, run: Some(run) };
+        let wanted = CheckpointFacts { restored, nodes, run: Some(run), ..CheckpointFacts::default() };
         prop_assert_eq!(stored.facts(), wanted);
         RunCounts::remove(&mut stored.totals);
         prop_assert_eq!(stored.totals, totals);
@@ -264,6 +265,7 @@ fn state_keys_have_their_released_forms() {
         ("#held-rows:000003", StateKey::HeldRows(3)),
         ("#inbox:4:pairs#right", StateKey::Inbox { reset: Epoch(4), input: "pairs#right" }),
         ("#restored:18446744073709551615", StateKey::Restored(Epoch(u64::MAX))),
+        ("#undone-replay:p~replay-00ff", StateKey::UndoneReplay("p~replay-00ff")),
         ("#kept-left", StateKey::Fact(NodeFact::KeptLeft)),
         ("#kept-right", StateKey::Fact(NodeFact::KeptRight)),
         ("#later-run", StateKey::Fact(NodeFact::LaterRun)),

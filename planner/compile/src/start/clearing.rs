@@ -6,7 +6,7 @@ use conveyor_model::{Epoch, Error, NodeId, Result};
 
 use super::input::{self, Input};
 use super::removals::Removals;
-use super::{Checks, Request, only_copy};
+use super::{Checks, Request, only_copy, superseded};
 use crate::answer::{Answer, ask, if_usable};
 use crate::codes;
 
@@ -43,23 +43,34 @@ enum Decision {
     ClearIfReadable(Node),
 }
 
-/// The nodes of the sinks to clear. The start refuses a target of another data directory that is not among them.
+/// The nodes of the sinks whose targets are cleared before the reset.
+#[derive(Debug, Default)]
+pub(super) struct Cleared {
+    pub(super) sinks: Vec<NodeId>,
+    /// Those of them whose sources are proven to have all input, so that the rows need no trash.
+    pub(super) superseded: Vec<NodeId>,
+}
+
+/// The start refuses a target of another data directory that is not among them.
 pub(super) async fn choose(
     checks: &Checks<'_>,
     request: Request<'_>,
     removals: &Removals,
-) -> Result<Vec<NodeId>> {
-    let mut cleared = Vec::new();
+) -> Result<Cleared> {
+    let mut cleared = Cleared::default();
     for (node, sink) in request.plan.sinks() {
         let facts = gather(checks, request, (node, sink), removals).await?;
         match decide(request, sink, facts)? {
             Decision::Leave => continue,
             Decision::Clear => {}
             Decision::ClearIfReadable(writer) => {
-                require_input(request, sink, input::gather(checks, request, &writer).await)?
+                require_input(request, sink, input::gather(checks, request, &writer).await)?;
+                if request.has_trash(sink) && superseded::has_all_input(checks, request, &writer).await {
+                    cleared.superseded.push(node.id);
+                }
             }
         }
-        cleared.push(node.id);
+        cleared.sinks.push(node.id);
     }
     Ok(cleared)
 }
@@ -180,6 +191,7 @@ fn rows_again(why: String) -> Error {
         .because(why)
         .help(
             "if no other writer needs its rows, empty the table and repeat this command. Otherwise \
-             delete the job's rows yourself, and set `onReset: keep` in the spec",
+             delete the job's rows yourself, and set `onReset: keep` in the spec. Rows whose input is gone \
+             do not come back, so copy the table first",
         )
 }

@@ -1,5 +1,6 @@
 //! Lists the targets whose earlier output a start may remove (ADR 52). This file gathers the facts, and `decide` has the rules.
 
+pub(super) mod announce;
 mod decide;
 
 use std::collections::BTreeSet;
@@ -37,32 +38,10 @@ impl Removals {
 
 /// The list for a request that has the flags of the command, without the reset that a rebuild implies.
 pub(super) async fn list(checks: &Checks<'_>, request: Request<'_>) -> Result<Removals> {
-    let Request { state, old, plan, accept: given, registry, .. } = request;
-    let was_rebuild = request.was_rebuild();
-    let start = if given.reset || old.is_none() {
-        Start::Reset
-    } else if was_rebuild {
-        Start::AfterRebuild
-    } else if state.committed.is_none() {
-        Start::FromBeginning
-    } else {
-        Start::Continues
-    };
-    let stored = match stored_targets(checks, &plan.pipeline, state.forgotten).await {
-        // A reset is the way out of a damaged record.
-        Err(error) if given.reset && error.kind() == Kind::Corrupt => Some(ResetTargets::default()),
-        stored => stored?,
-    };
-    let mut facts = Facts {
-        start,
-        accepts_loss: given.state_loss,
-        old_sinks: old.into_iter().flat_map(Plan::sinks).map(|(_, sink)| sink).collect(),
-        sinks: plan.sinks().map(|(_, sink)| sink).collect(),
-        stored: stored.as_ref(),
-        with_kept_rows: BTreeSet::new(),
-        unanswered: Vec::new(),
-        was_rebuild,
-    };
+    let Request { state, plan, registry, .. } = request;
+    let stored = stored_targets(checks, request).await?;
+    let mut facts = known_facts(request, stored.as_ref());
+    let Facts { start, was_rebuild, .. } = facts;
     if start != Start::Continues && state.forgotten.is_some() {
         let earlier = facts.earlier_reset(registry);
         for (node, sink) in plan.sinks() {
@@ -94,13 +73,40 @@ pub(super) async fn list(checks: &Checks<'_>, request: Request<'_>) -> Result<Re
     Ok(Removals { permitted, with_kept_rows, unrecorded: reset.filter(|_| differs) })
 }
 
-async fn stored_targets(
-    checks: &Checks<'_>,
-    id: &PipelineId,
-    reset: Option<Epoch>,
-) -> Result<Option<ResetTargets>> {
-    let Some(reset) = reset else { return Ok(None) };
-    checks.store.reset_targets(id, reset).await
+/// The facts that need no answer from a target.
+fn known_facts<'a>(request: Request<'a>, stored: Option<&'a ResetTargets>) -> Facts<'a> {
+    let Request { state, old, plan, accept: given, .. } = request;
+    let was_rebuild = request.was_rebuild();
+    let start = if given.reset || old.is_none() {
+        Start::Reset
+    } else if was_rebuild {
+        Start::AfterRebuild
+    } else if state.committed.is_none() {
+        Start::FromBeginning
+    } else {
+        Start::Continues
+    };
+    Facts {
+        start,
+        accepts_loss: given.state_loss,
+        old_sinks: old.into_iter().flat_map(Plan::sinks).map(|(_, sink)| sink).collect(),
+        sinks: plan.sinks().map(|(_, sink)| sink).collect(),
+        stored,
+        with_kept_rows: BTreeSet::new(),
+        unanswered: Vec::new(),
+        was_rebuild,
+    }
+}
+
+async fn stored_targets(checks: &Checks<'_>, request: Request<'_>) -> Result<Option<ResetTargets>> {
+    let Some(reset) = request.state.forgotten else { return Ok(None) };
+    match checks.store.reset_targets(&request.plan.pipeline, reset).await {
+        // A reset is the way out of a damaged record.
+        Err(error) if request.accept.reset && error.kind() == Kind::Corrupt => {
+            Ok(Some(ResetTargets::default()))
+        }
+        stored => stored,
+    }
 }
 
 /// Whether a target has rows that the sink wrote as part of an incremental pipeline, before the last reset.

@@ -6,7 +6,7 @@ use conveyor_model::plan::{Plan, SinkPlan};
 use conveyor_model::rebuild::{Support, is_rebuild};
 use conveyor_model::runs::WriteMode;
 use conveyor_model::sink::SinkConnector;
-use conveyor_model::trash;
+use conveyor_model::trash::Retention;
 
 use super::Caller;
 use crate::migration::{Accept, can_commit};
@@ -61,7 +61,7 @@ impl Request<'_> {
 
     /// What becomes of rows that the sink removes although they are not superseded. It continues "--accept-state-loss ".
     pub(super) fn disposal(&self, sink: &SinkPlan) -> &'static str {
-        if self.has_trash(sink) && !trash::retention(self.plan).is_zero() {
+        if self.has_trash(sink) && !Retention::of(self.plan).is_off() {
             "moves them to the trash"
         } else {
             "deletes them permanently"

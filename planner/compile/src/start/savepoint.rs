@@ -3,7 +3,9 @@
 //! A restore stops and fences the pipeline, and commits a copy of the savepoint as its next checkpoint. An ordinary start follows.
 
 mod copy;
+mod correction;
 mod effects;
+mod replays;
 
 use conveyor_api::savepoints::{RewindBody, Rewound, SavepointInfo};
 use conveyor_model::connector::Registry;
@@ -16,6 +18,7 @@ use conveyor_model::{Epoch, Error, Incarnation, PipelineId, Result};
 use conveyor_store::{Savepoint, Store};
 use futures::future::try_join_all;
 
+use self::replays::Replays;
 use super::{Checks, input};
 use crate::codes;
 use crate::migration::{self, Accept};
@@ -158,6 +161,7 @@ pub struct Restore {
     pub plan: Plan,
     /// What it does.
     pub report: Rewound,
+    replays: Replays,
     /// The state that the checks have seen.
     state: PipelineState,
 }
@@ -190,7 +194,10 @@ impl Checks<'_> {
         if is_fork && origin.plan.is_some() {
             check_shared_positions(&base, requested, self.targets.registry)?;
         }
-        let mut report = effects::report(self, &origin, &savepoint, &base, requested).await?;
+        let ended = if is_fork { Vec::new() } else { self.store.replays_after(&savepoint).await? };
+        let is_newest = state.committed.as_ref().is_some_and(|last| last.epoch == saved.epoch);
+        let replays = Replays::decide(ended, !is_newest || state.is_settled());
+        let mut report = effects::report(self, &origin, &savepoint, &base, requested, &replays).await?;
         if is_fork {
             base.nodes.iter_mut().for_each(|node| node.output = NodeOutput::Edges);
         }
@@ -200,7 +207,7 @@ impl Checks<'_> {
         };
         effects::require_consent(&report, request).map_err(|e| e.in_pipeline(id))?;
         report.version = state.version + u64::from(state.plan != Some(Store::reference_of(&plan)?));
-        Ok(Restore { savepoint, base: Plan { pipeline: id.clone(), ..base }, plan, report, state })
+        Ok(Restore { savepoint, base: Plan { pipeline: id.clone(), ..base }, plan, report, replays, state })
     }
 
     /// Checks `plan` as an edit of a pipeline that has stopped at the savepoint.
@@ -307,7 +314,8 @@ impl Restore {
         let state = conveyor_epoch::read(log, id).await?;
         let parent = state.committed.as_ref().map(|last| last.epoch);
         // The newest checkpoint needs no copy, and may still have to be published.
-        if (id, parent) != (&saved.pipeline, Some(saved.epoch)) {
+        let undone = self.replays.undone();
+        if (id, parent) != (&saved.pipeline, Some(saved.epoch)) || !undone.is_empty() {
             // Their output is about to be removed.
             for later in store.savepoints(id).await? {
                 if *id == saved.pipeline && later.manifest.epoch > saved.epoch {
@@ -327,7 +335,7 @@ impl Restore {
                 forgotten: state.forgotten,
                 written_us: at_us,
                 watermark: saved.watermark.max(state.watermark),
-                ..copy::of(store, saved, &self.base, incarnation).await?
+                ..copy::of(store, saved, &self.base, incarnation, undone).await?
             };
             let manifest = store.write(&copy).await?;
             let watermark = copy.watermark;
@@ -346,6 +354,9 @@ impl Restore {
                 },
             )
             .await?;
+            for replay in undone {
+                store.forget_ended_replay(replay).await?;
+            }
         }
         let stays_paused = self.state.phase == Phase::Paused
             && !self.state.by_engine

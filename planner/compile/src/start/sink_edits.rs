@@ -32,7 +32,7 @@ pub(super) async fn migrate(checks: &Checks<'_>, request: Request<'_>) -> Result
     if accept.reset || state.is_settled() || old == Some(&migrated) && !accept.state_loss {
         return Ok(migrated);
     }
-    let Some((last, before)) = if_usable(checks.checkpoint(state, old).await)?.flatten() else {
+    let Some((_, before)) = if_usable(checks.checkpoint(state, old).await)?.flatten() else {
         return Ok(migrated);
     };
     if accept.state_loss {
@@ -40,10 +40,6 @@ pub(super) async fn migrate(checks: &Checks<'_>, request: Request<'_>) -> Result
         let open = open_files::affected(&before, &migrated, registry).into_iter().map(str::to_owned);
         migrated.forget.steps.extend(open);
         migrated.update_facts(|facts| facts.abandoned_sinks.extend(dead.into_iter().map(str::to_owned)));
-    }
-    // A server drains a running pipeline before such an edit.
-    if !request.is_running() {
-        open_files::check(&last, &before, &migrated, registry)?;
     }
     Ok(migrated)
 }

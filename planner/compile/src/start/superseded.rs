@@ -41,7 +41,8 @@ pub(super) async fn find(
     (!sinks.is_empty()).then(|| Superseded::new(reset, next_start, sinks))
 }
 
-async fn has_all_input(checks: &Checks<'_>, request: Request<'_>, node: &Node) -> bool {
+/// Whether the requested plan is proven to read all input of a sink again.
+pub(super) async fn has_all_input(checks: &Checks<'_>, request: Request<'_>, node: &Node) -> bool {
     match ask(None, input::is_complete(checks, request, node)).await {
         Answer::Given(is_complete) => is_complete,
         Answer::Missing(_) => false,

@@ -91,7 +91,7 @@ async fn an_edit_loses_nothing_without_consent() {
         row(&[other_address, own_ledger, older_copy], other_ledger),
         row(&[other_address, own_ledger, down], other_ledger),
         row(&[open_files], STARTS),
-        row(&[open_files, new_column], Refused("files-open", "files that are still open")),
+        row(&[open_files, new_column], STARTS),
         row(&[open_files, new_column, accept_loss], STARTS),
         row(&[open_files, new_column, running], STARTS),
         row(&[other_sink, unpublished, accept_loss], STARTS),
@@ -99,6 +99,25 @@ async fn an_edit_loses_nothing_without_consent() {
         row(&[other_sink, unpublished, accept_loss, down], Allowed("abandons a sink")),
     ];
     check(admit, &[], &rows).await;
+}
+
+async fn closes_files(world: &World) -> Result<String> {
+    let (checks, case) = (world.checks(), &world.case);
+    let admitted = checks.admit(&case.state, Some(&world.old), world.new.clone(), case.accept).await?;
+    Ok(checks.must_close_files(&case.state, &world.old, &admitted).await?.to_string())
+}
+
+#[tokio::test(start_paused = true)]
+async fn open_files_are_published_before_a_change_that_would_lose_them() {
+    let rows = [
+        row(&[new_column], Allowed("false")),
+        row(&[open_files], Allowed("false")),
+        row(&[open_files, new_column], Allowed("true")),
+        row(&[open_files, new_column, accept_loss], Allowed("true")),
+        row(&[open_files, reset], Allowed("false")),
+        row(&[open_files, reset, input_gone], Allowed("true")),
+    ];
+    check(closes_files, &[], &rows).await;
 }
 
 async fn requests(world: &World) -> Result<String> {

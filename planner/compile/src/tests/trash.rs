@@ -99,3 +99,23 @@ async fn the_rows_of_a_removed_source_count_as_missing_input() {
     // The remaining source reads the same input.
     assert_eq!(disposal(&after_backfill("inbox", 4, &[]).await).await.unwrap(), "trash");
 }
+
+async fn announced(world: &World) -> Result<String> {
+    let case = &world.case;
+    let removals = world.checks().removals(&case.state, Some(&world.old), &world.new, case.accept).await?;
+    Ok(Vec::from_iter(removals.iter().map(|one| format!("{:?} {:?}", one.order, one.scope))).join(", "))
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_order_announces_a_removal() {
+    let rows = [
+        row(&[], Allowed("")),
+        row(&[sink_replaces], Allowed("")),
+        row(&[reset], Allowed("")),
+        row(&[reset, sink_replaces], Allowed("Reset OwnOutput")),
+        row(&[reset, reset_replaces, table], Allowed("Reset OwnOutput")),
+        row(&[rebuild], Allowed("Rebuild OwnOutput")),
+        row(&[rebuild, sink_replaces], Allowed("Rebuild AllRows")),
+    ];
+    check(announced, &[], &rows).await;
+}

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use conveyor_model::Result;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::trash::Cause;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -37,7 +36,8 @@ impl Replacer {
     pub(super) fn lineage(&self) -> Lineage {
         let FileCommitter { context, .. } = &self.sink;
         // A relative path selects other files in another working directory.
-        let paths = BTreeSet::from_iter(self.input_patterns());
+        let paths =
+            BTreeSet::from_iter(self.input_patterns().into_iter().filter(|_| !self.rebuild.reads_frames));
         let selection = json!([context.pipeline, *context.name, self.rebuild.selection, paths]);
         Lineage {
             selection: format!("{:016x}", fnv1a(selection.to_string())),
@@ -53,7 +53,7 @@ impl Replacer {
         number: u64,
     ) -> Result<Option<ToTrash>> {
         let removal = format!("{} {number}", self.names.staged("whole"));
-        let Some(mut record) = self.sink.trash_record(&self.rebuild.by.life, Cause::Rebuild, &removal) else {
+        let Some(mut record) = self.trash_record(&removal) else {
             return Ok(None);
         };
         let mut files = self.not_superseded(replaced, staged, number).await?;
@@ -95,7 +95,8 @@ impl Replacer {
                 break;
             }
             let Some(change) = Change::read_earlier(target, number).await? else { continue };
-            let supersedes = change.lineage.as_ref().is_some_and(|earlier| lineage.supersedes(rows, earlier));
+            let supersedes = !self.rebuild.reads_deliveries
+                && change.lineage.as_ref().is_some_and(|earlier| lineage.supersedes(rows, earlier));
             for file in &change.publish {
                 if unexplained.remove(&file.publish) && (supersedes || file.rows == 0) {
                     left.remove(&file.publish);

@@ -53,7 +53,7 @@ impl Trash for FolderTrash {
     async fn list(&self) -> Result<Vec<Entry>> {
         let mut entries = Vec::new();
         for record in records(&self.target).await? {
-            let mut entry = Entry::new(record.id, record.pipeline, record.cause, record.at_us);
+            let mut entry = record.entry();
             for path in contents(&self.target, &entry.id).await? {
                 entry.files += 1;
                 entry.bytes += self.target.size(&trashed_path(&entry.id, &path)).await?;

@@ -4,7 +4,7 @@ use conveyor_model::facts::StateKey;
 use conveyor_model::manifest::{Manifest, NamedAck};
 use conveyor_model::plan::Plan;
 use conveyor_model::state::StateStore as _;
-use conveyor_model::{Epoch, Incarnation, Result};
+use conveyor_model::{Epoch, Incarnation, PipelineId, Result};
 use conveyor_store::Store;
 
 /// The positions and state of `saved`, without the output that it has published, for the pipeline of `plan`.
@@ -13,6 +13,7 @@ pub(super) async fn of(
     saved: &Manifest,
     plan: &Plan,
     incarnation: Incarnation,
+    undone_replays: &[PipelineId],
 ) -> Result<Manifest> {
     let mut copy = Manifest { pipeline: plan.pipeline.clone(), ..saved.clone() };
     for NamedAck { ack, .. } in &mut copy.tasks {
@@ -31,6 +32,12 @@ pub(super) async fn of(
     }
     if let Some(first) = copy.tasks.first_mut() {
         first.ack.state.insert(StateKey::Restored(last_kept).to_string(), Store::inline_object(&[]));
+        for replay in undone_replays {
+            first
+                .ack
+                .state
+                .insert(StateKey::UndoneReplay(&replay.name).to_string(), Store::inline_object(&[]));
+        }
     }
     Ok(copy)
 }
@@ -49,7 +56,10 @@ async fn detach(
             .any(|node| node.name == name && plan.outputs(node.id).all(|edge| edge.carries_dead_letters()))
     };
     for NamedAck { node, ack } in &mut copy.tasks {
-        ack.state.retain(|key, _| !is_sink(node) && !matches!(StateKey::parse(key), StateKey::Inbox { .. }));
+        ack.state.retain(|key, _| {
+            !is_sink(node)
+                && !matches!(StateKey::parse(key), StateKey::Inbox { .. } | StateKey::UndoneReplay(_))
+        });
         for object in ack.state.values_mut() {
             *object = store
                 .put_rows(&plan.pipeline, incarnation, ack.task, "savepoint", store.get(object).await?)

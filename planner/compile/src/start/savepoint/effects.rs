@@ -11,10 +11,12 @@ use conveyor_model::plan::{Node, Plan, SinkPlan};
 use conveyor_model::rebuild::Support;
 use conveyor_model::relational::is_keyed_result;
 use conveyor_model::runs::{Output, Roles, WriteMode};
-use conveyor_model::{Error, Result, RowCounters, trash};
+use conveyor_model::trash::Retention;
+use conveyor_model::{Error, Result, RowCounters};
 use conveyor_store::Savepoint;
 
 use super::refusal;
+use super::replays::Replays;
 use crate::answer::{Answer, NoAnswer, ask};
 use crate::codes;
 use crate::start::{Caller, Checks, input};
@@ -42,6 +44,7 @@ pub(super) async fn report(
     savepoint: &Savepoint,
     base: &Plan,
     plan: &Plan,
+    replays: &Replays,
 ) -> Result<Rewound> {
     let store = checks.store;
     let saved = &savepoint.manifest;
@@ -77,13 +80,20 @@ pub(super) async fn report(
     report.effects.extend(BTreeSet::from_iter(others.map(|(_, old)| {
         format!("sink {}: rows that a later version has written to another target stay there", old.name)
     })));
+    let left = base
+        .sinks()
+        .filter(|(_, old)| !plan.sinks().any(|(_, now)| checks.targets.registry.same_target(old, now)));
+    report
+        .effects
+        .extend(left.map(|(_, old)| format!("sink {}: its target is left, and keeps its rows", old.name)));
+    report.effects.extend(replays.effect());
     let failed: u64 =
         since.last.rejected.keys().map(|node| since.count(node, |rows| rows.dead_letters)).sum();
     if failed > 0 {
         report.effects.push(format!(
             "dead letters: the {failed} since the savepoint are removed, and their rows are read again"
         ));
-        if store.has_replayed_since(id, saved.written_us).await? {
+        if replays.undone().is_empty() && store.has_replayed_since(id, saved.written_us).await? {
             report.duplicates.push(
                 "dead letters: rows that were replayed since the savepoint are written a second time, \
                  unless they fail again"
@@ -159,7 +169,7 @@ fn can_roll_back(sink: &SinkPlan, registry: &Registry) -> bool {
 fn disposal(plan: &Plan, sink: &SinkPlan, registry: &Registry) -> &'static str {
     let connector = registry.sinks.get(sink.connector.as_str());
     let has_trash = connector.is_some_and(|connector| connector.descriptor().abilities.trash.is_some());
-    if has_trash && !trash::retention(plan).is_zero() { "moved to the trash" } else { "deleted" }
+    if has_trash && !Retention::of(plan).is_off() { "moved to the trash" } else { "deleted" }
 }
 
 /// The rows since the savepoint that a sink cannot remove, because a loader or a compaction has taken their files.

@@ -1,0 +1,97 @@
+//! Decides whether the result of a rebuild supersedes the rows of a table, so that they need no [trash](crate::trash) (ADR 55).
+//!
+//! A table has one ledger entry for this, whichever pipeline has replaced its rows last.
+
+use conveyor_model::PipelineId;
+use conveyor_model::hash::fnv1a;
+use conveyor_model::rebuild::{ADVICE_FOR_DELIVERIES, Rebuild};
+
+use crate::staged::Entry;
+
+/// Takes the place of the sink's name in that entry.
+pub const SINK: &str = "#lineage";
+
+/// Takes the place of the pipeline in that entry.
+pub fn pipeline() -> PipelineId {
+    PipelineId::new("#", "#")
+}
+
+/// What the rows of one run are the result of.
+#[derive(Debug, Clone)]
+pub struct Lineage {
+    /// A hash of the pipeline, the sources and the values of parameters.
+    selection: String,
+    reads_deliveries: bool,
+}
+
+/// What a commit knows about the rows that it replaces.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Earlier {
+    /// The table's entry, and the number of its rows. `None` if a sink with `existing` cannot have a ledger.
+    pub recorded: Option<(Entry, u64)>,
+    /// The new result has one of the table's columns.
+    pub shares_a_column: bool,
+    /// The run has read the table, so it cannot be repeated once the rows are replaced.
+    pub is_input: bool,
+}
+
+impl Lineage {
+    /// That of the current run of a pipeline.
+    pub fn new(pipeline: &PipelineId, rebuild: &Rebuild) -> Self {
+        let folder = std::env::current_dir().ok().filter(|_| rebuild.has_relative_input).unwrap_or_default();
+        Self {
+            selection: format!(
+                "{:016x}",
+                fnv1a(format!("{pipeline} {} {}", rebuild.selection, folder.display()))
+            ),
+            reads_deliveries: rebuild.reads_deliveries,
+        }
+    }
+
+    /// The entry of a table that has this many rows of this run. An empty entry supersedes nothing.
+    pub fn entry(&self, rows: u64) -> Entry {
+        Entry { life: self.selection.clone(), start: rows.to_string(), ..Entry::default() }
+    }
+
+    /// Whether a result with this many rows takes the place of the earlier ones. A result that has lost all its rows or all its
+    /// columns more likely comes from a broken input.
+    pub fn supersedes(&self, rows: u64, earlier: &Earlier) -> bool {
+        let is_same_result = earlier.recorded.as_ref().is_none_or(|(entry, now)| {
+            entry.life == self.selection && entry.start.parse().is_ok_and(|left: u64| *now <= left)
+        });
+        is_same_result && rows > 0 && earlier.shares_a_column && !earlier.is_input && !self.reads_deliveries
+    }
+
+    /// The end of the line that announces an entry of the trash.
+    pub fn advice(&self) -> &'static str {
+        if self.reads_deliveries { ADVICE_FOR_DELIVERIES } else { "" }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lineage(selection: &str) -> Lineage {
+        Lineage { selection: selection.to_owned(), reads_deliveries: false }
+    }
+
+    #[test]
+    fn only_a_result_of_the_same_selection_supersedes_another() {
+        let monday = lineage("monday");
+        let with = |recorded| Earlier { recorded, shares_a_column: true, is_input: false };
+        let own = with(Some((monday.entry(5), 5)));
+        assert!(monday.supersedes(1, &own));
+        assert!(monday.supersedes(1, &with(None)), "`existing` without a ledger");
+        assert!(!lineage("tuesday").supersedes(1, &own));
+        assert!(!monday.supersedes(1, &with(Some((monday.entry(5), 6)))), "another writer has added a row");
+        assert!(!monday.supersedes(1, &with(Some((Entry::default(), 5)))));
+        for earlier in [own, with(None)] {
+            assert!(!monday.supersedes(0, &earlier));
+            assert!(!monday.supersedes(1, &Earlier { shares_a_column: false, ..earlier.clone() }));
+            assert!(!monday.supersedes(1, &Earlier { is_input: true, ..earlier.clone() }));
+            assert!(!Lineage { reads_deliveries: true, ..monday.clone() }.supersedes(1, &earlier));
+        }
+    }
+}

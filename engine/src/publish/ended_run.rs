@@ -1,0 +1,57 @@
+//! Describes the end of a rebuild's run to the dead-letter queue, from what its commits have replaced.
+
+use std::collections::BTreeMap;
+
+use conveyor_model::connector::Registry;
+use conveyor_model::hash::fnv1a;
+use conveyor_model::manifest::Manifest;
+use conveyor_model::plan::Plan;
+use conveyor_model::rebuild::{EndedRun, Replacement, Support};
+use conveyor_model::trash::{Cause, Record, Retention};
+
+use super::Publisher;
+
+/// A hash of each target that keeps the partitions that get no rows, by the name of the sink's node.
+pub(super) struct PartitionedTargets(BTreeMap<String, u64>);
+
+impl PartitionedTargets {
+    pub(super) fn of(plan: &Plan, registry: &Registry) -> Self {
+        let sinks = plan.sinks().filter(|(_, sink)| Support::of(sink, registry) == Support::Partitions);
+        let hashes = sinks.filter_map(|(node, sink)| {
+            let target = registry.sinks.get(sink.connector.as_str())?.target(&sink.config);
+            Some((node.name.clone(), fnv1a(target.to_string())))
+        });
+        Self(hashes.collect())
+    }
+}
+
+impl Publisher {
+    /// Call it after the run's last checkpoint is published.
+    pub(super) fn ended_run(&self, last: &Manifest) -> EndedRun {
+        let mut run = EndedRun::default();
+        run.since = self.since;
+        run.last = last.epoch;
+        run.at_us = self.clock.wall_us();
+        run.has_dead_letters = last.totals.values().any(|rows| rows.dead_letters > 0);
+        run.retention = Retention::of(&self.plan);
+        if conveyor_epoch::rebuild::failure_at(&self.plan, last).is_some() {
+            return run;
+        }
+        for (node, target) in &self.partitioned.0 {
+            let sink = self.sinks.iter().find(|sink| sink.node == *node);
+            match sink.map(|sink| sink.committer.replacement()) {
+                Some(Replacement::Partitions(all)) => {
+                    run.partitions.extend(all.iter().map(|partition| format!("{target:016x} {partition}")))
+                }
+                // Another member has published them. No later run replaces this name, so the dead letters stay.
+                _ => run.partitions.extend([format!("{target:016x} unknown {}", last.epoch)]),
+            }
+        }
+        if self.sinks.iter().any(|sink| sink.committer.replacement() == Replacement::Trashed) {
+            let owner = (&last.pipeline, self.life.id.as_str());
+            let removal = format!("dead letters {}", self.since);
+            run.trash = Record::new(owner, Cause::Rebuild, &removal, run.retention, run.at_us);
+        }
+        run
+    }
+}

@@ -1,0 +1,185 @@
+//! Removes the dead letters of a rebuild's earlier runs, unless a target still has partitions that such a run has written (ADR 55).
+//!
+//! The partition of a row that has failed is unknown. So all dead letters of a run stay until its last partition is replaced.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use arrow::array::{BooleanArray, RecordBatch};
+use arrow::compute::filter_record_batch;
+use conveyor_model::rebuild::EndedRun;
+use conveyor_model::{Epoch, Error, PipelineId, Result, nested};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use super::era::Era;
+use super::reader::{DeadLetterFile, DeadLetterReader};
+use super::reapplied::content;
+use crate::{codes, paths};
+
+const FORMAT: u32 = 1;
+const WHAT: &str = "record of a run whose dead letters stay";
+
+/// A run that has dead letters, and partitions that no later run has replaced.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct KeptRun {
+    format: u32,
+    since: Epoch,
+    last: Epoch,
+    partitions: BTreeSet<String>,
+}
+
+impl KeptRun {
+    fn has(&self, file: &DeadLetterFile) -> bool {
+        !file.pipeline.is_replay() && self.since < file.epoch && file.epoch <= self.last
+    }
+
+    /// The partitions that are left after a later run.
+    fn partitions_after(&self, run: &EndedRun) -> BTreeSet<String> {
+        let has_replaced_all = run.partitions.is_empty() && run.trash.is_some();
+        if has_replaced_all { BTreeSet::new() } else { &self.partitions - &run.partitions }
+    }
+}
+
+impl DeadLetterReader {
+    /// For each run of a rebuild whose dead letters stay: the last epoch before it.
+    pub async fn kept_runs(&self, pipeline: &PipelineId, life: &str) -> Result<BTreeSet<Epoch>> {
+        Ok(self.read_kept_runs(pipeline, life).await?.0.into_keys().collect())
+    }
+
+    /// The newest record of each run, and the keys of all records with their runs.
+    async fn read_kept_runs(
+        &self,
+        pipeline: &PipelineId,
+        life: &str,
+    ) -> Result<(BTreeMap<Epoch, KeptRun>, Vec<(Epoch, String)>)> {
+        let (mut runs, mut keys) = (BTreeMap::new(), Vec::new());
+        for (key, _) in self.objects.list(&paths::kept_runs(pipeline, life)).await? {
+            let Some(bytes) = self.objects.get(&key).await? else { continue };
+            let run = nested::from_json::<KeptRun>(&bytes)
+                .ok()
+                .filter(|run| run.format == FORMAT)
+                .ok_or_else(|| {
+                    Error::corrupt(codes::PURGE_DAMAGED, format!("the {WHAT} cannot be read"))
+                        .in_split(format!("{}/{key}", self.objects.location()))
+                        .help("delete it; the next run then deletes those dead letters")
+                })?;
+            keys.push((run.since, key));
+            runs.insert(run.since, run);
+        }
+        Ok((runs, keys))
+    }
+
+    async fn write_kept_run(
+        &self,
+        pipeline: &PipelineId,
+        life: &str,
+        run: &KeptRun,
+        version: Epoch,
+    ) -> Result<()> {
+        let key = paths::kept_run(pipeline, life, run.since, version);
+        self.objects.create(&key, nested::to_json(WHAT, run)?.into()).await.map(drop)
+    }
+
+    /// See [`DeadLetterQueue::end_rebuild`](conveyor_model::dead_letter::DeadLetterQueue::end_rebuild).
+    pub(super) async fn end_rebuild(&self, pipeline: &PipelineId, life: &str, run: &EndedRun) -> Result<()> {
+        if run.has_dead_letters && !run.partitions.is_empty() {
+            let own = KeptRun {
+                format: FORMAT,
+                since: run.since,
+                last: run.last,
+                partitions: run.partitions.clone(),
+            };
+            self.write_kept_run(pipeline, life, &own, run.since).await?;
+        }
+        if run.since == Epoch(0) {
+            return Ok(());
+        }
+        let (earlier, mut outdated) = self.read_kept_runs(pipeline, life).await?;
+        let mut files = self.files(None).await?;
+        files.retain(|file| file.pipeline.original() == *pipeline && file.life == life);
+        let (current, mut removed): (Vec<_>, Vec<_>) =
+            files.into_iter().partition(|file| !file.pipeline.is_replay() && file.epoch > run.since);
+        for before in earlier.into_values() {
+            let is_current = before.since == run.since;
+            let partitions =
+                if is_current { before.partitions.clone() } else { before.partitions_after(run) };
+            if partitions.is_empty() {
+                continue;
+            }
+            if partitions == before.partitions {
+                outdated.retain(|(since, _)| *since != before.since);
+            } else {
+                self.write_kept_run(pipeline, life, &KeptRun { partitions, ..before.clone() }, run.since)
+                    .await?;
+                let letters = Vec::from_iter(removed.iter().filter(|file| before.has(file)).cloned());
+                self.remove_repeated(&letters, &current).await?;
+            }
+            let replays = self.replayed(pipeline, &Era::new(life, before.since)).await?.replays;
+            removed.retain(|file| !before.has(file) && !replays.contains(&file.pipeline.name));
+        }
+        self.expire_trash(pipeline, life, run).await?;
+        if let Some(record) = &run.trash {
+            self.copy_to_trash(record, &removed).await?;
+        }
+        for file in &removed {
+            self.purge(file).await?;
+        }
+        self.objects.delete_all(outdated.into_iter().map(|(_, key)| key).collect()).await
+    }
+
+    /// Removes the `earlier` dead letters whose rows have failed again, so that a replay of both does not write them twice.
+    async fn remove_repeated(&self, earlier: &[DeadLetterFile], current: &[DeadLetterFile]) -> Result<()> {
+        let mut counts = HashMap::<_, u64>::new();
+        for file in current {
+            for batch in self.read(file).await? {
+                digests(&batch).for_each(|digest| *counts.entry(digest).or_default() += 1);
+            }
+        }
+        if counts.is_empty() {
+            return Ok(());
+        }
+        for file in earlier {
+            let (mut kept, mut has_repeated) = (Vec::new(), false);
+            for batch in self.read(file).await? {
+                let mut stays = |digest| match counts.get_mut(&digest) {
+                    Some(count @ 1..) => {
+                        *count -= 1;
+                        false
+                    }
+                    _ => true,
+                };
+                let flags = BooleanArray::from(Vec::from_iter(digests(&batch).map(&mut stays)));
+                has_repeated |= flags.false_count() > 0;
+                kept.push(filter_record_batch(&batch, &flags).expect("there is a flag for each row"));
+            }
+            if has_repeated {
+                self.purge_except(file, &kept).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn digests(letters: &RecordBatch) -> impl Iterator<Item = [u8; 32]> {
+    (0..letters.num_rows()).map(|row| Sha256::digest(content(letters, row)).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_is_kept_until_its_last_partition_is_replaced() {
+        let golden = r#"{"format":1,"since":3,"last":5,"partitions":["a","b"]}"#;
+        let monday: KeptRun = serde_json::from_str(golden).unwrap();
+        assert_eq!(serde_json::to_string(&monday).unwrap(), golden);
+        let after = |partitions: &[&str]| {
+            let mut run = EndedRun::default();
+            run.partitions.extend(partitions.iter().map(|name| name.to_string()));
+            Vec::from_iter(monday.partitions_after(&run))
+        };
+        assert_eq!(after(&[]), ["a", "b"], "a run that has failed");
+        assert_eq!(after(&["b", "c"]), ["a"]);
+        assert!(after(&["a", "b"]).is_empty());
+    }
+}

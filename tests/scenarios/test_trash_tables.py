@@ -1,0 +1,200 @@
+"""Rows that a rebuild or a reset removes from a table go to the trash, unless they are superseded."""
+
+import json
+import re
+import shutil
+
+import pytest
+from outputs import TABLES
+from rigs import PASSWORD, numbered
+from test_trash import RESET, ctl, entries, only_input
+
+each_table = pytest.mark.parametrize("out", TABLES, indirect=True)
+
+
+@pytest.fixture
+def trashed(out, request):
+    """Runs the SQL that a command has printed, and returns the numbers."""
+
+    def run(printed):
+        sql = re.search(r"SELECT \* FROM [^`\n]*", printed)[0]
+        if "iceberg" in out.sink:
+            rows = request.getfixturevalue("lake").table().scan(snapshot_id=int(sql.split()[-1])).to_arrow()
+            return sorted(rows["n"].to_pylist())
+        execute = request.getfixturevalue("ch") if "clickhouse" in out.sink else request.getfixturevalue("pg").execute
+        return sorted(n for (n,) in execute(f"SELECT n FROM ({sql}) kept"))
+
+    return run
+
+
+def daily(job, sink, day, **spec):
+    """A parameter selects the day if the sink has `existing`, and otherwise an edit of the path."""
+    (job.folder / f"in/{day}.ndjson").write_text(json.dumps({"n": day}) + "\n")
+    if any("existing" in settings for settings in sink.values()):
+        spec |= {"params": {"day": {"type": "int64"}}, "values": {"day": day}}
+        day = "${params.day}"
+    return job.define({"file": {"path": f"in/{day}.ndjson"}}, sink, edition=2, laterRuns="rebuild", **spec).run("run", "--quiet")
+
+
+@each_table
+@pytest.mark.parametrize("more", [{}, {"existing": "replace"}])
+def test_a_run_for_another_day_keeps_the_first(out, more, trashed, job):
+    sink = out.having(**more)
+    assert daily(job, sink, 1) == ""
+    shutil.rmtree(job.folder / ".conveyor")
+    assert daily(job, sink, 1) == ""
+    printed = daily(job, sink, 2)
+    assert (len(printed.splitlines()), trashed(printed), out.numbers()) == (1, [1], [2])
+
+    [entry] = entries(job)
+    assert (entry["cause"], entry["rows"]) == ("rebuild", 1)
+    assert trashed(ctl(job, "trash", "restore", entry["id"])) == [1]
+    assert "has rows of a table" in ctl(job, "trash", "restore", entry["id"], "--to", "back", fails=True)
+    ctl(job, "trash", "purge", entry["id"], "-f", "p.yaml")
+    assert (entries(job), out.numbers()) == ([], [2])
+
+
+@each_table
+def test_a_broken_download_does_not_destroy_the_table(out, trashed, job):
+    job.define(sink=out.having(existing="replace"), edition=2)
+    for end in 1, 2:
+        only_input(job, numbered(0, end))
+        assert job.run("run", "--quiet") == ""
+    only_input(job, [{"error": "quota"}])
+    assert trashed(job.run()) == [0, 1]
+
+
+@each_table
+@pytest.mark.parametrize("more", [{}, {"existing": "replace"}])
+def test_a_copy_of_a_project_does_not_destroy_the_first_ones_rows(out, more, trashed, job, other):
+    for n, project in enumerate([job, other]):
+        project.add([{"n": n}])
+        printed = project.define(sink=out.having(**more), laterRuns="rebuild").run()
+    assert trashed(printed) == [0]
+
+
+@each_table
+def test_a_reset_deletes_only_what_it_writes_again(out, trashed, job):
+    job.add(numbered(0, 2))
+    job.define(sink=out.sink, edition=2).run()
+    job.run(*RESET)
+    assert entries(job) == []
+    only_input(job, [{"n": 2}])
+    job.fails("--accept-state-loss moves them to the trash", *RESET)
+    assert (trashed(job.run(*RESET, "--accept-state-loss")), out.numbers()) == ([0, 1], [2])
+
+
+@each_table
+def test_a_rebuild_from_its_own_table_keeps_the_row_that_fails(out, trashed, job, request):
+    job.add(numbered(0, 3))
+    job.define(sink=out.having(existing="replace")).run()
+    source = out.sink
+    if "postgres" in source:
+        request.getfixturevalue("pg").execute("CREATE VIEW all_rows AS TABLE t")
+        source = {"postgres": {"url": source["postgres"]["url"], "password": PASSWORD, "query": "TABLE all_rows"}}
+    job.define(source, out.having(existing="replace"), steps=[{"validate": {"rules": {"positive": "n > 0"}}}])
+    if "iceberg" in source:
+        return job.fails("reads", "run")
+    job.run()
+    job.spec["steps"][0]["validate"]["rules"]["positive"] = "n > 1"
+    assert (trashed(job.run()), out.numbers()) == ([1, 2], [2])
+
+
+@pytest.mark.parametrize("out", ["pg", "ch"], indirect=True)
+def test_later_runs_apply_the_retention(out, job):
+    for day in 1, 2:
+        daily(job, out.sink, day)
+    assert len(entries(job)) == 1
+    assert daily(job, out.sink, 1, trash={"keep": "0s"}) == ""
+    assert entries(job) == []
+
+
+def test_an_iceberg_sink_does_not_expire_a_snapshot_in_the_trash(lake, job):
+    for day in 1, 2, 2, 2:
+        daily(job, lake.at(maintenance={"keepSnapshots": "1ms"}), day)
+    [entry] = entries(job)
+    assert lake.table().scan(snapshot_id=int(entry["query"].split()[-1])).to_arrow()["n"].to_pylist() == [1]
+    assert len(lake.table().snapshots()) == 3
+
+
+def in_postgres(pg, **more):
+    return {"postgres": {"url": pg.url, "password": PASSWORD, "table": "t", **more}}
+
+
+def test_an_upserting_rebuild_keeps_other_columns_and_trashes_other_keys(pg, job):
+    pg.execute("CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY, n int PRIMARY KEY, v int, note text)")
+    job.add([{"n": 1, "v": 1}, {"n": 2, "v": 1}])
+    job.define(sink=in_postgres(pg, mode="upsert"), laterRuns="rebuild").run()
+    pg.execute("UPDATE t SET note = 'audited'")
+    assert job.run("run", "--quiet") == ""
+    only_input(job, [{"n": 2, "v": 2}])
+    job.run()
+    [entry] = entries(job)
+    assert pg.execute("TABLE t").fetchall() == [(2, 2, 2, "audited")]
+    assert pg.execute(entry["query"]).fetchall() == [(1, 1, 1, "audited")]
+
+
+def test_rows_that_were_added_by_hand_go_to_the_trash(pg, job):
+    pg.execute("CREATE TABLE t (n int)")
+    job.add([{"n": 1}])
+    job.define(sink=in_postgres(pg, existing="replace"))
+    for n in 8, 9:
+        pg.execute(f"INSERT INTO t VALUES ({n})")
+        job.run()
+        assert (n,) in pg.execute(entries(job)[-1]["query"]).fetchall()
+
+
+def test_a_sink_with_existing_adds_no_table_to_a_publication(pg, job):
+    pg.execute("CREATE TABLE t (n int PRIMARY KEY); CREATE PUBLICATION everything FOR ALL TABLES")
+    job.add([{"n": 1}])
+    for _ in range(2):
+        assert job.define(sink=in_postgres(pg, existing="replace")).run("run", "--quiet") == ""
+    assert pg.execute("SELECT tablename FROM pg_publication_tables").fetchall() == [("t",)]
+
+
+def test_default_privileges_do_not_open_the_trash(pg, job):
+    daily(job, in_postgres(pg), 1)
+    pg.execute("ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC, pg_monitor")
+    daily(job, in_postgres(pg), 2)
+    table = entries(job)[0]["query"].split()[-1]
+    assert pg.execute("SELECT has_table_privilege('pg_monitor', %s, 'SELECT')", [table]).fetchone() == (False,)
+
+
+@pytest.mark.parametrize("obstacle", ["publication", "privilege"])
+def test_a_database_without_room_for_a_trash_warns_unless_the_manifest_asks_for_one(obstacle, pg, job):
+    pg.execute("CREATE TABLE t (n int PRIMARY KEY)")
+    sink = in_postgres(pg)
+    daily(job, sink, 1)
+    if obstacle == "publication":
+        pg.execute("CREATE PUBLICATION everything FOR ALL TABLES")
+    else:
+        role = pg.info.dbname
+        pg.execute(f"CREATE ROLE {role} LOGIN PASSWORD 'conveyor'; GRANT ALL ON ALL TABLES IN SCHEMA public TO {role}")
+        pg.execute("REVOKE CREATE ON SCHEMA public FROM PUBLIC")
+        sink["postgres"]["url"] = pg.url.replace("postgres@", f"{role}@")
+    with pytest.raises(AssertionError, match="trash-unavailable"):
+        daily(job, sink, 2, trash={"keep": "1d"})
+    assert pg.execute("SELECT n FROM t").fetchall() == [(1,)]
+    assert obstacle in daily(job, sink, 2)
+    assert pg.execute("SELECT n FROM t").fetchall() == [(2,)]
+
+
+@pytest.mark.parametrize("storage", ["MergeTree ORDER BY n TTL toDate('2100-01-01') + n", "Log"])
+def test_clickhouse_keeps_the_rows_of_any_engine_and_without_a_ttl(storage, ch, job):
+    ch(f"CREATE TABLE t (n Int64) ENGINE = {storage}")
+    job.add([{"n": 1}])
+    job.define(sink=ch.at(), edition=2).run()
+    only_input(job, [{"n": 2}])
+    job.run(*RESET, "--accept-state-loss")
+    [entry] = entries(job)
+    assert (ch(entry["query"]), ch.numbers()) == ([[1]], [2])
+    assert "TTL" not in json.dumps(ch(f"SHOW CREATE TABLE {entry['query'].split()[-1]}"))
+
+
+def test_a_merged_table_does_not_hide_the_row_of_another_writer(ch, job):
+    ch("CREATE TABLE t (n Int64, v Int64) ENGINE = SummingMergeTree ORDER BY n")
+    job.add([{"n": 1, "v": 1}] * 3)
+    job.define(sink=ch.at(), laterRuns="rebuild").run()
+    assert job.run("run", "--quiet") == ""
+    ch("INSERT INTO t VALUES (2, 1)")
+    job.fails("target-exists")

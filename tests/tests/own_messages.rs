@@ -24,6 +24,7 @@ const SEARCHES: &str = "contains ends_with find lines matches replace replacen r
 const FOREIGN: &[(&str, &str, &str)] = &[
     ("cli/src/machine.rs", "said", "the kernel"),
     ("cli/src/settings/table.rs", "help", "the documentation of a flag"),
+    ("connectors/clickhouse/src/client.rs", "why", "ClickHouse"),
     ("connectors/file/src/base/framing.rs", "why", "the regex library"),
     ("connectors/http/src/client.rs", "why", "the TLS library"),
     ("connectors/iceberg/src/rest.rs", "why", "the catalog"),

@@ -19,6 +19,7 @@ const NOT_MARKERS: &[(&str, &[&str])] = &[
     ("connectors/iceberg/src/sink/renames.rs", &["#{}"]),
     // Keys of the ledgers that connectors keep in their targets.
     ("connectors/kafka/src/sink/ledger.rs", &["#end", "#transaction/1"]),
+    ("connectors/sdk/src/lineage.rs", &["#lineage"]),
     ("connectors/sdk/src/replace.rs", &["#rebuild"]),
     // The syntax of other systems.
     ("connectors/postgres/src/sink/merge.rs", &["#variable_conflict"]),

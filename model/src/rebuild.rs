@@ -148,6 +148,18 @@ fn selection(plan: &Plan, registry: &Registry) -> u64 {
     fnv1a(json!([identities, plan.facts().parameters]).to_string())
 }
 
+/// Whether a result with this many rows is too small to supersede an earlier one, or a partition of it. It more likely comes from
+/// a truncated download, deleted input or a few late rows. Small results vary by more than half in ordinary use.
+pub fn has_lost_most_rows(earlier: u64, rows: u64) -> bool {
+    const LEAST_LOSS: u64 = 10;
+    let lost = earlier.saturating_sub(rows);
+    rows == 0 || lost > rows && lost >= LEAST_LOSS
+}
+
+/// The end of the line that announces an entry of the trash with partitions that [have lost most rows](has_lost_most_rows).
+pub const ADVICE_FOR_LATE_ROWS: &str = ". A run replaces each partition that gets a row, and these got far fewer than they had. \
+    If those are late rows, filter the input to the partitions that it has completely";
+
 /// What the commit of a rebuild has done to the earlier output of a sink.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -157,8 +169,20 @@ pub enum Replacement {
     Superseded,
     /// Some of it is in the trash.
     Trashed,
-    /// These partitions are replaced, and all others stay.
-    Partitions(BTreeSet<String>),
+    /// Some partitions are replaced, and all others stay.
+    Partitions {
+        /// Those that are replaced.
+        replaced: BTreeSet<String>,
+        /// Some of their earlier rows are in the trash.
+        uses_trash: bool,
+    },
+}
+
+impl Replacement {
+    /// Whether some of the earlier output is in the trash.
+    pub fn uses_trash(&self) -> bool {
+        matches!(self, Self::Trashed | Self::Partitions { uses_trash: true, .. })
+    }
 }
 
 /// A run of a rebuild that has read all its input. It decides what becomes of the dead letters of earlier runs.
@@ -236,4 +260,19 @@ pub enum Content {
     Record(Vec<u8>),
     /// One row.
     Row(RecordBatch),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_loss_keeps_a_result_from_superseding() {
+        for (earlier, rows) in [(0, 1), (5, 1), (10, 1), (1000, 500), (1000, 2000)] {
+            assert!(!has_lost_most_rows(earlier, rows), "{earlier} to {rows}");
+        }
+        for (earlier, rows) in [(1, 0), (11, 1), (1000, 499)] {
+            assert!(has_lost_most_rows(earlier, rows), "{earlier} to {rows}");
+        }
+    }
 }

@@ -4,7 +4,7 @@
 
 use conveyor_model::PipelineId;
 use conveyor_model::hash::fnv1a;
-use conveyor_model::rebuild::{ADVICE_FOR_DELIVERIES, Rebuild};
+use conveyor_model::rebuild::{ADVICE_FOR_DELIVERIES, Rebuild, has_lost_most_rows};
 
 use crate::staged::Entry;
 
@@ -54,13 +54,18 @@ impl Lineage {
         Entry { life: self.selection.clone(), start: rows.to_string(), ..Entry::default() }
     }
 
-    /// Whether a result with this many rows takes the place of the earlier ones. A result that has lost all its rows or all its
+    /// Whether a result with this many rows takes the place of the earlier ones. A result that has lost most of its rows or all its
     /// columns more likely comes from a broken input.
     pub fn supersedes(&self, rows: u64, earlier: &Earlier) -> bool {
         let is_same_result = earlier.recorded.as_ref().is_none_or(|(entry, now)| {
             entry.life == self.selection && entry.start.parse().is_ok_and(|left: u64| *now <= left)
         });
-        is_same_result && rows > 0 && earlier.shares_a_column && !earlier.is_input && !self.reads_deliveries
+        let has_shrunk = has_lost_most_rows(earlier.recorded.as_ref().map_or(0, |(_, now)| *now), rows);
+        is_same_result
+            && !has_shrunk
+            && earlier.shares_a_column
+            && !earlier.is_input
+            && !self.reads_deliveries
     }
 
     /// The end of the line that announces an entry of the trash.
@@ -87,6 +92,7 @@ mod tests {
         assert!(!lineage("tuesday").supersedes(1, &own));
         assert!(!monday.supersedes(1, &with(Some((monday.entry(5), 6)))), "another writer has added a row");
         assert!(!monday.supersedes(1, &with(Some((Entry::default(), 5)))));
+        assert!(!monday.supersedes(10, &with(Some((monday.entry(50), 50)))), "a truncated download");
         for earlier in [own, with(None)] {
             assert!(!monday.supersedes(0, &earlier));
             assert!(!monday.supersedes(1, &Earlier { shares_a_column: false, ..earlier.clone() }));

@@ -40,14 +40,14 @@ impl Publisher {
         for (node, target) in &self.partitioned.0 {
             let sink = self.sinks.iter().find(|sink| sink.node == *node);
             match sink.map(|sink| sink.committer.replacement()) {
-                Some(Replacement::Partitions(all)) => {
-                    run.partitions.extend(all.iter().map(|partition| format!("{target:016x} {partition}")))
-                }
+                Some(Replacement::Partitions { replaced, .. }) => run
+                    .partitions
+                    .extend(replaced.iter().map(|partition| format!("{target:016x} {partition}"))),
                 // Another member has published them. No later run replaces this name, so the dead letters stay.
                 _ => run.partitions.extend([format!("{target:016x} unknown {}", last.epoch)]),
             }
         }
-        if self.sinks.iter().any(|sink| sink.committer.replacement() == Replacement::Trashed) {
+        if self.sinks.iter().any(|sink| sink.committer.replacement().uses_trash()) {
             let owner = (&last.pipeline, self.life.id.as_str());
             let removal = format!("dead letters {}", self.since);
             run.trash = Record::new(owner, Cause::Rebuild, &removal, run.retention, run.at_us);

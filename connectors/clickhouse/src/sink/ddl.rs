@@ -1,5 +1,7 @@
 //! Creates tables, and makes copies follow the definitions of their originals.
 
+use std::collections::BTreeMap;
+
 use conveyor_model::{Error, Result};
 
 use super::config::{Config, WriteMode};
@@ -125,10 +127,10 @@ pub(super) async fn count_merged(client: &Client, name: &TableName, table: &Tabl
         .await
 }
 
-/// The ids of the partitions that have rows.
-pub(super) async fn partitions(client: &Client, table: &TableName) -> Result<Vec<String>> {
-    let all = client.rows::<(String,)>(&format!("SELECT DISTINCT _partition_id FROM {table}")).await?;
-    Ok(all.into_iter().map(|(id,)| id).collect())
+/// The number of rows in each partition that has any, by its id.
+pub(super) async fn partitions(client: &Client, table: &TableName) -> Result<BTreeMap<String, u64>> {
+    let query = format!("SELECT _partition_id, count() FROM {table} GROUP BY _partition_id");
+    Ok(client.rows::<(String, u64)>(&query).await?.into_iter().collect())
 }
 
 pub(super) async fn is_empty(client: &Client, table: &TableName) -> Result<bool> {

@@ -2,6 +2,8 @@
 //!
 //! Each attempt has a table of its own, so an insert is never repeated, and a request that arrives late changes nothing.
 
+use std::collections::BTreeMap;
+
 use arrow::datatypes::{DataType, Field, Schema};
 use async_trait::async_trait;
 use conveyor_connector_sdk::lineage::{Earlier, Lineage};
@@ -11,7 +13,7 @@ use conveyor_connector_sdk::trash::TableRecord;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::{Clearable, Rebuild, Replacement};
+use conveyor_model::rebuild::{ADVICE_FOR_LATE_ROWS, Clearable, Rebuild, Replacement, has_lost_most_rows};
 use conveyor_model::sink::{Committer, SinkContext};
 use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
@@ -168,7 +170,7 @@ impl Replacer {
     }
 
     async fn replace(&self, new: &TableName, staged: &[StagedRef]) -> Result<Replacement> {
-        let (Publisher { config, client, staging, .. }, name) = (&self.sink, self.sink.config.name()?);
+        let Publisher { config, client, staging, .. } = &self.sink;
         let table = self.create(new, self.table().await?.as_ref()).await?;
         for (number, object) in staged.iter().enumerate() {
             for rows in staging.get(object).await? {
@@ -180,15 +182,42 @@ impl Replacer {
             }
         }
         let old = self.table().await?;
-        if config.existing != Some(Existing::ReplacePartitions) {
-            return self.exchange((new, &table), old).await;
+        match old {
+            Some(old) if config.existing == Some(Existing::ReplacePartitions) => {
+                self.replace_partitions(new, &old).await
+            }
+            old => self.exchange((new, &table), old).await,
         }
+    }
+
+    /// Puts the partitions of the filled table in the place of those of the `old` one.
+    async fn replace_partitions(&self, new: &TableName, old: &Table) -> Result<Replacement> {
+        let (Publisher { config, client, context, policy, trash, .. }, name) =
+            (&self.sink, self.sink.config.name()?);
         let partitions = ddl::partitions(client, new).await?;
+        let mut shrunk = match ddl::partitions(client, &name).await {
+            // This setting works without SELECT on the table.
+            Err(error) if is_access_denied(&error) => BTreeMap::new(),
+            counted => counted?,
+        };
+        shrunk.retain(|id, had| partitions.get(id).is_some_and(|gets| has_lost_most_rows(*had, *gets)));
         self.forget_lineage().await?;
+        let trashed = match policy.record(context, &self.rebuild.by.life, Cause::Rebuild, &config.table) {
+            Some(record) if !shrunk.is_empty() => {
+                trash.keep_partitions(*policy, record, (&name, old), &shrunk).await?
+            }
+            _ => None,
+        };
         let replace =
             |id: &String| format!("ALTER TABLE {name} REPLACE PARTITION ID {} FROM {new}", literal(id));
-        ddl::run(client, &Vec::from_iter(partitions.iter().map(replace))).await?;
-        Ok(Replacement::Partitions(partitions.into_iter().collect()))
+        ddl::run(client, &Vec::from_iter(partitions.keys().map(replace))).await?;
+        if let Some(record) = &trashed {
+            record.announce(&trash.query(record), ADVICE_FOR_LATE_ROWS);
+        }
+        Ok(Replacement::Partitions {
+            replaced: partitions.into_keys().collect(),
+            uses_trash: trashed.is_some(),
+        })
     }
 
     /// Puts the filled table in the place of the `old` one.

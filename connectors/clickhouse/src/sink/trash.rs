@@ -2,6 +2,8 @@
 //!
 //! An entry is complete before the sink's table loses a row. It shares the parts of a local `MergeTree` through hard links.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use conveyor_connector_sdk::settings::ConnectorSettings as _;
 use conveyor_connector_sdk::trash::{self, Policy, TABLE_PREFIX, TableRecord, TableTrash};
@@ -49,7 +51,30 @@ impl DatabaseTrash {
         name: &TableName,
         table: &Table,
     ) -> Result<Option<TableRecord>> {
-        let Err(error) = self.copy(&mut record, name, table).await else {
+        let copied = self.copy(&mut record, name, table).await;
+        self.finish(policy, record, copied).await
+    }
+
+    /// The same for some partitions of a local `MergeTree`, each with the number of its rows.
+    pub(super) async fn keep_partitions(
+        &self,
+        policy: Policy,
+        mut record: TableRecord,
+        (name, table): (&TableName, &Table),
+        partitions: &BTreeMap<String, u64>,
+    ) -> Result<Option<TableRecord>> {
+        record.rows = partitions.values().sum();
+        let copied = self.attach(&record, (name, table), partitions).await;
+        self.finish(policy, record, copied).await
+    }
+
+    async fn finish(
+        &self,
+        policy: Policy,
+        record: TableRecord,
+        copied: Result<()>,
+    ) -> Result<Option<TableRecord>> {
+        let Err(error) = copied else {
             return Ok(Some(record).filter(|record| record.rows > 0));
         };
         // A copy that stays has its record, and expires.
@@ -66,24 +91,38 @@ impl DatabaseTrash {
         if record.rows == 0 {
             return Ok(());
         }
-        let trash = self.table_of(&record.removal.id);
-        let comment = format!("ALTER TABLE {trash} MODIFY COMMENT {}", literal(&record.to_text()));
-        if table.is_replicated() || !table.engine().0.ends_with("MergeTree") {
-            let create = format!(
-                "CREATE TABLE {trash} ENGINE = MergeTree ORDER BY tuple() EMPTY AS SELECT * FROM {name}"
-            );
-            return ddl::run(
-                &self.client,
-                &[create, comment, format!("INSERT INTO {trash} SELECT * FROM {name}")],
-            )
-            .await;
+        if !table.is_replicated() && table.engine().0.ends_with("MergeTree") {
+            return self.attach(record, (name, table), &ddl::partitions(&self.client, name).await?).await;
         }
-        let mut statements = vec![format!("CREATE TABLE {trash} AS {name}"), comment];
+        let trash = self.table_of(&record.removal.id);
+        let create =
+            format!("CREATE TABLE {trash} ENGINE = MergeTree ORDER BY tuple() EMPTY AS SELECT * FROM {name}");
+        let insert = format!("INSERT INTO {trash} SELECT * FROM {name}");
+        ddl::run(&self.client, &[create, self.comment(record), insert]).await
+    }
+
+    async fn attach(
+        &self,
+        record: &TableRecord,
+        (name, table): (&TableName, &Table),
+        partitions: &BTreeMap<String, u64>,
+    ) -> Result<()> {
+        let trash = self.table_of(&record.removal.id);
+        let mut statements = vec![format!("CREATE TABLE {trash} AS {name}"), self.comment(record)];
         statements.extend(table.has_ttl().then(|| format!("ALTER TABLE {trash} REMOVE TTL")));
-        for id in ddl::partitions(&self.client, name).await? {
-            statements.push(format!("ALTER TABLE {trash} ATTACH PARTITION ID {} FROM {name}", literal(&id)));
+        for id in partitions.keys() {
+            statements.push(format!("ALTER TABLE {trash} ATTACH PARTITION ID {} FROM {name}", literal(id)));
         }
         ddl::run(&self.client, &statements).await
+    }
+
+    /// The statement that stores the record of an entry.
+    fn comment(&self, record: &TableRecord) -> String {
+        format!(
+            "ALTER TABLE {} MODIFY COMMENT {}",
+            self.table_of(&record.removal.id),
+            literal(&record.to_text())
+        )
     }
 }
 

@@ -151,9 +151,10 @@ impl Replacer {
             let change = self.change(by.clone(), staged, next).await?;
             if self.sink.plan.config.existing.is_by_partition() {
                 target.put_new(&by_partition(&self.sink.context.pipeline), Vec::new()).await?;
-                self.replacement = Replacement::Partitions(
-                    self.partitions_of(staged).iter().map(|folders| folders.join("/")).collect(),
-                );
+                self.replacement = Replacement::Partitions {
+                    replaced: self.partitions_of(staged).iter().map(|folders| folders.join("/")).collect(),
+                    uses_trash: change.trash.is_some(),
+                };
             } else if change.trash.is_some() {
                 self.replacement = Replacement::Trashed;
             }
@@ -167,12 +168,13 @@ impl Replacer {
         let left = self.verify(staged).await?;
         let mut replaced = self.replaced().await?;
         let mut lineage = None;
-        let mut trash = None;
+        let trash;
         if self.sink.plan.config.existing.is_by_partition() {
             let partitions = self.partitions_of(staged);
             replaced.files.retain(|path| partitions.contains(&self.partition_of(path)));
             // Only its ledger tells whose files a replay has left in the other partitions.
             replaced.writers.retain(|writer| !writer.pipeline.is_replay());
+            trash = self.to_trash(&replaced, staged, number).await?;
         } else {
             lineage = Some(self.lineage());
             trash = self.to_trash(&replaced, staged, number).await?;

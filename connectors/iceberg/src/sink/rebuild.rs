@@ -1,6 +1,6 @@
 //! The committer of a rebuild: one snapshot removes the table's files, adds the new ones, and changes the columns if need be.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 use conveyor_connector_sdk::lineage::{Earlier, Lineage};
@@ -8,7 +8,7 @@ use conveyor_connector_sdk::replace::{self, Existing};
 use conveyor_connector_sdk::trash::TableRecord;
 use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::{Clearable, Rebuild, Replacement};
+use conveyor_model::rebuild::{ADVICE_FOR_LATE_ROWS, Clearable, Rebuild, Replacement, has_lost_most_rows};
 use conveyor_model::sink::Committer;
 use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
@@ -24,7 +24,7 @@ use super::{expire, trash};
 use crate::catalog::Catalog;
 use crate::errors::unfit;
 use crate::snapshot::{Edit, rows_of};
-use crate::spec::manifest::DataFile;
+use crate::spec::manifest::{Content, DataFile};
 use crate::spec::types::{Field, Type};
 use crate::table::Table;
 
@@ -113,6 +113,14 @@ fn evolved(target: &Target, table: &Table) -> Result<Table> {
     Ok(evolved)
 }
 
+fn rows_by_partition<'a>(files: impl Iterator<Item = &'a DataFile>) -> BTreeMap<String, u64> {
+    let mut rows = BTreeMap::new();
+    for file in files.filter(|file| file.content == Content::Data) {
+        *rows.entry(format!("{:?}", file.partition)).or_default() += file.rows as u64;
+    }
+    rows
+}
+
 impl Replacer {
     pub(super) fn new(sink: Publisher, rebuild: Rebuild) -> Self {
         let lineage = Lineage::new(&sink.context.pipeline, &rebuild);
@@ -141,6 +149,20 @@ impl Replacer {
         edit.summary.insert(LINEAGE.to_owned(), serde_json::json!(lineage).to_string());
         let record = policy.record(context, &self.rebuild.by.life, Cause::Rebuild, &table.name);
         Ok(trash::keep(record.filter(|_| !self.lineage.supersedes(rows, &earlier)), edit))
+    }
+
+    /// Makes the earlier snapshot an entry of the trash if an edit leaves a partition without most of its rows.
+    fn keep_shrunk_partitions(&self, table: &Table, edit: &mut Edit) -> (Option<TableRecord>, Replacement) {
+        let Publisher { context, policy, .. } = &self.sink;
+        let before = rows_by_partition(edit.removed.iter().map(|of| &of.file));
+        let after = rows_by_partition(edit.added.iter());
+        let has_shrunk = before
+            .iter()
+            .any(|(partition, had)| after.get(partition).is_some_and(|gets| has_lost_most_rows(*had, *gets)));
+        let record = policy.record(context, &self.rebuild.by.life, Cause::Rebuild, &table.name);
+        let trashed = trash::keep(record.filter(|_| has_shrunk), edit);
+        let uses_trash = trashed.is_some();
+        (trashed, Replacement::Partitions { replaced: after.into_keys().collect(), uses_trash })
     }
 
     async fn find(&self) -> Result<Option<Table>> {
@@ -210,18 +232,20 @@ impl Replacer {
             edit.summary.insert(COLUMNS_MARK.to_owned(), mark(&evolved.metadata.schema().fields));
         }
         let rows = staged.iter().map(|object| object.rows).sum();
-        let mut trashed = None;
-        self.replacement = if self.sink.target.config.existing == Some(Existing::ReplacePartitions) {
+        let (trashed, advice);
+        if self.sink.target.config.existing == Some(Existing::ReplacePartitions) {
             Ledger::forget_lineage(&table, &mut edit);
-            Replacement::Partitions(edit.added.iter().map(|file| format!("{:?}", file.partition)).collect())
+            (trashed, self.replacement) = self.keep_shrunk_partitions(&table, &mut edit);
+            advice = ADVICE_FOR_LATE_ROWS;
         } else {
             trashed = self.keep_unless_superseded(&table, &mut edit, rows)?;
-            if trashed.is_some() { Replacement::Trashed } else { Replacement::Superseded }
-        };
+            self.replacement = if trashed.is_some() { Replacement::Trashed } else { Replacement::Superseded };
+            advice = self.lineage.advice();
+        }
         let record = Record { entry: replace::record(rows), ..Record::default() };
         let replaced = self.sink.send(&table, evolved, edit, record).await?;
         if let Some(record) = trashed {
-            trash::announce(&record, &table, self.lineage.advice());
+            trash::announce(&record, &table, advice);
         }
         Ok(replaced)
     }

@@ -28,6 +28,14 @@ pub(super) struct Replaced {
     pub(super) writers: Vec<Writer>,
 }
 
+impl Replaced {
+    /// Whether an incremental job has written one of the files.
+    pub(super) fn is_collected(&self, path: &str) -> bool {
+        publisher(split_file(path).1).is_none()
+            && self.writers.iter().any(|writer| !writer.pipeline.is_replay() && writer.has_written(path))
+    }
+}
+
 /// The files that the pipeline reads, or writes through another sink.
 pub(super) struct Protected {
     folder: String,

@@ -1,10 +1,11 @@
 //! Decides which of the files that a rebuild replaces go to the trash: all that its result does not supersede (ADR 55).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::Result;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::manifest::StagedRef;
+use conveyor_model::rebuild::has_lost_most_rows;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -24,10 +25,10 @@ pub(super) struct Lineage {
 }
 
 impl Lineage {
-    /// Whether a result with this lineage and this many rows takes the place of an earlier one. A result that has lost all its rows
-    /// or all its columns more likely comes from a broken input.
-    fn supersedes(&self, rows: u64, earlier: &Self) -> bool {
-        self.selection == earlier.selection && rows > 0 && !self.columns.is_disjoint(&earlier.columns)
+    /// Whether a result with this lineage may take the place of an earlier one. A result that has lost all its columns more likely
+    /// comes from a broken input.
+    fn supersedes(&self, earlier: &Self) -> bool {
+        self.selection == earlier.selection && !self.columns.is_disjoint(&earlier.columns)
     }
 }
 
@@ -56,6 +57,13 @@ impl Replacer {
         let Some(mut record) = self.trash_record(&removal) else {
             return Ok(None);
         };
+        if self.sink.plan.config.existing.is_by_partition() {
+            let mut files = self.in_shrunk_partitions(replaced, staged, number).await?;
+            record.has_shrunk_partitions = !files.is_empty();
+            record.has_deliveries = false;
+            files.extend(replaced.files.iter().filter(|path| replaced.is_collected(path)).cloned());
+            return Ok((!files.is_empty()).then(|| ToTrash { record, files: files.into_iter().collect() }));
+        }
         let mut files = self.not_superseded(replaced, staged, number).await?;
         // A source that is overwritten each night has the same path, but no longer the rows of earlier days.
         let dropped = self.in_dropped_partitions(replaced, staged);
@@ -73,6 +81,43 @@ impl Replacer {
         let is_dropped =
             |path: &&String| path.contains('/') && !partitions.contains(&self.partition_of(path));
         replaced.files.iter().filter(is_dropped).cloned().collect()
+    }
+
+    /// The replaced files of the partitions that lose most of their rows. Only the journal knows the rows of earlier files.
+    async fn in_shrunk_partitions(
+        &self,
+        replaced: &Replaced,
+        staged: &[StagedRef],
+        next: u64,
+    ) -> Result<BTreeSet<String>> {
+        let mut uncounted =
+            BTreeSet::from_iter(replaced.files.iter().filter(|path| publisher(split_file(path).1).is_some()));
+        let mut earlier = Vec::new();
+        for number in journal::earlier_numbers(next) {
+            if uncounted.is_empty() {
+                break;
+            }
+            let Some(change) = Change::read_earlier(&self.sink.target, number).await? else { continue };
+            earlier.extend(change.publish.into_iter().filter(|file| uncounted.remove(&file.publish)));
+        }
+        let before = self.rows_by_partition(&earlier);
+        let after = self.rows_by_partition(staged);
+        let has_shrunk = |path: &&String| {
+            let partition = self.partition_of(path);
+            before
+                .get(&partition)
+                .zip(after.get(&partition))
+                .is_some_and(|(had, gets)| has_lost_most_rows(*had, *gets))
+        };
+        Ok(replaced.files.iter().filter(has_shrunk).cloned().collect())
+    }
+
+    fn rows_by_partition(&self, files: &[StagedRef]) -> BTreeMap<Vec<String>, u64> {
+        let mut rows = BTreeMap::new();
+        for file in files {
+            *rows.entry(self.partition_of(&file.publish)).or_default() += file.rows;
+        }
+        rows
     }
 
     /// The replaced files that are not an earlier result of the same selection.
@@ -96,7 +141,8 @@ impl Replacer {
             }
             let Some(change) = Change::read_earlier(target, number).await? else { continue };
             let supersedes = !self.rebuild.reads_deliveries
-                && change.lineage.as_ref().is_some_and(|earlier| lineage.supersedes(rows, earlier));
+                && !has_lost_most_rows(change.publish.iter().map(|file| file.rows).sum(), rows)
+                && change.lineage.as_ref().is_some_and(|earlier| lineage.supersedes(earlier));
             for file in &change.publish {
                 if unexplained.remove(&file.publish) && (supersedes || file.rows == 0) {
                     left.remove(&file.publish);
@@ -131,10 +177,9 @@ mod tests {
     #[test]
     fn only_a_result_of_the_same_selection_supersedes_another() {
         let earlier = lineage("monday", &["id", "amount"]);
-        assert!(lineage("monday", &["id", "amount"]).supersedes(1, &earlier));
-        assert!(lineage("monday", &["id", "total"]).supersedes(1, &earlier));
-        assert!(!lineage("tuesday", &["id", "amount"]).supersedes(1, &earlier));
-        assert!(!lineage("monday", &["id", "amount"]).supersedes(0, &earlier));
-        assert!(!lineage("monday", &["error"]).supersedes(1, &earlier));
+        assert!(lineage("monday", &["id", "amount"]).supersedes(&earlier));
+        assert!(lineage("monday", &["id", "total"]).supersedes(&earlier));
+        assert!(!lineage("tuesday", &["id", "amount"]).supersedes(&earlier));
+        assert!(!lineage("monday", &["error"]).supersedes(&earlier));
     }
 }

@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import subprocess
+import time
 import urllib.request
 from collections import Counter
 from http.server import BaseHTTPRequestHandler
@@ -14,14 +15,16 @@ from typing import Any
 
 import pyarrow.fs
 from rigs import PROGRAM, Answer, Json, forward, reserved_port, serve, until
+from servers.common import release_port
 
 
 class Gateway:
-    """Forwards to an S3 server. While `error` is set, it answers with that status and code."""
+    """Forwards to an S3 server. While `error` is set, it answers with that status and code. Each write takes `delay` seconds more."""
 
     def __init__(self, port: int, bucket: str) -> None:
         self.target, self.requests = port, Counter[str]()
         self.error: tuple[int, str] | None = None
+        self.delay = 0.0
         self.files = pyarrow.fs.S3FileSystem(endpoint_override=f"http://127.0.0.1:{port}", region="us-east-1", allow_bucket_creation=True)
         self.files.create_dir(bucket)
         url = f"http://127.0.0.1:{serve(self.answer)}"
@@ -29,6 +32,7 @@ class Gateway:
 
     def answer(self, request: BaseHTTPRequestHandler, body: bytes) -> Answer:
         self.requests["LIST" if "list-type" in request.path else request.command] += 1
+        time.sleep(self.delay if request.command in ("PUT", "POST") else 0)
         if error := self.error:
             return error[0], {}, f"<Error><Code>{error[1]}</Code></Error>".encode()
         return forward(self.target, request, body)
@@ -48,6 +52,7 @@ class Cluster:
         self.folder, self.ports = folder, [reserved_port() for _ in range(routers)]
         self.processes, self.options = dict[str, subprocess.Popen[bytes]](), dict[str, Json]()
         self.command = [PROGRAM]
+        self.reserved = list(self.ports)
         endpoints = ",".join(f"http://127.0.0.1:{port}" for port in self.ports)
         self.settings = os.environ | {"CONVEYOR_ENDPOINT": endpoints, "CONVEYOR_STORE": str(folder / "store")} | settings
         peers = ",".join(f"{n}=127.0.0.1:{port + 1}" for n, port in enumerate(self.ports, 1))
@@ -63,6 +68,7 @@ class Cluster:
 
     def add_sidecar(self, name: str, **options: Any) -> None:
         own, routers = reserved_port(), ",".join(f"127.0.0.1:{port + 1}" for port in self.ports)
+        self.reserved.append(own)
         self.start(name, SIDECAR_ID=name, CLUSTER_ENDPOINT=routers, HTTP_PORT=own, GRPC_PORT=own + 1, **options)
         until(lambda: any(one["id"] == name and one["attached"] for one in self.get("sidecars").get("items", [])))
 
@@ -108,6 +114,8 @@ class Cluster:
         for process in self.processes.values():
             process.kill()
             process.wait()
+        while self.reserved:
+            release_port(self.reserved.pop())
 
 
 def ticks(path: str = "out/", rate: int = 50, **sink: Any) -> Json:

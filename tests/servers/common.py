@@ -56,15 +56,25 @@ def listens(port: int) -> bool:
     return False
 
 
+# The file descriptors that reserve ports, by port.
+CLAIMS: dict[int, int] = {}
+
+
 def reserved_port() -> int:
     """A port that no test gets while this process, or the server that it becomes, lives. tests/src/ports.rs has the rule."""
     for port in range(18_000, 27_000, 50):
         with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as claim:
             claim.bind(("127.0.0.1", port))
             socket.create_server(("127.0.0.1", port)).close()
-            os.set_inheritable(claim.detach(), True)
+            CLAIMS[port] = claim.detach()
+            os.set_inheritable(CLAIMS[port], True)
             return port
     raise Failure("all ports from 18000 to 27000 on loopback are taken")
+
+
+def release_port(port: int) -> None:
+    """Ends a reservation early, so that a long series of tests does not run out of ports."""
+    os.close(CLAIMS.pop(port))
 
 
 def install_maven(folder: Path, *artifacts: str) -> None:

@@ -3,6 +3,7 @@
 mod endpoint;
 mod identity;
 mod managed;
+mod removals;
 mod routes;
 mod savepoints;
 mod schemas;

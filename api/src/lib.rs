@@ -17,6 +17,7 @@ pub mod managed;
 pub mod metrics;
 pub mod objects;
 pub mod open;
+pub mod removals;
 pub mod repair;
 pub mod row_request;
 pub mod rows;

@@ -112,8 +112,6 @@ pub(crate) const UNKNOWN_CONTEXT: &str = "unknown-context";
 pub(crate) const UNKNOWN_EDGE: &str = "unknown-edge";
 /// `trash restore` needs a folder for the files of an entry. Add `--to FOLDER`. (input)
 pub(crate) const TRASH_NEEDS_FOLDER: &str = "trash-needs-folder";
-/// The trash has no entry with this id. `trash list` shows the entries. (input)
-pub(crate) const UNKNOWN_TRASH_ENTRY: &str = "unknown-trash-entry";
 /// A folder of manifests cannot be read. Check its permissions. (input)
 pub(crate) const UNREADABLE_FOLDER: &str = "unreadable-folder";
 /// A manifest cannot be read. Check the path given with `-f`. (input)

@@ -252,3 +252,7 @@ pub const NO_DRY_RUN: &str = "no-dry-run";
 pub const KEY_NOT_UNIQUE: &str = "key-not-unique";
 /// This step, sink or replay cannot take rows that may be retracted. (input)
 pub const NOT_ON_CHANGES: &str = "not-on-changes";
+/// The manifest has `trash`, and the target cannot keep the removed rows. Grant the privilege, or set `trash: {keep: 0s}`. (input)
+pub const TRASH_UNAVAILABLE: &str = "trash-unavailable";
+/// The trash has no entry with this id. `trash list` shows the entries. (input)
+pub const UNKNOWN_TRASH_ENTRY: &str = "unknown-trash-entry";

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::hash::fnv1a;
 use crate::plan::Plan;
 use crate::units::show_duration;
-use crate::{PipelineId, Result};
+use crate::{Error, PipelineId, Result, codes};
 
 /// How long an entry is kept if the manifest has no `trash.keep`.
 const DEFAULT_KEEP: Duration = Duration::from_secs(30 * 24 * 60 * 60);
@@ -174,8 +174,7 @@ pub fn shell_word(text: &str) -> String {
 }
 
 /// The output that one removal has taken from a target.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
     /// Identifies it within its target.
@@ -191,12 +190,11 @@ pub struct Entry {
     /// Their total size.
     pub bytes: u64,
     /// Set if the entry has rows of a table instead of files.
-    #[serde(flatten)]
     pub rows: Option<Rows>,
 }
 
 /// The rows of a table in an entry.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rows {
     /// The table from which they were removed.
@@ -212,6 +210,12 @@ impl Rows {
     pub fn new(table: String, rows: u64, query: String) -> Self {
         Self { table, rows, query }
     }
+}
+
+/// The error of [`Trash::restore`] for an entry with the rows of a table.
+pub fn has_no_files() -> Error {
+    Error::bad_input(codes::TRASH_UNAVAILABLE, "the entry has rows of a table, and no files")
+        .help("leave out --to, which prints the SQL that returns them")
 }
 
 /// Opens the trash of the target that a sink's settings name. It needs neither a plan nor a data directory.

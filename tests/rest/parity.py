@@ -38,7 +38,7 @@ def needs(operation: Operation) -> tuple[int, bool]:
         return ADMIN, False
     role = VIEWER if reads or path.startswith("/v1/session") or path.endswith("/query") else OPERATOR
     # The tap is of a fused link.
-    return role, path.endswith(("/rows", "/query", "/replay", "/purge", "/tap", "/export"))
+    return role, path.endswith(("/rows", "/query", "/replay", "/purge", "/tap", "/export", "/trash"))
 
 
 def within_limit(operation: Operation, name: str) -> bool:

@@ -7,6 +7,7 @@ import shutil
 import subprocess
 
 import duckdb
+import polars
 import pyarrow.dataset
 import pyarrow.fs
 import pytest
@@ -60,6 +61,7 @@ def test_a_run_for_another_day_keeps_the_first_in_the_trash_where_readers_do_not
     assert len(printed.splitlines()) == 1 and "OVERWRITE_OR_IGNORE" in printed, printed
     assert duckdb.sql(f"SELECT n FROM '{lake}/**/*.parquet'").fetchall() == [(2,)]
     assert pyarrow.dataset.dataset(lake, partitioning="hive").to_table()["n"].to_pylist() == [2]
+    assert polars.read_parquet(f"{lake}/**/*.parquet")["n"].to_list() == [2]
     assert ctl(job, "sql", "SELECT n FROM 'my lake/**/*'") == "n\n2\n"
 
     assert [file.parent.name for file in restore(job, printed).rglob("*.parquet")] == ["day=1"]
@@ -290,6 +292,41 @@ def test_plan_lists_removals(job):
     job.define(sink={"file": FOLDER["file"] | {"existing": "replace"}}, edition=2)
     assert removals() == [("rebuild", "allRows")]
     assert "the rebuild replaces all rows; the trash keeps what is not superseded for 30d" in job.run("plan")
+    assert "the rebuild replaces all rows" in job.run()
+    [summary] = json.loads(subprocess.check_output([PROGRAM, "run", "p.yaml", "-o", "json"], cwd=job.folder))
+    assert [(one["order"], one["scope"]) for one in summary["removals"]] == [("rebuild", "allRows")]
+
+
+def test_plan_shows_a_rollback_without_doing_it(job):
+    job.define()
+    for n in 0, 1:
+        job.add([{"n": n}])
+        job.run()
+        ctl(job, "savepoint", "create", "case", f"after-{n}")
+    assert "the files with the 1 rows written since the savepoint are moved to the trash" in job.run("plan", "--from-savepoint", "after-0")
+    job.run()
+    assert (job.numbers(), entries(job)) == ([0, 1], [])
+
+
+def test_a_truncated_download_does_not_supersede_the_result(job):
+    job.define({"file": {"path": "in/all.ndjson"}}, edition=2, laterRuns="rebuild")
+    for end in 100, 50, 20:
+        (job.folder / "in/all.ndjson").write_text("".join(json.dumps(row) + "\n" for row in numbered(0, end)))
+        printed = job.run("run", "--quiet")
+        assert bool(printed) == (end == 20)
+    assert numbers(restore(job, printed)) == [*range(50)]
+
+
+def test_a_late_row_moves_its_partition_and_its_dead_letters_to_the_trash(job):
+    sink = {"file": {"path": "out/", "format": "parquet", "partitionBy": ["day"], "existing": "replacePartitions"}}
+    job.define(sink=sink, steps=[{"validate": {"rules": {"natural": "n >= 0"}}}], edition=2)
+    for _ in range(2):
+        only_input(job, [{"n": n, "day": 1} for n in range(-1, 20)])
+        assert "trash" not in job.run("run", "--quiet")
+    only_input(job, [{"n": 20, "day": 1}, {"n": 21, "day": 2}])
+    printed = job.run("run", "--quiet")
+    assert "If those are late rows" in printed and "the dead letters of the earlier result" in printed, printed
+    assert numbers(restore(job, printed)) == [*range(20)]
 
 
 def test_a_job_does_not_overwrite_the_files_of_a_namesake_whose_ledger_a_rebuild_has_deleted(job, other):

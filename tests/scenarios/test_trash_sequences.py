@@ -125,9 +125,12 @@ class User:
     def announce(self, file, flags, into):
         words = [word for word in flags if word.startswith("--set") or word == "--reset"]
         section = self.finish(self.spawn("plan", file, *words))[1].partition("\nremovals\n")[2].partition("\n\n")[0]
-        # `plan` does not take a savepoint. The rollback itself prints its effects, and `rollback --validate-only` shows them before.
-        if into.name in section or any(flag.startswith("--from-savepoint") for flag in flags):
+        if into.name in section:
             self.announced.add(into.name)
+        # The manifest has one sink.
+        for savepoint in (flag for flag in flags if flag.startswith("--from-savepoint")):
+            if "are moved to the trash when it starts" in self.finish(self.spawn("plan", file, savepoint))[1]:
+                self.announced.add(into.name)
 
     def start(self, file, into, *flags):
         """The user may follow the advice of a refusal."""

@@ -185,7 +185,7 @@ pub struct DeleteArgs {
     /// Fails unless the pipeline has this version.
     #[arg(long, value_name = "N", conflicts_with = "files")]
     pub if_version: Option<u64>,
-    /// Drains the pipeline only to publish open files. Open windows, and other rows that are committed but not yet published, are lost.
+    /// Drains the pipeline only to publish open files. Open windows are lost. So are other committed rows that a target has not taken, and open files whose target fails.
     #[arg(long)]
     pub force: bool,
     /// Values of parameters.

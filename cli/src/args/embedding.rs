@@ -66,10 +66,13 @@ struct PurgeArgs {
 }
 
 #[derive(ClapArgs)]
-struct ResetArgs {
+struct RemovalArgs {
     /// Lists what `--reset` would remove. Nothing is changed.
     #[arg(long, conflicts_with = "out")]
     reset: bool,
+    /// Lists what `--from-savepoint` would remove or repeat. Nothing is changed.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["out", "reset"])]
+    from_savepoint: Option<String>,
 }
 
 fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
@@ -81,7 +84,7 @@ impl Embedding {
         ProcessArgs::augment_args(command)
             .mut_subcommand("run", FrameArgs::augment_args)
             .mut_subcommand("plan", FrameArgs::augment_args)
-            .mut_subcommand("plan", ResetArgs::augment_args)
+            .mut_subcommand("plan", RemovalArgs::augment_args)
             .mut_subcommand("run", |run| {
                 FromSavepoint::augment_args(run)
                     .mut_arg("from_savepoint", |flag| flag.conflicts_with_all(["dry_run", "restored"]))
@@ -101,7 +104,9 @@ impl Embedding {
             }
             Some(("plan", of)) => {
                 all.frames = FrameArgs::from_arg_matches(of)?;
-                all.reset = ResetArgs::from_arg_matches(of)?.reset;
+                let RemovalArgs { reset, from_savepoint } = RemovalArgs::from_arg_matches(of)?;
+                all.reset = reset;
+                all.savepoint.from_savepoint = from_savepoint;
             }
             Some(("apply", of)) => all.savepoint = FromSavepoint::from_arg_matches(of)?,
             Some(("delete", of)) => all.purge = PurgeArgs::from_arg_matches(of)?.purge,

@@ -2,7 +2,7 @@
 
 use clap::{Args as ClapArgs, Subcommand};
 
-use super::{DataDir, Format, OptionalFiles};
+use super::{ClusterArgs, DataDir, Format, OptionalFiles};
 
 #[derive(Subcommand)]
 pub(crate) enum TrashCommand {
@@ -35,7 +35,7 @@ pub(crate) enum TrashCommand {
     },
 }
 
-// Selects targets: the folder that is named, those of manifests, or else those of the pipelines in a data directory.
+// Selects targets: the folder that is named, those of manifests, or else those of the pipelines in a cluster or a data directory.
 #[derive(ClapArgs)]
 pub(crate) struct TrashOf {
     /// The output folder, as a local path or a URL. It needs neither a manifest nor a data directory.
@@ -45,4 +45,6 @@ pub(crate) struct TrashOf {
     pub(crate) manifests: OptionalFiles,
     #[command(flatten)]
     pub(crate) data: DataDir,
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
 }

@@ -1,6 +1,7 @@
 //! `describe`: shows the details of a cluster's pipeline.
 
 use conveyor_api::open::PipelineStatus;
+use conveyor_api::removals::PipelineRemovals;
 use conveyor_model::{Result, Watermark};
 
 use crate::args::{Format, OnePipelineArgs};
@@ -23,7 +24,9 @@ pub(super) async fn run(args: &OnePipelineArgs, wait: Option<std::time::Duration
         return Ok(());
     }
     output::line(&id.to_string())?;
-    for (label, text) in facts(&status) {
+    // An older router lacks this route, and a pipeline that waits has no plan.
+    let removals = client.removals(&id).await.map(|all| removal_facts(&all)).unwrap_or_default();
+    for (label, text) in facts(&status).into_iter().chain(removals) {
         output::line(&format!("  {label:<16} {text}"))?;
     }
     let tasks = status.tasks.iter().map(|t| [format!("{}.{}", t.name, t.subtask), t.sidecar.clone()]);
@@ -110,6 +113,13 @@ fn facts(status: &PipelineStatus) -> Vec<(&'static str, String)> {
         all.push(("rows below", "totals of all committed epochs: nothing is running now".to_owned()));
     }
     all
+}
+
+/// What the next start may remove, and the size of the trash.
+fn removal_facts(all: &PipelineRemovals) -> Vec<(&'static str, String)> {
+    let trash = all.trash.filter(|size| size.entries > 0);
+    let trash = trash.map(|size| ("trash", format!("{size}; `conveyorctl trash list` shows the entries")));
+    all.removals.iter().map(|removal| ("may remove", removal.to_string())).chain(trash).collect()
 }
 
 /// How long ago a running pipeline last committed an epoch.

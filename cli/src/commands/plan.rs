@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use conveyor_api::client::{ChangeOptions, ManifestOrigin as _, Typed};
 use conveyor_api::open::{AppliedPipeline, ObjectChange, Open};
+use conveyor_api::removals::Removal;
 use conveyor_api::views::{ApplyBody, ChangeAction, Changes, PlanBody};
 use conveyor_compile::migration::Accept;
-use conveyor_compile::start::{Caller, Checks, Removal};
+use conveyor_compile::start::{Caller, Checks};
 use conveyor_compile::targets::Targets;
 
 use conveyor_engine::SystemClock;
@@ -219,6 +220,9 @@ fn suggest_cluster(failure: Failure) -> Failure {
 }
 
 async fn show(args: &PlanArgs, more: &Embedding, registry: &Registry) -> Result<bool, Failure> {
+    if let Some(savepoint) = &more.savepoint.from_savepoint {
+        return super::savepoint::plan(args, savepoint, registry).await.map(|()| true);
+    }
     if let Some(target) = context::target_unless(&args.data, &args.cluster)? {
         return remote(&Client::new(&target)?, args, more.reset, registry).await;
     }

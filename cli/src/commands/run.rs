@@ -102,8 +102,8 @@ pub(super) async fn run_job(options: Options<'_>, registry: &Registry) -> Result
     // Changes start here, so all checks must come before this.
     for one in accepted {
         one.show_warnings();
-        let (plan, version, outputs) = one.register(&node, registry).await?;
-        running.push(PipelineRun::new(plan, version, outputs));
+        let (plan, version, effects) = one.register(&node, registry).await?;
+        running.push(PipelineRun::new(plan, version, effects));
     }
     let running: Arc<[PipelineRun]> = running.into();
     let measured = running.clone();

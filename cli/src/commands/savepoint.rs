@@ -15,8 +15,8 @@ use serde_json::json;
 
 use super::plan_file::{ApplySet, Candidate};
 use crate::args::savepoint::{FromSavepoint, RewindArgs, SavepointCommand};
-use crate::args::{ApplyArgs, ClusterArgs, DataDir, Format, Global, RunArgs};
-use crate::cluster::Client;
+use crate::args::{ApplyArgs, ClusterArgs, DataDir, Format, Global, PlanArgs, RunArgs};
+use crate::cluster::{Client, context};
 use crate::letters::cluster_of;
 use crate::manifests::Failure;
 use crate::output::talk;
@@ -184,6 +184,36 @@ pub(super) async fn before_run(
     Ok(show(global, &plan.pipeline, &report, false, Format::Text)?)
 }
 
+/// `plan --from-savepoint`. What a restore would be refused for is shown as a warning.
+pub(super) async fn plan(args: &PlanArgs, savepoint: &str, registry: &Registry) -> Result<(), Failure> {
+    let mut request = request(Some(&savepoint.to_owned()), true, true);
+    let (id, report) = if let Some(target) = context::target_unless(&args.data, &args.cluster)? {
+        let wanted = ApplySet::of(manifests::with_objects(&args.files, registry)?.0);
+        let Candidate { id, manifest, .. } = only(&wanted.pipelines)?;
+        request.manifest = Some(manifest.text.clone());
+        let options = ChangeOptions { validate_only: true, if_version: None };
+        let report = Client::new(&target)?.rewind(id, &request, options).await;
+        (id.clone(), report.map_err(|rejection| manifest.locate(rejection))?.value)
+    } else {
+        let node = Node::view(&args.data).await?.ok_or_else(|| {
+            Error::bad_input(codes::NO_DATA_DIR, "there is no data directory with a savepoint")
+                .in_split(args.data.data_dir.display())
+                .help("give the --data-dir of a `run`, or --endpoint or --context")
+        })?;
+        let known = Node::continued(&args.data, registry).await;
+        let loaded = manifests::load_in(&args.data, &args.files, registry, known).await?;
+        let plan = &only(&loaded.compiled)?.plan;
+        let report = restore(&node, registry, (&plan.pipeline, Some(plan.clone())), &request, true).await?;
+        (plan.pipeline.clone(), report)
+    };
+    if let Some(format) = args.output.documents() {
+        return Ok(output::documents(vec![json!(report)], format)?);
+    }
+    output::line(&effects(&id, &report, true).join("\n"))?;
+    show_warnings(&report);
+    Ok(())
+}
+
 async fn restore(
     node: &Node,
     registry: &Registry,
@@ -228,17 +258,26 @@ fn show(
         return output::documents(vec![json!(report)], format);
     }
     if !global.quiet {
-        let (SavepointInfo { name, at_us, .. }, dry) =
-            (&report.savepoint, if validate_only { " (nothing was changed)" } else { "" });
-        talk(format_args!(
-            "{id}: version {} continues from the savepoint {name} of {}{dry}",
-            report.version,
-            Watermark(*at_us)
-        ));
-        report.effects.iter().for_each(|effect| talk(format_args!("  {effect}")));
+        effects(id, report, validate_only).iter().for_each(talk);
     }
+    show_warnings(report);
+    Ok(())
+}
+
+/// The lines that say what a restore does.
+fn effects(id: &PipelineId, report: &Rewound, validate_only: bool) -> Vec<String> {
+    let SavepointInfo { name, at_us, .. } = &report.savepoint;
+    let dry = if validate_only { " (nothing was changed)" } else { "" };
+    let first = format!(
+        "{id}: version {} continues from the savepoint {name} of {}{dry}",
+        report.version,
+        Watermark(*at_us)
+    );
+    [first].into_iter().chain(report.effects.iter().map(|effect| format!("  {effect}"))).collect()
+}
+
+fn show_warnings(report: &Rewound) {
     for what in report.duplicates.iter().chain(&report.missing_input) {
         talk(format_args!("  warning: {what}"));
     }
-    Ok(())
 }

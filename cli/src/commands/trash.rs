@@ -1,76 +1,138 @@
-//! `trash`: lists, restores and purges the output that sinks have removed. It reads the targets from this machine.
+//! `trash`: lists, restores and purges the output that sinks have removed.
 
-use std::collections::BTreeMap;
-
+use conveyor_api::removals::TrashEntry;
+use conveyor_compile::trash::{Contents, SinkSettings, sinks_of, unknown_entry};
 use conveyor_model::connector::Registry;
-use conveyor_model::trash::{Entry, Trash};
-use conveyor_model::units::show_size;
+use conveyor_model::trash::has_no_files;
 use conveyor_model::{Error, PipelineId, Result, Watermark};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::args::trash::{TrashCommand, TrashOf};
 use crate::args::{Format, Global, NAMESPACE, pipeline_id};
+use crate::cluster::Client;
+use crate::letters::cluster_of;
 use crate::manifests::{self, Failure};
 use crate::node::Node;
 use crate::output::talk;
 use crate::{codes, output};
 
-/// The name of a sink's connector, and its settings.
-type SinkSettings = (String, Value);
+/// The entries that the arguments select.
+enum Selected {
+    /// This process has read the targets.
+    Local(Contents),
+    /// A router has read them.
+    Cluster(Box<Client>, Vec<TrashEntry>),
+}
 
-/// An entry, and the trash that has it.
-struct Found<'a> {
-    trash: &'a dyn Trash,
-    entry: Entry,
+impl Selected {
+    async fn of(of: &TrashOf, registry: &Registry) -> Result<Self, Failure> {
+        let names_targets = of.path.is_some() || !of.manifests.files.is_empty();
+        if names_targets || cluster_of(&of.cluster, &of.data)?.is_none() {
+            return Ok(Self::Local(Contents::read(&select(of, registry).await?, registry).await?));
+        }
+        let client = super::client(&of.cluster)?;
+        let ids = match wanted(of) {
+            Some(id) => vec![id],
+            // A pipeline that waits for its first plan has no targets.
+            None => {
+                client.pipelines().await?.iter().filter(|one| one.version > 0).map(|one| one.id()).collect()
+            }
+        };
+        let mut entries = Vec::new();
+        for id in ids.iter().filter(|id| is_selected(of, id)) {
+            entries.extend(client.trash(id).await?.into_iter().map(|entry| entry.value));
+        }
+        Ok(Self::Cluster(client.into(), entries))
+    }
+
+    fn entry(&self, id: &str) -> Result<TrashEntry> {
+        match self {
+            Self::Local(contents) => contents.entry(id),
+            Self::Cluster(_, all) => {
+                all.iter().find(|entry| entry.id == id).cloned().ok_or_else(|| unknown_entry(id))
+            }
+        }
+    }
+
+    fn list(&self, format: Format) -> Result<()> {
+        match self {
+            Self::Local(contents) => {
+                list(&contents.entries(), format).and_then(|()| contents.check_complete())
+            }
+            Self::Cluster(_, entries) => list(entries, format),
+        }
+    }
+
+    async fn restore(&self, entry: &TrashEntry, to: &str, registry: &Registry) -> Result<()> {
+        match self {
+            Self::Local(contents) => contents.restore(&entry.id, to).await,
+            Self::Cluster(..) if entry.query.is_some() => Err(has_no_files()),
+            // A router does not send files, so this machine must reach the folder.
+            Self::Cluster(..) => {
+                let sink = Vec::from_iter(folder(&entry.place, registry));
+                Contents::read(&sink, registry).await?.restore(&entry.id, to).await.map_err(|error| {
+                    if error.code() == codes::TARGET_EXISTS {
+                        return error;
+                    }
+                    error.help(format!(
+                        "run this on a machine that can read {}; -f MANIFEST applies the connection settings of its sink",
+                        entry.place
+                    ))
+                })
+            }
+        }
+    }
+
+    async fn purge(&self, entry: &TrashEntry) -> Result<()> {
+        match self {
+            Self::Local(contents) => contents.purge(&entry.id).await,
+            Self::Cluster(client, _) => {
+                client.purge_trash(&pipeline_id(&entry.pipeline, NAMESPACE), &[&entry.id]).await.map(drop)
+            }
+        }
+    }
 }
 
 pub(super) async fn run(global: &Global, command: &TrashCommand, registry: &Registry) -> Result<(), Failure> {
     let (TrashCommand::List { of, .. } | TrashCommand::Restore { of, .. } | TrashCommand::Purge { of, .. }) =
         command;
-    let targets = open(&select(of, registry).await?, registry)?;
-    let mut all = Vec::new();
-    // A target that does not answer must not hide the entries of the others.
-    let mut failure = None;
-    for trash in targets.values() {
-        match trash.list().await {
-            Ok(entries) => {
-                all.extend(entries.into_iter().map(|entry| Found { trash: trash.as_ref(), entry }))
-            }
-            Err(error) => failure = failure.or(Some(error)),
-        }
-    }
-    let find = |id: &str| {
-        let found = all.iter().find(|found| found.entry.id == id);
-        found.ok_or_else(|| failure.as_ref().map_or_else(|| unknown_entry(id), Error::duplicate))
-    };
+    let selected = Selected::of(of, registry).await?;
     match command {
-        TrashCommand::List { output, .. } => {
-            list(&all, *output)?;
-            failure.map_or(Ok(()), Err)?;
-        }
+        TrashCommand::List { output, .. } => selected.list(*output)?,
         TrashCommand::Restore { id, to, .. } => {
-            let Found { trash, entry } = find(id)?;
+            let entry = selected.entry(id)?;
             let Some(to) = to else {
-                let rows = entry.rows.as_ref().ok_or_else(no_folder)?;
-                return Ok(output::line(&rows.query)?);
+                return Ok(output::line(entry.query.as_ref().ok_or_else(no_folder)?)?);
             };
-            trash.restore(entry, to).await?;
+            selected.restore(&entry, to, registry).await?;
             if !global.quiet {
-                talk(format_args!("{id}: copied to {to} ({})", amount(entry)));
+                talk(format_args!("{id}: copied to {to} ({})", entry.size()));
             }
         }
         TrashCommand::Purge { ids, .. } => {
             // A mistake in one id deletes nothing.
-            let chosen = ids.iter().map(|id| find(id)).collect::<Result<Vec<_>>>()?;
-            for Found { trash, entry } in chosen {
-                trash.purge(entry).await?;
+            for entry in ids.iter().map(|id| selected.entry(id)).collect::<Result<Vec<_>>>()? {
+                selected.purge(&entry).await?;
                 if !global.quiet {
-                    talk(format_args!("{}: deleted ({})", entry.id, amount(entry)));
+                    talk(format_args!("{}: deleted ({})", entry.id, entry.size()));
                 }
             }
         }
     }
     Ok(())
+}
+
+/// The pipeline that the arguments name.
+fn wanted(of: &TrashOf) -> Option<PipelineId> {
+    let namespace = of.manifests.namespace.as_deref().unwrap_or(NAMESPACE);
+    of.manifests.pipeline.as_ref().map(|name| pipeline_id(name, namespace))
+}
+
+fn is_selected(of: &TrashOf, id: &PipelineId) -> bool {
+    match wanted(of) {
+        Some(wanted) => wanted == *id,
+        None => of.manifests.namespace.as_ref().is_none_or(|namespace| *namespace == id.namespace),
+    }
 }
 
 /// The sinks that the arguments select.
@@ -97,26 +159,21 @@ fn folder(path: &str, registry: &Registry) -> Option<SinkSettings> {
 
 /// The sinks of the stored plans, and the local folders of their dead letters.
 async fn of_data_directory(of: &TrashOf, registry: &Registry) -> Result<Vec<SinkSettings>> {
-    let namespace = of.manifests.namespace.as_deref();
-    let wanted = of.manifests.pipeline.as_ref().map(|name| pipeline_id(name, namespace.unwrap_or(NAMESPACE)));
-    let is_selected = |id: &PipelineId| match &wanted {
-        Some(wanted) => wanted == id,
-        None => namespace.is_none_or(|namespace| namespace == id.namespace),
-    };
     let mut plans = Node::plans(&of.data).await?.ok_or_else(|| {
         Error::bad_input(codes::NO_DATA_DIR, "there is no data directory with a log")
             .in_split(of.data.data_dir.display())
             .help("give the manifest with -f, or the output folder with --path")
     })?;
-    plans.retain(|(id, ..)| is_selected(id));
-    if let Some(id) = wanted.as_ref().filter(|_| plans.is_empty()) {
-        return Err(Error::bad_input(codes::UNKNOWN_PIPELINE, format!("the log has no pipeline {id}"))
-            .help("`conveyorctl get` lists its pipelines; for one of a cluster, give the manifest with -f"));
+    plans.retain(|(id, ..)| is_selected(of, id));
+    if let Some(id) = wanted(of).filter(|_| plans.is_empty()) {
+        return Err(Error::bad_input(codes::UNKNOWN_PIPELINE, format!("the log has no pipeline {id}")).help(
+            "`conveyorctl get` lists its pipelines; for one of a cluster, give --endpoint or --context",
+        ));
     }
     let mut sinks = Vec::new();
     for (.., plan) in plans {
         let plan = plan?;
-        sinks.extend(plan.sinks().map(|(_, sink)| (sink.connector.clone(), sink.config.clone())));
+        sinks.extend(sinks_of(&plan));
         let letters = Node::dlq_place(&of.data, &plan)?.location;
         if !letters.contains("://") {
             sinks.extend(folder(&format!("{letters}/"), registry));
@@ -125,55 +182,23 @@ async fn of_data_directory(of: &TrashOf, registry: &Registry) -> Result<Vec<Sink
     Ok(sinks)
 }
 
-/// The trash of each target that has one, by its location.
-fn open(sinks: &[SinkSettings], registry: &Registry) -> Result<BTreeMap<String, Box<dyn Trash>>> {
-    let mut all = BTreeMap::new();
-    for (connector, settings) in sinks {
-        let connector = registry.sinks.get(connector.as_str());
-        if let Some(open) = connector.and_then(|connector| connector.descriptor().abilities.trash) {
-            let trash = open(settings)?;
-            all.insert(trash.place(), trash);
-        }
-    }
-    Ok(all)
-}
-
-fn unknown_entry(id: &str) -> Error {
-    Error::bad_input(codes::UNKNOWN_TRASH_ENTRY, format!("the trash has no entry `{}`", id.escape_debug()))
-        .help("`conveyorctl trash list` shows the entries; -f selects the targets of a manifest, and --path a folder")
-}
-
 fn no_folder() -> Error {
     Error::bad_input(codes::TRASH_NEEDS_FOLDER, "the entry has files, and no folder was given for them")
         .help("add --to FOLDER")
 }
 
-fn amount(entry: &Entry) -> String {
-    let plural = |count| if count == 1 { "" } else { "s" };
-    match &entry.rows {
-        Some(rows) => format!("{} row{}", rows.rows, plural(rows.rows)),
-        None => format!("{} file{}, {}", entry.files, plural(entry.files), show_size(entry.bytes)),
-    }
-}
-
-fn list(all: &[Found<'_>], format: Format) -> Result<()> {
+fn list(all: &[TrashEntry], format: Format) -> Result<()> {
     if format != Format::Text {
-        let document = |Found { trash, entry }: &Found<'_>| {
-            let mut document = json!(entry);
-            document["pipeline"] = entry.pipeline.to_string().into();
-            document["place"] = trash.place().into();
-            document
-        };
-        return output::documents(all.iter().map(document).collect(), format);
+        return output::documents(all.iter().map(|entry| json!(entry)).collect(), format);
     }
-    let row = |Found { trash, entry }: &Found<'_>| {
+    let row = |entry: &TrashEntry| {
         [
             entry.id.clone(),
             Watermark(entry.at_us).to_string(),
-            entry.pipeline.to_string(),
-            entry.cause.name().to_owned(),
-            amount(entry),
-            entry.rows.as_ref().map_or_else(|| trash.place(), |rows| rows.table.clone()),
+            entry.pipeline.clone(),
+            entry.cause.clone(),
+            entry.size().to_string(),
+            entry.table.as_ref().unwrap_or(&entry.place).clone(),
         ]
     };
     output::table(&["ID", "TIME", "PIPELINE", "CAUSE", "CONTENTS", "FROM"], all.iter().map(row))

@@ -18,8 +18,6 @@ pub(crate) const QUEUE_UPGRADE: &str = "queue-upgrade";
 pub(crate) const TABLE_ROWS: &str = "table-rows";
 /// A value does not fit its column's type. List the column in the source's `stringColumns`. (row)
 pub(crate) const TABLE_VALUE: &str = "table-value";
-/// The manifest has `trash`, and the target cannot keep the removed rows. Grant the privilege, or set `trash: {keep: 0s}`. (input)
-pub(crate) const TRASH_UNAVAILABLE: &str = "trash-unavailable";
 /// No certificate can be read. Name a readable PEM file. (input)
 pub(crate) const TLS_CERT_UNUSABLE: &str = "tls-cert-unusable";
 /// `tls.key` is not an unencrypted PEM key that matches `tls.cert`. (input)

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use async_trait::async_trait;
 use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::sink::SinkContext;
-use conveyor_model::trash::{Cause, Entry, LOG_TARGET, Record, Retention, Rows, Trash};
+use conveyor_model::trash::{Cause, Entry, LOG_TARGET, Record, Retention, Rows, Trash, has_no_files};
 use conveyor_model::{Error, Result, nested};
 use serde::{Deserialize, Serialize};
 
@@ -101,8 +101,7 @@ impl<T: TableTrash> Trash for Opened<T> {
     }
 
     async fn restore(&self, _: &Entry, _: &str) -> Result<()> {
-        Err(Error::bad_input(codes::TRASH_UNAVAILABLE, "the entry has rows of a table, and no files")
-            .help("leave out --to, which prints the SQL that returns them"))
+        Err(has_no_files())
     }
 
     async fn purge(&self, entry: &Entry) -> Result<()> {

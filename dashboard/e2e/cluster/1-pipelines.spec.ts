@@ -87,6 +87,7 @@ test("a pipeline is created, edited, rolled back, paused, resumed and drained", 
   }
 
   await openTab(page, "Versions");
+  await expect(card(page, "Removals")).toContainText("The next start removes no output. The trash is empty.");
   await button(page, "Create savepoint").click();
   await page.getByRole("button", { name: /^Delete epoch-/ }).click();
   await confirm(page, "Delete");

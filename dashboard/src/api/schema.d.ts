@@ -638,6 +638,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/pipelines/{namespace}/{name}/removals": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Shows what the next start of a pipeline may remove from its targets, and the size of its trash. */
+        get: operations["getPipelineRemovals"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/pipelines/{namespace}/{name}/resume": {
         parameters: {
             query?: never;
@@ -789,6 +806,40 @@ export interface paths {
         get: operations["getPipelineTimeline"];
         put?: never;
         post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/pipelines/{namespace}/{name}/trash": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Lists what a pipeline has moved to the trash of its targets. Requires the dead-letter permission. */
+        get: operations["listTrash"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/pipelines/{namespace}/{name}/trash/purge": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Deletes entries of a pipeline's trash permanently. Requires the dead-letter permission. */
+        post: operations["purgeTrash"];
         delete?: never;
         options?: never;
         head?: never;
@@ -2028,6 +2079,46 @@ export interface components {
             /** @description For the next page; absent on the last one. */
             nextPageToken?: string | null;
         };
+        /** @description One page of a list. */
+        Page_TrashEntry: {
+            /** @description The items. */
+            items: {
+                /**
+                 * Format: int64
+                 * @description The time of the removal, in microseconds since 1970.
+                 */
+                atUs: number;
+                /**
+                 * Format: int64
+                 * @description Their total size.
+                 */
+                bytes: number;
+                /** @description `rebuild`, `reset` or `rollback`. */
+                cause: string;
+                /**
+                 * Format: int64
+                 * @description The number of files.
+                 */
+                files: number;
+                /** @description Identifies it. */
+                id: string;
+                /** @description The pipeline that has removed the output, as `namespace/name`. */
+                pipeline: string;
+                /** @description The location of the trash. */
+                place: string;
+                /** @description The SQL that returns those rows. */
+                query?: string | null;
+                /**
+                 * Format: int64
+                 * @description The number of those rows.
+                 */
+                rows?: number | null;
+                /** @description For rows of a table: that table. */
+                table?: string | null;
+            }[];
+            /** @description For the next page; absent on the last one. */
+            nextPageToken?: string | null;
+        };
         /**
          * @description A pipeline's lifecycle phase.
          * @enum {string}
@@ -2045,6 +2136,12 @@ export interface components {
         };
         /** @description A pipeline with its headline figures. */
         PipelineOverview: components["schemas"]["PipelineSummary"] & components["schemas"]["Figures"];
+        /** @description What the next start of a pipeline may remove, and how much earlier starts have moved to the trash. */
+        PipelineRemovals: {
+            /** @description The removals of the next start. */
+            removals: components["schemas"]["Removal"][];
+            trash?: components["schemas"]["TrashSize"] | null;
+        };
         /** @description The detailed status of a pipeline. */
         PipelineStatus: components["schemas"]["PipelineSummary"] & components["schemas"]["Live"] & {
             /**
@@ -2263,6 +2360,11 @@ export interface components {
             /** @description The sidecars. */
             sidecars: components["schemas"]["SidecarStatus"][];
         };
+        /** @description Entries of the trash to delete permanently. */
+        PurgeTrashBody: {
+            /** @description Their ids. If one is unknown, nothing is deleted. */
+            ids?: string[];
+        };
         /** @description The result of a purge, or of a dry run of it. */
         Purged: {
             /**
@@ -2281,6 +2383,32 @@ export interface components {
             /** @description Whether this version is new, or would be. */
             created: boolean;
         };
+        /** @description Output that a start may remove. */
+        Removal: {
+            /** @description What allows it. */
+            order: components["schemas"]["RemovalOrder"];
+            /** @description What is removed there. */
+            scope: components["schemas"]["RemovalScope"];
+            /** @description The name of the sink. */
+            sink: string;
+            /** @description Its target, for display. */
+            target: string;
+            /**
+             * Format: int64
+             * @description How long a trash keeps what is not superseded, in milliseconds. Zero if nothing goes to one.
+             */
+            trashKeepMs: number;
+        };
+        /**
+         * @description The command or setting that allows a removal.
+         * @enum {string}
+         */
+        RemovalOrder: "rebuild" | "existing" | "reset" | "rollback";
+        /**
+         * @description The part of a target that a removal covers.
+         * @enum {string}
+         */
+        RemovalScope: "ownOutput" | "partitions" | "allRows" | "sinceSavepoint";
         /** @description What to replay. */
         ReplayBody: {
             /** @description Lets rows pass `aggregate` and `top`, apart from the pipeline's state: they give further results of their own. */
@@ -2966,6 +3094,64 @@ export interface components {
         TimelinePoint: components["schemas"]["Sample"] & {
             /** @description What its sources had not read. */
             backlog: components["schemas"]["Backlog"];
+        };
+        /** @description The output that one removal has moved to the trash of a target. */
+        TrashEntry: {
+            /**
+             * Format: int64
+             * @description The time of the removal, in microseconds since 1970.
+             */
+            atUs: number;
+            /**
+             * Format: int64
+             * @description Their total size.
+             */
+            bytes: number;
+            /** @description `rebuild`, `reset` or `rollback`. */
+            cause: string;
+            /**
+             * Format: int64
+             * @description The number of files.
+             */
+            files: number;
+            /** @description Identifies it. */
+            id: string;
+            /** @description The pipeline that has removed the output, as `namespace/name`. */
+            pipeline: string;
+            /** @description The location of the trash. */
+            place: string;
+            /** @description The SQL that returns those rows. */
+            query?: string | null;
+            /**
+             * Format: int64
+             * @description The number of those rows.
+             */
+            rows?: number | null;
+            /** @description For rows of a table: that table. */
+            table?: string | null;
+        };
+        /** @description The total size of entries in the trash. */
+        TrashSize: {
+            /**
+             * Format: int64
+             * @description The size of those files.
+             */
+            bytes: number;
+            /**
+             * Format: int64
+             * @description The number of entries.
+             */
+            entries: number;
+            /**
+             * Format: int64
+             * @description The number of files.
+             */
+            files: number;
+            /**
+             * Format: int64
+             * @description The number of rows from tables.
+             */
+            rows: number;
         };
         /**
          * @description What happens to a piece of state.
@@ -7058,6 +7244,100 @@ export interface operations {
             };
         };
     };
+    getPipelineRemovals: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description Namespace of the pipeline.
+                 * @example default
+                 */
+                namespace: string;
+                /**
+                 * @description Name of the pipeline.
+                 * @example orders
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The removals */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["PipelineRemovals"];
+                };
+            };
+            /** @description A parameter, a header or the body is malformed */
+            400: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description No bearer token or session, or one that is not valid */
+            401: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The token lacks the role or permission, or a session's request lacks `X-CSRF-Token` */
+            403: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description There is no such pipeline, version or node of its plan, object or process */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description It conflicts with the current state */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router failed */
+            500: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router, or a system that it needs, is not available now */
+            503: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     resumePipeline: {
         parameters: {
             query?: {
@@ -8189,6 +8469,245 @@ export interface operations {
             };
             /** @description There is no such pipeline, version or node of its plan, object or process */
             404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router failed */
+            500: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router, or a system that it needs, is not available now */
+            503: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    listTrash: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items; 100 by default. */
+                page_size?: number;
+                /** @description The opaque `nextPageToken` of the previous page. */
+                page_token?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description Namespace of the pipeline.
+                 * @example default
+                 */
+                namespace: string;
+                /**
+                 * @description Name of the pipeline.
+                 * @example orders
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Its entries, oldest first */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Page_TrashEntry"];
+                };
+            };
+            /** @description A parameter, a header or the body is malformed */
+            400: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description No bearer token or session, or one that is not valid */
+            401: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The token lacks the role or permission, or a session's request lacks `X-CSRF-Token` */
+            403: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description There is no such pipeline, version or node of its plan, object or process */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description It conflicts with the current state */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router failed */
+            500: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The router, or a system that it needs, is not available now */
+            503: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    purgeTrash: {
+        parameters: {
+            query?: {
+                /** @description Checks everything and changes nothing. */
+                validate_only?: boolean;
+            };
+            header?: {
+                /** @description The ETag that the caller saw; 412 if the plan version has changed. `*` matches any existing version. */
+                "if-match"?: string;
+            };
+            path: {
+                /**
+                 * @description Namespace of the pipeline.
+                 * @example default
+                 */
+                namespace: string;
+                /**
+                 * @description Name of the pipeline.
+                 * @example orders
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["PurgeTrashBody"];
+            };
+        };
+        responses: {
+            /** @description How much is deleted */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TrashSize"];
+                };
+            };
+            /** @description A parameter, a header or the body is malformed */
+            400: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description No bearer token or session, or one that is not valid */
+            401: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The token lacks the role or permission, or a session's request lacks `X-CSRF-Token` */
+            403: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description There is no such pipeline, version or node of its plan, object or process */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description It conflicts with the current state */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description Its version does not match `If-Match` */
+            412: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The body is too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The body is not JSON */
+            415: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The manifest or the SQL, or something that it names, has errors */
+            422: {
                 headers: {
                     [name: string]: unknown;
                 };

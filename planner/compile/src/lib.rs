@@ -15,3 +15,4 @@ mod target_types;
 pub mod targets;
 #[cfg(test)]
 mod tests;
+pub mod trash;

@@ -3,10 +3,7 @@
 //! Each check gathers facts through [`Checks`], and passes them to a pure function that decides. The checks run in order, so a
 //! target is asked only what the earlier decisions have left open.
 
-mod clearing;
 mod input;
-mod into_rebuild;
-mod only_copy;
 mod redelivery;
 mod removals;
 mod request;
@@ -14,7 +11,6 @@ mod results;
 pub mod savepoint;
 mod sink_edits;
 mod stale_targets;
-mod superseded;
 mod warnings;
 
 use std::time::Duration;
@@ -22,16 +18,13 @@ use std::time::Duration;
 use conveyor_epoch::open_files;
 use conveyor_model::log::{Log, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests as _};
-use conveyor_model::plan::{Mode, NodeOutput, Plan};
+use conveyor_model::plan::{Mode, Plan};
 use conveyor_model::rebuild::is_rebuild;
-use conveyor_model::reset::Superseded;
-use conveyor_model::{Epoch, NodeId, PipelineId, Result};
+use conveyor_model::{Epoch, PipelineId, Result};
 use conveyor_store::Store;
+use futures::future::join_all;
 
-use self::clearing::Cleared;
-use self::only_copy::Checked;
-use self::removals::Removals;
-pub use self::removals::announce::{Order, Removal, Scope};
+use self::removals::{Orders, Removals};
 use self::request::Request;
 use crate::answer::if_usable;
 use crate::migration::Accept;
@@ -66,18 +59,13 @@ pub struct Admitted {
     pub accept: Accept,
     /// The targets that lack published rows. The user has accepted that.
     pub stale_targets: Vec<String>,
-    /// A new value for [`Store::missing_input`].
-    missing_input: Option<input::MissingInput>,
-    cleared: Cleared,
     removals: Removals,
-    /// The output that the reset may delete. The rest of what it replaces goes to the trash.
-    superseded: Option<Superseded>,
 }
 
 impl Admitted {
     /// Whether the reset is limited to some targets. That record names the last epoch, so the log must refuse the plan after another commit.
     pub fn has_limited_reset(&self) -> bool {
-        self.accept.reset && self.removals.unrecorded.is_some()
+        self.accept.reset && self.removals.limits_reset()
     }
 }
 
@@ -120,12 +108,7 @@ impl<'a> Checks<'a> {
         let id = &given.plan.pipeline;
         conveyor_epoch::check_holder(self.store, id, state).await?;
         let accept = given.accept.for_plan(self.store, state, old, given.plan).await?;
-        let removals = if is_rebuild(given.plan) {
-            into_rebuild::check_name(given)?;
-            Removals::default()
-        } else {
-            removals::list(self, given).await?
-        };
+        let orders = removals::orders(self, given).await?;
         if !accept.reset {
             savepoint::check_complete(id, state)?;
         }
@@ -139,24 +122,13 @@ impl<'a> Checks<'a> {
         }
 
         let request = self.request(state, old, &plan, accept);
-        let mut cleared = Cleared::default();
         let mut stale_targets = Vec::new();
-        let Checked { missing_input, holdings } = if is_rebuild(&plan) {
-            Checked { missing_input: into_rebuild::check(self, request).await?, ..Checked::default() }
-        } else if accept.reset {
-            cleared = clearing::choose(self, request, &removals).await?;
-            let rest = without_sinks(&plan, &cleared.sinks);
-            if state.committed.is_some() || !cleared.sinks.is_empty() {
-                self.targets.check_reset(&rest, state, self.time_limit()).await?;
-            }
-            only_copy::check(self, Request { plan: &rest, ..request }, &removals).await?
-        } else {
+        if !is_rebuild(&plan) && !accept.reset {
             stale_targets = stale_targets::check(self, request).await?;
             redelivery::check(self, request).await?;
-            only_copy::check(self, request, &removals).await?
-        };
-        let superseded = superseded::find(self, request, &removals, &holdings).await;
-        Ok(Admitted { plan, accept, stale_targets, missing_input, cleared, removals, superseded })
+        }
+        let removals = removals::list(self, request, orders).await?;
+        Ok(Admitted { plan, accept, stale_targets, removals })
     }
 
     /// Whether the pipeline has rows in open files that the stored plan `old` has to publish, in a start that is drained at once.
@@ -185,28 +157,17 @@ impl<'a> Checks<'a> {
         Ok(false)
     }
 
+    /// Whether a target of the stored plan does not answer.
+    pub async fn has_dead_target(&self, state: &PipelineState, plan: &Plan) -> bool {
+        join_all(plan.sinks().map(|sink| sink_edits::is_dead(self, state, plan, sink))).await.contains(&true)
+    }
+
     /// Clears the targets that a reset replaces, and saves what later checks need. Call it before the log takes the plan or the reset.
     ///
     /// # Errors
     /// Those of the targets and the store.
     pub async fn prepare(&self, state: &PipelineState, admitted: &Admitted) -> Result<()> {
-        let plan = &admitted.plan;
-        let after = PipelineState { forgotten: state.newest_published(), ..state.clone() };
-        for sink in plan.sinks().filter(|(node, _)| admitted.cleared.sinks.contains(&node.id)) {
-            let mut target = self.targets.open(plan, sink, &after).await?;
-            if admitted.cleared.superseded.contains(&sink.0.id) {
-                target.supersede_earlier_output();
-            }
-            target.clear().await.map_err(|e| e.at(&sink.1.name))?;
-        }
-        admitted.removals.record(self, &plan.pipeline).await?;
-        // The record of an earlier command must not hold for this one.
-        let is_after_reset = admitted.accept.reset || state.forgotten.is_some();
-        if is_after_reset && !is_rebuild(plan) {
-            self.store.put_superseded(&plan.pipeline, admitted.superseded.clone()).await?;
-        }
-        let Some(missing) = admitted.missing_input.clone() else { return Ok(()) };
-        self.store.put_missing_input(&plan.pipeline, missing).await
+        admitted.removals.apply(self, state, &admitted.plan, admitted.accept.reset).await
     }
 
     /// Retains the last checkpoint as a savepoint, if a plan is about to replace the current one.
@@ -257,7 +218,7 @@ impl<'a> Checks<'a> {
         savepoint::check_complete(&plan.pipeline, state)?;
         let request = self.request(state, Some(plan), plan, Accept::default());
         if is_rebuild(plan) {
-            return into_rebuild::check(self, request).await.map(drop);
+            return removals::list(self, request, Orders::default()).await.map(drop);
         }
         stale_targets::check(self, request).await.map_err(|error| error.in_pipeline(&plan.pipeline))?;
         redelivery::check(self, request).await
@@ -330,12 +291,4 @@ impl<'a> Checks<'a> {
             Caller::Server => Some(TARGETS_WITHIN),
         }
     }
-}
-
-fn without_sinks(plan: &Plan, sinks: &[NodeId]) -> Plan {
-    let mut rest = plan.clone();
-    for node in sinks {
-        rest.nodes[node.0 as usize].output = NodeOutput::Edges;
-    }
-    rest
 }

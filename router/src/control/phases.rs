@@ -1,26 +1,16 @@
 //! Pause, resume, drain, delete.
 
-use std::time::Duration;
-
-use conveyor_compile::start::Admitted;
-use conveyor_epoch::open_files;
-use conveyor_epoch::reset::one_time_source;
 use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Command, Expected, Outcome, Phase, PipelineState, Refusal};
-use conveyor_model::plan::Plan;
 use conveyor_model::{Error, PipelineId, Result};
 
 use super::objects::record;
+use super::publishing::not_published;
 use super::{Control, refused, stale};
 use crate::codes;
-use crate::control::Accept;
 
 /// Attempts when a pipeline changes concurrently.
 pub(super) const TRIES: usize = 8;
-/// How long a deletion waits for a pipeline to drain.
-const PUBLISHED_WITHIN: Duration = Duration::from_secs(20);
-/// Polling interval during [`PUBLISHED_WITHIN`].
-const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 impl Control {
     /// Pauses a pipeline: its sources stop, what they have read is committed and published, then nothing runs.
@@ -37,7 +27,12 @@ impl Control {
         self.request_stop(id, &StopCause::DrainedBy(by.to_owned()), expect).await
     }
 
-    async fn request_stop(&self, id: &PipelineId, cause: &StopCause, expect: Option<u64>) -> Result<()> {
+    pub(super) async fn request_stop(
+        &self,
+        id: &PipelineId,
+        cause: &StopCause,
+        expect: Option<u64>,
+    ) -> Result<()> {
         self.check_manager(id).await?;
         self.change_phase(id, expect, |state| {
             Ok(can_stop(id, state)?.then(|| (Phase::Draining, cause.clone())))
@@ -113,9 +108,9 @@ impl Control {
             self.publish_all(id, &StopCause::Deleting, expect).await?;
             self.check_windows_closed(id).await?;
         } else if self.keeps_files_open(id).await? {
-            // Open files may have the only copy of many checkpoints. A drain that fails does not stop a forced deletion.
+            // Open files may have the only copy of many checkpoints.
             if let Err(error) = self.publish_open_files(id, &StopCause::Deleting, expect).await {
-                tracing::warn!(pipeline = %id, %error, "the rows of open files are discarded");
+                self.accept_loss(id, error).await?;
             }
         }
         let state = self.state(id).await?;
@@ -126,121 +121,6 @@ impl Control {
             // It was resumed concurrently.
             Outcome::Refused(Refusal::Unpublished(_)) => Err(not_published(id, self.state(id).await?)),
             other => Err(refused(id, "the deletion", &other)),
-        }
-    }
-
-    /// Whether a sink of the pipeline keeps files open across checkpoints. A plan that cannot be read has none.
-    async fn keeps_files_open(&self, id: &PipelineId) -> Result<bool> {
-        let state = self.state(id).await?;
-        let Ok(Some(plan)) = self.current_plan(&state).await else { return Ok(false) };
-        Ok(plan.sinks().any(|(_, sink)| {
-            let connector = self.0.registry.sinks.get(sink.connector.as_str());
-            connector.is_some_and(|connector| connector.keeps_objects_open(&sink.config))
-        }))
-    }
-
-    /// Publishes all acknowledged rows of a running pipeline whose sources cannot be read again, and returns its state afterwards.
-    pub(super) async fn drain_for_reset(
-        &self,
-        plan: &Plan,
-        state: PipelineState,
-        accept: Accept,
-    ) -> Result<PipelineState> {
-        let (id, registry) = (&plan.pipeline, &self.0.registry);
-        let runs = matches!(state.phase, Phase::Running | Phase::Draining | Phase::Degraded);
-        // A standalone process drains before any change.
-        if self.is_standalone()
-            || !runs
-            || plan.nodes.iter().all(|node| one_time_source(plan, node, registry).is_none())
-        {
-            return Ok(state);
-        }
-        let published = self.publish_all(id, &StopCause::Resetting, Some(state.version)).await;
-        if accept.state_loss {
-            if let Err(error) = published {
-                tracing::warn!(pipeline = %id, %error, "the reset discards the rows that are not published");
-            }
-            return self.state(id).await;
-        }
-        published.map_err(|error| {
-            error.help(
-                "nothing was reset, as its source cannot be read again: fix the cause and repeat it; \
-                 --accept-state-loss discards the rows that are not published",
-            )
-        })?;
-        let drained = self.state(id).await?;
-        crate::migration::check_reset(&self.0.store, registry, &drained, plan).await?;
-        Ok(drained)
-    }
-
-    /// Publishes the open files of the stored plan `old` if the admitted plan would not. Returns whether it has drained the pipeline.
-    pub(super) async fn close_files(
-        &self,
-        old: &Plan,
-        next: &Admitted,
-        state: &PipelineState,
-    ) -> Result<bool> {
-        let runs = matches!(state.phase, Phase::Running | Phase::Draining | Phase::Degraded);
-        let has_rows = self.checks().must_close_files(state, old, next).await?;
-        // A standalone process drains before any change. If its pipeline has failed, it has nothing to start one with.
-        if self.is_standalone() {
-            return if has_rows && !runs && !next.accept.state_loss {
-                Err(open_files::refusal())
-            } else {
-                Ok(false)
-            };
-        }
-        let may_get_rows =
-            runs && !next.accept.reset && !open_files::affected(old, &next.plan, &self.0.registry).is_empty();
-        if !has_rows && !may_get_rows {
-            return Ok(false);
-        }
-        if let Err(error) =
-            self.publish_open_files(&old.pipeline, &StopCause::ClosingFiles, Some(state.version)).await
-            && !next.accept.state_loss
-        {
-            return Err(error.help(
-                "the edit was not applied: fix the cause and repeat it; \
-                 --accept-state-loss discards the rows of the open files",
-            ));
-        }
-        Ok(true)
-    }
-
-    /// Like [`Self::publish_all`], but a stopped pipeline is started for it. Its sources then read nothing.
-    async fn publish_open_files(
-        &self,
-        id: &PipelineId,
-        cause: &StopCause,
-        expect: Option<u64>,
-    ) -> Result<()> {
-        let decide = |state: &PipelineState| {
-            let stands = matches!(state.phase, Phase::Failed | Phase::Paused) && !state.is_settled();
-            Ok(stands.then(|| (Phase::Draining, cause.clone())))
-        };
-        self.change_phase(id, expect, decide).await?;
-        self.publish_all(id, cause, expect).await
-    }
-
-    /// Drains a pipeline until all that it has committed is published.
-    async fn publish_all(&self, id: &PipelineId, cause: &StopCause, expect: Option<u64>) -> Result<()> {
-        let clock = &self.0.clock;
-        let until_us = clock.monotonic_us() + PUBLISHED_WITHIN.as_micros() as u64;
-        loop {
-            let state = self.state(id).await?;
-            if state.closing.is_none() && (state.committed.is_none() || state.is_settled()) {
-                return Ok(());
-            }
-            let stands = matches!(state.phase, Phase::Failed | Phase::Paused);
-            if stands || clock.monotonic_us() >= until_us {
-                return Err(not_published(id, state));
-            }
-            match self.request_stop(id, cause, expect).await {
-                // It has ended meanwhile; check again.
-                Err(error) if error.code() == codes::NOT_RUNNING => {}
-                done => done?,
-            }
-            tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 
@@ -308,19 +188,6 @@ impl Control {
             expect: Expected { version: expect, phase: Some(state.phase) },
             at_us: self.0.clock.wall_us(),
         }
-    }
-}
-
-/// Why a pipeline is not deleted.
-fn not_published(id: &PipelineId, state: PipelineState) -> Error {
-    let phase = format!("{:?}", state.visible_phase()).to_lowercase();
-    let why = format!("the pipeline is {phase}, and its last committed rows may not be in all targets yet");
-    let error = Error::unavailable(codes::NOT_PUBLISHED, why).in_pipeline(id).help(
-        "fix the cause, resume it, and delete it again; or force the deletion, which discards what the targets do not have yet",
-    );
-    match StopCause::of(&state) {
-        StopCause::Unstated => error,
-        cause => error.because(cause.to_string()),
     }
 }
 

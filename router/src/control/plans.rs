@@ -5,7 +5,8 @@ mod warnings;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use conveyor_compile::start::{Admitted, Removal};
+use conveyor_api::removals::Removal;
+use conveyor_compile::start::Admitted;
 use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Command, Outcome, Phase, PipelineState, Refusal};
 use conveyor_model::manifest::Manifests as _;

@@ -63,7 +63,8 @@ impl Control {
             .in_pipeline(id)
             .because(open.join(". "))
             .help(format!(
-                "write their results with `conveyorctl drain {id} --final` and delete it again, or discard them with `--force`"
+                "write their results with `conveyorctl drain {id} --final` and delete it again, or discard them with `--force`. \
+                 That flag also discards committed rows that a target has not taken"
             )))
     }
 

@@ -24,6 +24,7 @@ mod pipelines;
 mod probes;
 mod problem;
 mod proxy;
+mod removals;
 mod routers;
 mod rows;
 mod savepoints;
@@ -115,6 +116,7 @@ fn routes_and_document() -> (axum::Router<Control>, utoipa::openapi::OpenApi) {
         .merge(events::routes())
         .merge(versions::routes())
         .merge(savepoints::routes())
+        .merge(removals::routes())
         .merge(actions::routes())
         .merge(rows::routes())
         .merge(export::routes())

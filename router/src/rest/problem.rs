@@ -96,6 +96,7 @@ const BY_CODE: &[(&str, StatusCode)] = &[
     (codes::UNKNOWN_PIPELINE, StatusCode::NOT_FOUND),
     (codes::UNKNOWN_VERSION, StatusCode::NOT_FOUND),
     (codes::UNKNOWN_SAVEPOINT, StatusCode::NOT_FOUND),
+    (codes::UNKNOWN_TRASH_ENTRY, StatusCode::NOT_FOUND),
     (codes::STALE_PLAN, StatusCode::CONFLICT),
     (codes::NOT_RUNNING, StatusCode::CONFLICT),
     (codes::NOT_PUBLISHED, StatusCode::CONFLICT),

@@ -66,6 +66,11 @@ fn trash() {
 }
 
 #[test]
+fn trash_in_a_cluster() {
+    pytest(&["test_trash_cluster.py"]);
+}
+
+#[test]
 fn trash_sequences() {
     pytest(&["test_trash_sequences.py"]);
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use conveyor_api::removals::Removal;
 use conveyor_compile::start::{Admitted, Caller, Checks};
 use conveyor_compile::targets::Targets;
 use conveyor_compile::{instances, migration, renamed};
@@ -36,7 +37,18 @@ pub(super) struct Accepted {
     reset: bool,
     /// Notes for the user about rows read earlier.
     warnings: Vec<String>,
-    outputs: Vec<Output>,
+    effects: Effects,
+}
+
+/// What the checks have found out about the output of earlier runs. The end of the run reports it.
+#[derive(Default)]
+pub(super) struct Effects {
+    /// Outputs of the last run that are partly or wholly missing.
+    pub(super) missing: Vec<Output>,
+    /// What this run may remove.
+    pub(super) removals: Vec<Removal>,
+    /// An earlier run has committed.
+    pub(super) follows_a_run: bool,
 }
 
 /// What a sink's target held from a finished job, before it ran again.
@@ -66,8 +78,12 @@ impl Accepted {
             admitted = checks.admit(&state, old, plan, accept).await.map_err(with_flags)?;
         }
         let reset = admitted.accept.reset && state.committed.is_some();
-        let mut accepted =
-            Self { state: state.clone(), reset, warnings: Vec::new(), outputs: Vec::new(), admitted };
+        let effects = Effects {
+            missing: Vec::new(),
+            removals: checks.removals(&state, old, &admitted.plan, accept).await?,
+            follows_a_run: state.newest_published().is_some(),
+        };
+        let mut accepted = Self { state: state.clone(), reset, warnings: Vec::new(), effects, admitted };
         if !reset && let Some((manifest, before)) = checks.checkpoint(&state, old).await? {
             let diff = migration::diff(&node.store, registry, &state, old, &accepted.admitted.plan).await?;
             let changed =
@@ -128,7 +144,7 @@ impl Accepted {
                         .get(&*of.connector)
                         .is_none_or(|connector| connector.can_read_again(&of.config))
                 });
-                self.outputs.push(Output { node, held, is_rereadable });
+                self.effects.missing.push(Output { node, held, is_rereadable });
             }
         }
     }
@@ -140,7 +156,7 @@ impl Accepted {
 
     /// Registers the plan, and discards committed progress if a reset was requested.
     /// Fails if the log refuses it.
-    pub(super) async fn register(self, node: &Node, registry: &Registry) -> Result<(Plan, u64, Vec<Output>)> {
+    pub(super) async fn register(self, node: &Node, registry: &Registry) -> Result<(Plan, u64, Effects)> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let checks = Checks::new(&node.store, Targets { registry, clock: &clock }, Caller::Run);
         checks.prepare(&self.state, &self.admitted).await?;
@@ -154,7 +170,7 @@ impl Accepted {
             }
             node.put_plan(plan, self.state.version).await?
         };
-        Ok((self.admitted.plan, version, self.outputs))
+        Ok((self.admitted.plan, version, self.effects))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use conveyor_api::removals::Removal;
 use conveyor_engine::Summary;
 use conveyor_model::plan::Plan;
 use conveyor_model::rebuild::is_rebuild;
@@ -29,6 +30,10 @@ pub(crate) struct PipelineOutcome {
     /// Warnings about skipped files, refused requests and missing output.
     pub(crate) warnings: Vec<String>,
     pub(super) windows: Windows,
+    /// What the run was permitted to remove.
+    pub(super) removals: Vec<Removal>,
+    /// An earlier run has committed.
+    pub(super) follows_a_run: bool,
 }
 
 /// Why a pipeline no longer runs.
@@ -48,6 +53,8 @@ pub(crate) enum Ending {
 impl PipelineOutcome {
     pub(super) fn new(pipeline: &PipelineRun, end: Result<Summary>) -> Self {
         let start = pipeline.current();
+        let removals = pipeline.effects.removals.clone();
+        let follows_a_run = pipeline.effects.follows_a_run;
         let done = match end {
             Ok(done) => done,
             Err(error) => {
@@ -57,11 +64,13 @@ impl PipelineOutcome {
                     summary: None,
                     warnings: Vec::new(),
                     windows: start.windows,
+                    removals,
+                    follows_a_run,
                 };
             }
         };
         let nodes = start.metrics.snapshot().nodes;
-        let outputs = check_outputs(&pipeline.outputs, &done);
+        let outputs = check_outputs(&pipeline.effects.missing, &done);
         let mut warnings = Vec::from_iter(summary::aside(&nodes));
         warnings.extend(summary::refused(&nodes));
         if start.is_later_run && done.finished && done.nodes.iter().all(|node| node.counters.rows_in == 0) {
@@ -79,7 +88,15 @@ impl PipelineOutcome {
         } else {
             Ending::Stopped
         };
-        Self { plan: start.plan, ending, summary: Some(done), warnings, windows: start.windows }
+        Self {
+            plan: start.plan,
+            ending,
+            summary: Some(done),
+            warnings,
+            windows: start.windows,
+            removals,
+            follows_a_run,
+        }
     }
 }
 

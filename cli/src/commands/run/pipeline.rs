@@ -16,7 +16,7 @@ use conveyor_sidecar::Clients;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::accept::Output;
+use super::accept::Effects;
 use super::windows::{Windows, last_epoch};
 use crate::machine::Machine;
 use crate::node::Node;
@@ -34,8 +34,7 @@ pub(super) struct Resources<'a> {
 /// A pipeline. It starts once, unless it is planned again or the dashboard restarts it.
 pub(super) struct PipelineRun {
     pub(super) id: PipelineId,
-    /// Outputs of the last run that are partly or wholly missing.
-    pub(super) outputs: Vec<Output>,
+    pub(super) effects: Effects,
     current: Arc<Mutex<Start>>,
 }
 
@@ -81,10 +80,10 @@ impl Start {
 }
 
 impl PipelineRun {
-    pub(super) fn new(plan: Plan, version: u64, outputs: Vec<Output>) -> Self {
+    pub(super) fn new(plan: Plan, version: u64, effects: Effects) -> Self {
         Self {
             id: plan.pipeline.clone(),
-            outputs,
+            effects,
             current: Arc::new(Mutex::new(Start::new(0, Arc::new(plan), version))),
         }
     }

@@ -21,7 +21,8 @@ impl Outcome {
         for pipeline in self.pipelines {
             let plan = &pipeline.plan;
             if let Some(done) = &pipeline.summary {
-                let document = pipeline.windows.add_to(summary::json(&plan.pipeline, done));
+                let mut document = pipeline.windows.add_to(summary::json(&plan.pipeline, done));
+                document["removals"] = json!(pipeline.removals);
                 if events::is_on() {
                     if is_script(plan) {
                         // For `sql` of the Python package.
@@ -59,12 +60,23 @@ fn show_summary(pipeline: &PipelineOutcome, done: &Summary, global: &Global, reg
             _ => None,
         };
         let counters = summary::text_with(plan, done, error);
-        talk(counters + &summary::destinations(plan, registry) + &pipeline.windows.text());
+        talk(
+            counters
+                + &summary::destinations(plan, registry)
+                + &removals(pipeline)
+                + &pipeline.windows.text(),
+        );
     } else {
         for warning in result_warnings(pipeline, done) {
             talk(format_args!("warning: {warning}"));
         }
     }
+}
+
+/// Further lines of the summary of a finished run. A first run has no earlier output, and the trash announces that of other writers.
+fn removals(pipeline: &PipelineOutcome) -> String {
+    let has_replaced = pipeline.follows_a_run && matches!(pipeline.ending, Ending::Finished);
+    pipeline.removals.iter().filter(|_| has_replaced).map(|removal| format!("\n  {removal}")).collect()
 }
 
 /// The lines of the summary which say that the output lacks or repeats rows. `--quiet` does not hide them.

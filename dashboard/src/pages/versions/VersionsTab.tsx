@@ -8,6 +8,7 @@ import { DASH, dateTime } from "../../lib/format";
 import type { TabProps } from "../pipeline/tab";
 import { Comparison } from "./Comparison";
 import { History } from "./History";
+import { Removals } from "./Removals";
 import { RollbackDialog } from "./RollbackDialog";
 import { Savepoints } from "./Savepoints";
 import { useVersions } from "./useVersions";
@@ -48,6 +49,7 @@ export default function VersionsTab({ id, activity }: TabProps) {
               <Table label="Versions" columns={columns} rows={items} />
             </Card>
             <Savepoints id={id} activity={activity} />
+            <Removals id={id} activity={activity} />
             <History id={id} activity={activity} />
           </div>
           <Comparison key={items[0]?.version} id={id} versions={items.map((item) => item.version)} />

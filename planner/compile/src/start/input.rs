@@ -13,7 +13,7 @@ use conveyor_model::source::{EarlierInput, SavedRecords, SourceContext, Survival
 use conveyor_model::{Error, Result};
 
 use super::{Checks, Request};
-use crate::answer::if_usable;
+use crate::answer::{Answer, ask, if_usable};
 
 /// The store's record of the sink nodes whose output may be the only copy, each with the reason.
 pub(super) type MissingInput = BTreeMap<String, String>;
@@ -24,6 +24,8 @@ pub(super) const DISCARDED_BY_REBUILD: &str =
 
 /// What has become of the input of a sink's rows.
 pub(super) enum Input {
+    /// The requested plan is proven to read all of it again, as it was. Only [`verify`] finds that out.
+    Complete,
     /// No source reports a loss.
     Available,
     /// The requested plan would not read some of it again. The text says what.
@@ -34,10 +36,10 @@ pub(super) enum Input {
 
 impl Input {
     /// Why the output may be the only copy. A source that cannot be asked may lack anything.
-    pub(super) fn possible_loss(self) -> Option<String> {
+    pub(super) fn possible_loss(&self) -> Option<String> {
         match self {
-            Self::Available => None,
-            Self::Gone(what) => Some(what),
+            Self::Complete | Self::Available => None,
+            Self::Gone(what) => Some(what.clone()),
             Self::Unknown(error) => Some(format!("the sources cannot be checked: {error}")),
         }
     }
@@ -49,6 +51,14 @@ pub(super) async fn gather(checks: &Checks<'_>, request: Request<'_>, sink: &Nod
         Ok(None) => Input::Available,
         Ok(Some(what)) => Input::Gone(what),
         Err(error) => Input::Unknown(error),
+    }
+}
+
+/// Like [`gather`], but it first looks for a proof that the input is complete.
+pub(super) async fn verify(checks: &Checks<'_>, request: Request<'_>, sink: &Node) -> Input {
+    match ask(None, is_complete(checks, request, sink)).await {
+        Answer::Given(true) => Input::Complete,
+        Answer::Given(false) | Answer::Missing(_) => gather(checks, request, sink).await,
     }
 }
 
@@ -83,7 +93,7 @@ async fn first_loss(checks: &Checks<'_>, request: Request<'_>, sink: &Node) -> R
 }
 
 /// Whether the requested plan is proven to read all input of a sink's rows again, as it was. A source that cannot tell is no proof.
-pub(super) async fn is_complete(checks: &Checks<'_>, request: Request<'_>, sink: &Node) -> Result<bool> {
+async fn is_complete(checks: &Checks<'_>, request: Request<'_>, sink: &Node) -> Result<bool> {
     let Request { state, old, plan, registry, .. } = request;
     let Some((manifest, before)) = checks.checkpoint(state, old).await? else { return Ok(false) };
     let sources = sources_of(&before, &sink.name);

@@ -24,7 +24,7 @@ pub(super) async fn check(checks: &Checks<'_>, request: Request<'_>) -> Result<(
 
 fn decide(sink: &SinkPlan, input: Input) -> Result<()> {
     match input {
-        Input::Available => Ok(()),
+        Input::Complete | Input::Available => Ok(()),
         // No task repeats this check.
         Input::Unknown(error) => Err(error),
         Input::Gone(what) => {

@@ -1,130 +1,105 @@
-//! Lists the targets whose earlier output a start may remove (ADR 52). This file gathers the facts, and `decide` has the rules.
+//! The list of what a start may remove from its targets (ADR 55).
+//!
+//! `orders` finds the targets for which a removal was ordered. `cleared`, `replaced` and `rebuild` ask each kind of target what
+//! it would lose, and `outcome` decides what becomes of that. `announce` has the part that needs no answer from a target.
 
-pub(super) mod announce;
-mod decide;
+mod announce;
+mod cleared;
+mod orders;
+mod outcome;
+mod rebuild;
+mod replaced;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use conveyor_epoch::reset::one_time_source;
 use conveyor_model::log::PipelineState;
-use conveyor_model::plan::{Node, Plan, SinkPlan};
-use conveyor_model::rebuild::Clearable;
-use conveyor_model::reset::ResetTargets;
-use conveyor_model::state::StateStore as _;
-use conveyor_model::{Epoch, Kind, PipelineId, Result};
+use conveyor_model::plan::{NodeOutput, Plan};
+use conveyor_model::rebuild::is_rebuild;
+use conveyor_model::reset::Superseded;
+use conveyor_model::{Incarnation, NodeId, Result};
 
-use self::decide::{Facts, Start};
+pub(super) use self::orders::Orders;
+use self::outcome::Outcome;
+use super::input::MissingInput;
 use super::{Checks, Request};
-use crate::answer::{Answer, ask};
 
-/// What an incremental pipeline may remove.
-#[derive(Debug, Default)]
+/// The permitted removals of one start.
+#[derive(Debug)]
 pub(super) struct Removals {
-    /// The sinks that may replace their output from before the reset.
-    pub(super) permitted: ResetTargets,
-    /// The names of the sinks whose targets may have rows that no earlier reset was to replace. Empty if the pipeline continues.
-    pub(super) with_kept_rows: BTreeSet<String>,
-    /// The reset whose stored targets differ from `permitted`.
-    pub(super) unrecorded: Option<Epoch>,
+    orders: Orders,
+    /// The nodes of the sinks whose targets are cleared before the reset, and what becomes of their rows.
+    cleared: BTreeMap<NodeId, Outcome>,
+    /// The names of the sinks that replace their output during the run, and need no trash for it.
+    superseded: BTreeSet<String>,
+    /// A new value for [`Store::missing_input`](conveyor_store::Store::missing_input).
+    missing_input: Option<MissingInput>,
+}
+
+/// The orders of a request that has the flags of the command, without the reset that a rebuild implies.
+pub(super) async fn orders(checks: &Checks<'_>, given: Request<'_>) -> Result<Orders> {
+    if is_rebuild(given.plan) {
+        return rebuild::check_name(given).map(|()| Orders::default());
+    }
+    orders::find(checks, given).await
+}
+
+/// Asks the targets and the sources. Fails if a removal is refused.
+pub(super) async fn list(checks: &Checks<'_>, request: Request<'_>, orders: Orders) -> Result<Removals> {
+    let Request { state, plan, accept, .. } = request;
+    let mut all =
+        Removals { orders, cleared: BTreeMap::new(), superseded: BTreeSet::new(), missing_input: None };
+    if is_rebuild(plan) {
+        all.missing_input = rebuild::check(checks, request).await?;
+    } else if accept.reset {
+        all.cleared = cleared::choose(checks, request, &all.orders).await?;
+        let mut rest = plan.clone();
+        for node in all.cleared.keys() {
+            rest.nodes[node.0 as usize].output = NodeOutput::Edges;
+        }
+        if state.committed.is_some() || !all.cleared.is_empty() {
+            checks.targets.check_reset(&rest, state, checks.time_limit()).await?;
+        }
+        replaced::add(checks, Request { plan: &rest, ..request }, &mut all).await?;
+    } else {
+        replaced::add(checks, request, &mut all).await?;
+    }
+    Ok(all)
 }
 
 impl Removals {
-    /// Stores the list. Call it before the log takes the plan.
-    pub(super) async fn record(&self, checks: &Checks<'_>, id: &PipelineId) -> Result<()> {
-        let Some(reset) = self.unrecorded else { return Ok(()) };
-        checks.store.put_reset_targets(id, reset, self.permitted.clone()).await
+    /// Whether the reset holds only for some targets, which the store does not say yet.
+    pub(super) fn limits_reset(&self) -> bool {
+        self.orders.unrecorded.is_some()
     }
-}
 
-/// The list for a request that has the flags of the command, without the reset that a rebuild implies.
-pub(super) async fn list(checks: &Checks<'_>, request: Request<'_>) -> Result<Removals> {
-    let Request { state, plan, registry, .. } = request;
-    let stored = stored_targets(checks, request).await?;
-    let mut facts = known_facts(request, stored.as_ref());
-    let Facts { start, was_rebuild, .. } = facts;
-    if start != Start::Continues && state.forgotten.is_some() {
-        let earlier = facts.earlier_reset(registry);
+    /// Clears the listed targets, and stores the rest of the list for the tasks and for later starts.
+    pub(super) async fn apply(
+        &self,
+        checks: &Checks<'_>,
+        state: &PipelineState,
+        plan: &Plan,
+        is_reset: bool,
+    ) -> Result<()> {
+        let id = &plan.pipeline;
+        let after = PipelineState { forgotten: state.newest_published(), ..state.clone() };
         for (node, sink) in plan.sinks() {
-            let was_reset = !was_rebuild && earlier.covers(sink, registry);
-            if was_reset || one_time_source(plan, node, registry).is_some() {
-                continue;
+            let Some(outcome) = self.cleared.get(&node.id) else { continue };
+            let mut target = checks.targets.open(plan, (node, sink), &after).await?;
+            if *outcome == Outcome::Deleted {
+                target.supersede_earlier_output();
             }
-            let is_rebuilt = was_rebuild && facts.had_target(sink, registry);
-            let limit =
-                checks.time_limit_unless(request.can_replace(sink) && facts.needs_answer(sink, registry));
-            match ask(limit, has_kept_rows(checks, state, plan, (node, sink), is_rebuilt)).await {
-                Answer::Given(true) => {
-                    facts.with_kept_rows.insert(sink.name.clone());
-                }
-                Answer::Missing(why) if request.can_replace(sink) => facts.unanswered.push((sink, why)),
-                // Only a sink that can replace its rows can count them.
-                Answer::Given(false) | Answer::Missing(_) => {}
-            }
+            target.clear().await.map_err(|e| e.at(&sink.name))?;
         }
-    }
-    let permitted = facts.permitted(registry)?;
-    let reset = if start == Start::Continues { state.forgotten } else { state.newest_published() };
-    let recorded = stored.as_ref().filter(|_| reset == state.forgotten);
-    let differs = facts.sinks.iter().any(|sink| {
-        recorded.is_none_or(|targets| targets.covers(sink, registry)) != permitted.covers(sink, registry)
-    });
-    let mut with_kept_rows = facts.with_kept_rows;
-    with_kept_rows.extend(facts.unanswered.iter().map(|(sink, _)| sink.name.clone()));
-    Ok(Removals { permitted, with_kept_rows, unrecorded: reset.filter(|_| differs) })
-}
-
-/// The facts that need no answer from a target.
-fn known_facts<'a>(request: Request<'a>, stored: Option<&'a ResetTargets>) -> Facts<'a> {
-    let Request { state, old, plan, accept: given, .. } = request;
-    let was_rebuild = request.was_rebuild();
-    let start = if given.reset || old.is_none() {
-        Start::Reset
-    } else if was_rebuild {
-        Start::AfterRebuild
-    } else if state.committed.is_none() {
-        Start::FromBeginning
-    } else {
-        Start::Continues
-    };
-    Facts {
-        start,
-        accepts_loss: given.state_loss,
-        old_sinks: old.into_iter().flat_map(Plan::sinks).map(|(_, sink)| sink).collect(),
-        sinks: plan.sinks().map(|(_, sink)| sink).collect(),
-        stored,
-        with_kept_rows: BTreeSet::new(),
-        unanswered: Vec::new(),
-        was_rebuild,
-    }
-}
-
-async fn stored_targets(checks: &Checks<'_>, request: Request<'_>) -> Result<Option<ResetTargets>> {
-    let Some(reset) = request.state.forgotten else { return Ok(None) };
-    match checks.store.reset_targets(&request.plan.pipeline, reset).await {
-        // A reset is the way out of a damaged record.
-        Err(error) if request.accept.reset && error.kind() == Kind::Corrupt => {
-            Ok(Some(ResetTargets::default()))
+        self.orders.record(checks, id).await?;
+        // The record of an earlier command must not hold for this one.
+        if (is_reset || state.forgotten.is_some()) && !is_rebuild(plan) {
+            let next_start = Incarnation(state.incarnation.0 + 1);
+            let last = state.committed.as_ref().filter(|_| !self.superseded.is_empty());
+            let superseded =
+                last.map(|last| Superseded::new(last.epoch, next_start, self.superseded.clone()));
+            checks.store.put_superseded(id, superseded).await?;
         }
-        stored => stored,
+        let Some(missing) = self.missing_input.clone() else { return Ok(()) };
+        checks.store.put_missing_input(id, missing).await
     }
-}
-
-/// Whether a target has rows that the sink wrote as part of an incremental pipeline, before the last reset.
-async fn has_kept_rows(
-    checks: &Checks<'_>,
-    state: &PipelineState,
-    plan: &Plan,
-    sink: (&Node, &SinkPlan),
-    is_rebuilt: bool,
-) -> Result<bool> {
-    let mut committer = checks.targets.open(plan, sink, state).await?;
-    if !is_rebuilt {
-        committer.keep_earlier_output();
-    }
-    if let Some(held) = committer.holdings().await? {
-        return Ok(held.rows > held.new);
-    }
-    // The ledger of a table outlives the rows that a rebuild has replaced.
-    let has_written = !is_rebuilt && committer.ledger().await? > Some(Epoch(0));
-    Ok(has_written && matches!(committer.clearable().await?, Some(Clearable::Table(1..))))
 }

@@ -275,8 +275,8 @@ impl Restore {
         if let Some(current) = state.plan.as_ref().filter(|_| state.forgotten.is_some()) {
             let current = checks.store.get_plan(current).await?;
             let request = checks.request(state, Some(&current), &self.plan, Accept::default());
-            let removals = super::removals::list(checks, request).await?;
-            removals.record(checks, &self.plan.pipeline).await?;
+            let orders = super::removals::orders(checks, request).await?;
+            orders.record(checks, &self.plan.pipeline).await?;
         }
         let pipeline = self.plan.pipeline.clone();
         let plan = checks.store.put_plan(&self.plan).await?;

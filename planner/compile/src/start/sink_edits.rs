@@ -3,7 +3,7 @@
 use conveyor_epoch::{moved, open_files};
 use conveyor_model::Result;
 use conveyor_model::log::PipelineState;
-use conveyor_model::plan::Plan;
+use conveyor_model::plan::{Node, Plan, SinkPlan};
 use conveyor_planner::ObjectKind;
 
 use super::{Checks, Request, TARGETS_WITHIN};
@@ -81,12 +81,24 @@ pub(super) async fn dead_sinks<'p>(
         {
             continue;
         }
-        let question = async { checks.targets.open(old, (node, sink), state).await?.ledger().await };
-        match ask(Some(TARGETS_WITHIN), question).await {
-            Answer::Missing(why) if why.is_temporary() => dead.push(sink.name.as_str()),
-            // A sidecar may have the credentials that this process lacks.
-            Answer::Given(_) | Answer::Missing(_) => {}
+        if is_dead(checks, state, old, (node, sink)).await {
+            dead.push(sink.name.as_str());
         }
     }
     dead
+}
+
+/// Whether the target of a sink of `plan` does not answer.
+pub(super) async fn is_dead(
+    checks: &Checks<'_>,
+    state: &PipelineState,
+    plan: &Plan,
+    sink: (&Node, &SinkPlan),
+) -> bool {
+    let question = async { checks.targets.open(plan, sink, state).await?.ledger().await };
+    match ask(Some(TARGETS_WITHIN), question).await {
+        // A sidecar may have the credentials that this process lacks.
+        Answer::Missing(why) => why.is_temporary(),
+        Answer::Given(_) => false,
+    }
 }

@@ -62,6 +62,9 @@ fn everything_promised_is_described() {
             ("DELETE", "savepoints/1"),
             ("POST", "rewind"),
             ("DELETE", "state"),
+            ("GET", "removals"),
+            ("GET", "trash"),
+            ("POST", "trash/purge"),
         ]
         .map(|(m, part)| format!("{m} {one}/{part}")),
     );

@@ -27,7 +27,7 @@ fn changes() -> Vec<(String, String, &'static str)> {
         }
         Some("schemas") => r#"{"name": "b", "columns": [{"name": "a", "type": "int8"}]}"#,
         Some("restore") => EMPTY_BACKUP,
-        Some("savepoints") => "{}",
+        Some("savepoints" | "purge") => "{}",
         Some("rewind") => r#"{"savepoint": "1"}"#,
         Some("one") | Some("plan") => r#"{"manifest": "good"}"#,
         _ => "",
@@ -47,7 +47,7 @@ fn assert_problem(status: StatusCode, headers: &HeaderMap, document: &Value, cod
 #[tokio::test]
 async fn nobody_gets_in_without_a_token_and_a_viewer_changes_nothing() {
     let rest = Rest::with_sink().await;
-    assert_eq!(changes().len(), 17);
+    assert_eq!(changes().len(), 18);
     for (method, path, body) in changes() {
         let wrong = ("authorization", "Bearer wrong");
         for headers in [&[JSON][..], &[JSON, wrong]] {

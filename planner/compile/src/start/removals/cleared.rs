@@ -1,14 +1,16 @@
 //! Chooses the targets that a reset clears: those of a lost data directory, and tables that hold only the job's earlier rows.
 
+use std::collections::BTreeMap;
+
 use conveyor_model::plan::{Node, SinkPlan};
 use conveyor_model::rebuild::Clearable;
 use conveyor_model::{Epoch, Error, NodeId, Result};
 
-use super::input::{self, Input};
-use super::removals::Removals;
-use super::{Checks, Request, only_copy, superseded};
+use super::Orders;
+use super::outcome::{self, Outcome};
 use crate::answer::{Answer, ask, if_usable};
 use crate::codes;
+use crate::start::{Checks, Request, input};
 
 /// What a target has.
 enum Content {
@@ -43,34 +45,23 @@ enum Decision {
     ClearIfReadable(Node),
 }
 
-/// The nodes of the sinks whose targets are cleared before the reset.
-#[derive(Debug, Default)]
-pub(super) struct Cleared {
-    pub(super) sinks: Vec<NodeId>,
-    /// Those of them whose sources are proven to have all input, so that the rows need no trash.
-    pub(super) superseded: Vec<NodeId>,
-}
-
-/// The start refuses a target of another data directory that is not among them.
+/// The nodes of their sinks. The start refuses a target of another data directory that is not among them.
 pub(super) async fn choose(
     checks: &Checks<'_>,
     request: Request<'_>,
-    removals: &Removals,
-) -> Result<Cleared> {
-    let mut cleared = Cleared::default();
+    orders: &Orders,
+) -> Result<BTreeMap<NodeId, Outcome>> {
+    let mut cleared = BTreeMap::new();
     for (node, sink) in request.plan.sinks() {
-        let facts = gather(checks, request, (node, sink), removals).await?;
-        match decide(request, sink, facts)? {
+        let facts = gather(checks, request, (node, sink), orders).await?;
+        let outcome = match decide(request, sink, facts)? {
             Decision::Leave => continue,
-            Decision::Clear => {}
+            Decision::Clear => Outcome::Trashed,
             Decision::ClearIfReadable(writer) => {
-                require_input(request, sink, input::gather(checks, request, &writer).await)?;
-                if request.has_trash(sink) && superseded::has_all_input(checks, request, &writer).await {
-                    cleared.superseded.push(node.id);
-                }
+                outcome::decide(request, sink, "the table", &input::verify(checks, request, &writer).await)?
             }
-        }
-        cleared.sinks.push(node.id);
+        };
+        cleared.insert(node.id, outcome);
     }
     Ok(cleared)
 }
@@ -84,7 +75,7 @@ async fn gather(
     checks: &Checks<'_>,
     request: Request<'_>,
     (node, sink): (&Node, &SinkPlan),
-    removals: &Removals,
+    orders: &Orders,
 ) -> Result<Facts> {
     let state = request.state;
     let replaces = replaces(request, sink);
@@ -102,7 +93,7 @@ async fn gather(
         })
     };
     let content = ask(checks.time_limit_unless(replaces), question).await;
-    let is_permitted = removals.permitted.covers(sink, request.registry);
+    let is_permitted = orders.permitted.covers(sink, request.registry);
     let written = match content {
         Answer::Given(Content::Table { ledger, .. }) if is_permitted => {
             written(checks, request, sink, ledger).await?
@@ -170,13 +161,6 @@ fn decide_table(
         return Ok(Decision::Clear);
     }
     Ok(Decision::ClearIfReadable(written.node))
-}
-
-fn require_input(request: Request<'_>, sink: &SinkPlan, input: Input) -> Result<()> {
-    match input.possible_loss() {
-        Some(loss) => Err(only_copy::refusal(request, sink, "the table", loss).at(&sink.name)),
-        None => Ok(()),
-    }
 }
 
 fn shared_table(rows: u64, written: u64) -> Error {

@@ -5,10 +5,11 @@ use conveyor_model::rebuild::{Claim, Clearable, Support, is_rebuild};
 use conveyor_model::relational::is_script;
 use conveyor_model::{Error, PipelineId, Result};
 
-use super::input::{self, DISCARDED_BY_REBUILD, MissingInput};
-use super::{Caller, Checks, Request, only_copy};
+use super::outcome;
 use crate::answer::{Answer, NoAnswer, ask};
 use crate::codes;
+use crate::start::input::{self, DISCARDED_BY_REBUILD, Input, MissingInput};
+use crate::start::{Caller, Checks, Request};
 
 /// What a rebuild would replace in one target.
 struct Facts<'a> {
@@ -131,10 +132,8 @@ fn decide(request: Request<'_>, sink: &SinkPlan, facts: Facts<'_>) -> Result<()>
             return Err(claimed(&request.place(sink), claim));
         }
     }
-    match loss {
-        Some(loss) => Err(only_copy::refusal(request, sink, &request.place(sink), loss.clone())),
-        None => Ok(()),
-    }
+    let input = loss.cloned().map_or(Input::Available, Input::Gone);
+    outcome::decide(request, sink, &request.place(sink), &input).map(drop)
 }
 
 fn decide_unanswered(

@@ -1,0 +1,72 @@
+"""A cluster shows removals and the trash, and publishes committed rows before a forced reset or deletion."""
+
+import json
+import urllib.request
+import uuid
+
+import pytest
+from clusters import Gateway, is_complete, ticks
+from rigs import reserved_port, until
+from test_trash import numbers, only_input
+
+
+def test_the_trash_of_a_pipeline(job, start_cluster):
+    cluster = start_cluster()
+    for name, n in ("first", 1), ("second", 2):
+        only_input(job, [{"n": n}])
+        cluster.apply(job.define(sink={"file": {"path": "out/", "format": "ndjson", "existing": "replace"}}, edition=2).spec, name=name)
+
+    def entries(*selection):
+        return json.loads(cluster.ctl("trash", "list", "-o", "json", *selection))
+
+    described = cluster.ctl("describe", "second")
+    assert "the rebuild replaces all rows" in described and "1 file, " in described, described
+    [entry] = entries()
+    assert (entries("--pipeline", "first"), entries("--pipeline", "second")) == ([], [entry])
+    cluster.ctl("trash", "restore", entry["id"], "--to", "back")
+    assert numbers(job.folder / "back") == [1]
+    assert "unknown-trash-entry" in cluster.ctl("trash", "purge", entry["id"], "--pipeline", "first", fails=True)
+    cluster.ctl("trash", "purge", entry["id"])
+    assert (entries("--path", "out"), job.numbers()) == ([], [2])
+
+
+def test_a_forced_reset_publishes_acknowledged_webhooks(job, start_cluster):
+    cluster, port = start_cluster(), reserved_port()
+    source = {"http": {"listen": f"127.0.0.1:{port}"}, "schema": {"n": "int64"}}
+    sink = {"file": {"path": "out/", "format": "ndjson", "rollTime": "1h"}}
+    spec = job.define(source, sink, mode="streaming", edition=2, checkpoint={"interval": "200ms"}).spec
+    cluster.apply(spec)
+    for n in 0, 1:
+        urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{port}/", json.dumps({"n": n}).encode(), {"content-type": "application/json"}))
+    assert job.rows() == []
+    cluster.apply(spec, "--reset", "--accept-state-loss")
+    assert job.numbers() == [0, 1]
+
+
+@pytest.fixture
+def open_files(server, start_cluster, monkeypatch):
+    """A cluster whose pipeline has rows in an open file, the gateway to its bucket, and its folder there."""
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    gateway = Gateway(server("moto").port, "open")
+    cluster = start_cluster()
+    connection = {"endpoint": gateway.settings["AWS_ENDPOINT_URL"], "region": "us-east-1", "allowHttp": True}
+    folder = f"open/{uuid.uuid4()}"
+    cluster.apply(ticks(f"s3://{folder}/", rollTime="1h", **connection))
+    cluster.await_checkpoints(3)
+    return cluster, gateway, folder
+
+
+def test_a_forced_deletion_does_not_discard_open_files_for_a_slow_target(open_files):
+    cluster, gateway, folder = open_files
+    gateway.delay = 12
+    assert "still publishing" in cluster.ctl("delete", "case", "--force", fails=True)
+    gateway.delay = 0
+    cluster.ctl("delete", "case", "--force")
+    assert is_complete(gateway.ids(folder))
+
+
+def test_a_forced_deletion_does_not_wait_for_a_target_that_fails(open_files):
+    cluster, gateway, _ = open_files
+    gateway.error = 503, "SlowDown"
+    cluster.ctl("delete", "case", "--force")
+    until(lambda: cluster.get("pipelines")["items"] == [])

@@ -35,12 +35,29 @@ def run(program: pathlib.Path, data: pathlib.Path, workload: str, *, rebuilds: b
     return dict(measure([program, "run", folder / "p.yaml", "--quiet", "--data-dir", folder / "data"]))
 
 
+def against(program: pathlib.Path, other: pathlib.Path, rows: int, runs: int) -> None:
+    """Compares the rebuilds of two programs. Each has a copy of the input, and so its own output and data directory."""
+    ours = make_input(rows)
+    theirs = pathlib.Path(shutil.copy(ours, fresh("rebuild-other")))
+    lines = []
+    for name in WORKLOADS:
+        # The first pair has no earlier result to replace.
+        pairs = [(run(other, theirs, name, rebuilds=True), run(program, ours, name, rebuilds=True)) for _ in range(runs + 1)]
+        before, after = zip(*pairs[1:], strict=True)
+        lines.append([name, span(before, "cpu"), f"{ratio(after, before, 'cpu'):.2f}", f"{ratio(after, before, 'wall'):.2f}"])
+    print(machine(), table(["workload", "CPU s of the other program", "CPU ratio", "wall ratio"], lines), sep="\n\n")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rows", type=int, default=10_000_000)
     parser.add_argument("--runs", type=int, default=5)
     parser.add_argument("--before", type=pathlib.Path, help="another program for the first runs")
+    parser.add_argument("--against", type=pathlib.Path, help="only compare with the rebuilds of another program")
     args = parser.parse_args()
+    if args.against:
+        against(build("conveyor-cli", "conveyorctl"), args.against, args.rows, args.runs)
+        return
     program, small, large, lines = build("conveyor-cli", "conveyorctl"), make_input(args.rows), make_input(10 * args.rows), []
     for name in WORKLOADS:
         # Each measured rebuild has an earlier result to replace.

@@ -85,7 +85,11 @@ impl fmt::Display for Removal {
         write!(f, "{}: {order} {scope}; ", self.target)?;
         match self.trash_keep_ms {
             0 => f.write_str("the old rows are deleted"),
-            keep => write!(f, "the trash keeps what is not superseded for {}", show_duration(keep)),
+            keep => write!(
+                f,
+                "superseded output is deleted, and the trash keeps the rest for {}",
+                show_duration(keep)
+            ),
         }
     }
 }

@@ -20,7 +20,7 @@ use conveyor_model::waits::Waits;
 use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, PipelineId, Result, TaskId, level, planted};
 use futures::future::try_join_all;
 
-use self::ended_run::PartitionedTargets;
+use self::ended_run::PlannedRun;
 use crate::codes;
 use crate::config::EngineComponents;
 use crate::failpoints::{self, pass};
@@ -43,7 +43,7 @@ pub(crate) struct Publisher {
     /// Staged dead letters left by older incarnations have been deleted.
     swept: bool,
     sinks: Vec<Target>,
-    partitioned: PartitionedTargets,
+    planned: PlannedRun,
     clock: Arc<dyn Clock>,
 }
 
@@ -253,7 +253,7 @@ impl Publisher {
             since,
             swept: false,
             sinks: targets,
-            partitioned: PartitionedTargets::of(plan, registry),
+            planned: PlannedRun::of(plan, registry),
             clock: clock.clone(),
         })
     }

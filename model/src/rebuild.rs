@@ -14,6 +14,7 @@ use crate::facts::{ConfigFact, PlanKind};
 use crate::hash::fnv1a;
 use crate::life::Holder;
 use crate::plan::{Mode, Plan, SinkPlan};
+use crate::relational::is_script;
 use crate::runs::WriteMode;
 use crate::source::SourceConnector;
 use crate::trash::{Record, Retention};
@@ -105,6 +106,8 @@ pub fn sink_config(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder
             inputs: inputs.collect(),
             siblings,
             selection: selection(plan, registry),
+            sources: fnv1a(json!(source_identities(plan, registry)).to_string()),
+            is_script: is_script(plan),
             reads_frames: plan.facts().reads_frames,
             has_relative_input: any_source(plan, registry, has_relative_path),
             reads_deliveries: any_source(plan, registry, |connector, of| connector.may_repeat_rows(of)),
@@ -132,8 +135,21 @@ fn has_relative_path(connector: &dyn SourceConnector, config: &Value) -> bool {
     path.is_some_and(|path| !path.starts_with('/') && !path.contains("://"))
 }
 
-/// See [`Rebuild::selection`]. The names and the order of the sources do not count.
+/// A hash of what a run reads and where it writes. Only a run with the same one repeats the dead letters of another.
+pub fn run_identity(plan: &Plan, registry: &Registry) -> u64 {
+    let target =
+        |sink: &SinkPlan| Some(registry.sinks.get(sink.connector.as_str())?.target(&sink.config).to_string());
+    let targets = BTreeSet::from_iter(plan.sinks().filter_map(|(_, sink)| target(sink)));
+    fnv1a(json!([selection(plan, registry), targets]).to_string())
+}
+
+/// See [`Rebuild::selection`].
 fn selection(plan: &Plan, registry: &Registry) -> u64 {
+    fnv1a(json!([source_identities(plan, registry), plan.facts().parameters]).to_string())
+}
+
+/// The names and the order of the sources do not count.
+fn source_identities(plan: &Plan, registry: &Registry) -> BTreeSet<String> {
     let mut identities = BTreeSet::new();
     for (_, source) in plan.sources() {
         let place = match registry.sources.get(source.connector.as_str()) {
@@ -145,20 +161,29 @@ fn selection(plan: &Plan, registry: &Registry) -> u64 {
         };
         identities.insert(format!("{} {place}", source.connector));
     }
-    fnv1a(json!([identities, plan.facts().parameters]).to_string())
+    identities
 }
 
 /// Whether a result with this many rows is too small to supersede an earlier one, or a partition of it. It more likely comes from
-/// a truncated download, deleted input or a few late rows. Small results vary by more than half in ordinary use.
-pub fn has_lost_most_rows(earlier: u64, rows: u64) -> bool {
-    const LEAST_LOSS: u64 = 10;
-    let lost = earlier.saturating_sub(rows);
-    rows == 0 || lost > rows && lost >= LEAST_LOSS
+/// a truncated download, deleted input or late rows.
+pub fn has_lost_many_rows(earlier: u64, rows: u64) -> bool {
+    rows == 0 || has_shrunk(earlier, rows, 10)
 }
 
-/// The end of the line that announces an entry of the trash with partitions that [have lost most rows](has_lost_most_rows).
-pub const ADVICE_FOR_LATE_ROWS: &str = ". A run replaces each partition that gets a row, and these got far fewer than they had. \
-    If those are late rows, filter the input to the partitions that it has completely";
+/// The same for the size of a file whose rows are not recorded.
+pub fn has_lost_many_bytes(earlier: u64, bytes: u64) -> bool {
+    has_shrunk(earlier, bytes, 1024)
+}
+
+/// Whether more than a quarter is lost. Small results vary more than that in ordinary use, so there is a least loss too.
+fn has_shrunk(earlier: u64, now: u64, least_loss: u64) -> bool {
+    let lost = earlier.saturating_sub(now);
+    lost > earlier / 4 && lost >= least_loss
+}
+
+/// The end of the line that announces an entry of the trash with replaced partitions.
+pub const ADVICE_FOR_PARTITIONS: &str = ". A run replaces each partition that gets a row, and these had far more rows, \
+    or rows of other input. To keep late rows or several inputs in one partition, read them in one run, or use an incremental job";
 
 /// What the commit of a rebuild has done to the earlier output of a sink.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -199,7 +224,11 @@ pub struct EndedRun {
     pub has_dead_letters: bool,
     /// The partitions that it has replaced in targets that keep their other partitions. Each is prefixed with its target.
     pub partitions: BTreeSet<String>,
-    /// The entry of the trash for the earlier dead letters, if earlier output has gone to a trash.
+    /// See [`run_identity`]. `None` supersedes the dead letters of any run.
+    pub identity: Option<u64>,
+    /// Earlier output has gone to a trash.
+    pub uses_trash: bool,
+    /// The entry of the trash for earlier dead letters that are not superseded. `None` if the pipeline keeps no trash.
     pub trash: Option<Record>,
     /// The pipeline's setting.
     pub retention: Retention,
@@ -268,11 +297,11 @@ mod tests {
 
     #[test]
     fn only_a_large_loss_keeps_a_result_from_superseding() {
-        for (earlier, rows) in [(0, 1), (5, 1), (10, 1), (1000, 500), (1000, 2000)] {
-            assert!(!has_lost_most_rows(earlier, rows), "{earlier} to {rows}");
+        for (earlier, rows) in [(0, 1), (5, 1), (10, 1), (1000, 750), (1000, 2000)] {
+            assert!(!has_lost_many_rows(earlier, rows), "{earlier} to {rows}");
         }
-        for (earlier, rows) in [(1, 0), (11, 1), (1000, 499)] {
-            assert!(has_lost_most_rows(earlier, rows), "{earlier} to {rows}");
+        for (earlier, rows) in [(1, 0), (11, 1), (1000, 749)] {
+            assert!(has_lost_many_rows(earlier, rows), "{earlier} to {rows}");
         }
     }
 }

@@ -10,6 +10,7 @@ import duckdb
 import polars
 import pyarrow.dataset
 import pyarrow.fs
+import pyarrow.parquet
 import pytest
 from clusters import is_complete, ticks
 from rigs import PASSWORD, PROGRAM, numbered, until
@@ -291,7 +292,7 @@ def test_plan_lists_removals(job):
     assert removals() == []
     job.define(sink={"file": FOLDER["file"] | {"existing": "replace"}}, edition=2)
     assert removals() == [("rebuild", "allRows")]
-    assert "the rebuild replaces all rows; the trash keeps what is not superseded for 30d" in job.run("plan")
+    assert "the rebuild replaces all rows; superseded output is deleted, and the trash keeps the rest for 30d" in job.run("plan")
     assert "the rebuild replaces all rows" in job.run()
     [summary] = json.loads(subprocess.check_output([PROGRAM, "run", "p.yaml", "-o", "json"], cwd=job.folder))
     assert [(one["order"], one["scope"]) for one in summary["removals"]] == [("rebuild", "allRows")]
@@ -308,13 +309,38 @@ def test_plan_shows_a_rollback_without_doing_it(job):
     assert (job.numbers(), entries(job)) == ([0, 1], [])
 
 
-def test_a_truncated_download_does_not_supersede_the_result(job):
-    job.define({"file": {"path": "in/all.ndjson"}}, edition=2, laterRuns="rebuild")
-    for end in 100, 50, 20:
+@pytest.mark.parametrize("out", ["folder", "csv"], indirect=True)
+def test_a_truncated_download_does_not_supersede_the_result(out, job):
+    job.define({"file": {"path": "in/all.ndjson"}}, out.sink, edition=2, laterRuns="rebuild")
+    for end in 1000, 900, 600:
         (job.folder / "in/all.ndjson").write_text("".join(json.dumps(row) + "\n" for row in numbered(0, end)))
         printed = job.run("run", "--quiet")
-        assert bool(printed) == (end == 20)
-    assert numbers(restore(job, printed)) == [*range(50)]
+        assert bool(printed) == (end == 600)
+    assert numbers(restore(job, printed)) == [*range(900)]
+
+
+def test_a_partition_is_superseded_only_from_the_same_script_and_sources(job):
+    def load(script, region):
+        (job.folder / script).write_text("COPY (FROM 'in/${params.region}.csv') TO 'lake' (FORMAT parquet, PARTITION_BY (day), OVERWRITE_OR_IGNORE)")
+        return ctl(job, "run", script, "--quiet", "--set", f"region={region}")
+
+    for n, region in enumerate(["eu", "us"]):
+        (job.folder / f"in/{region}.csv").write_text(f"n,day\n{n},1\n")
+    assert load("first.sql", "eu") == load("first.sql", "eu") == ""
+    assert numbers(restore(job, load("first.sql", "us"))) == [0]
+    assert numbers(restore(job, load("second.sql", "us"))) == [1]
+
+
+def test_a_run_for_another_target_moves_the_earlier_dead_letters_to_the_trash(job):
+    def load(day):
+        return ctl(job, "run", "load.sql", "--quiet", "--set", f"day={day}")
+
+    (job.folder / "load.sql").write_text("COPY (FROM read_csv('in/${params.day}.csv', types={'n': 'BIGINT'})) TO 'out/${params.day}.csv'")
+    (job.folder / "in/1.csv").write_text("n\n" + "1\n" * 300 + "oops\n")
+    (job.folder / "in/2.csv").write_text("n\n2\n")
+    assert "trash" not in load(1) + load(1)
+    [file] = restore(job, load(2)).rglob("*.parquet")
+    assert "oops" in str(pyarrow.parquet.ParquetFile(file).read().to_pylist())
 
 
 def test_a_late_row_moves_its_partition_and_its_dead_letters_to_the_trash(job):
@@ -325,7 +351,7 @@ def test_a_late_row_moves_its_partition_and_its_dead_letters_to_the_trash(job):
         assert "trash" not in job.run("run", "--quiet")
     only_input(job, [{"n": 20, "day": 1}, {"n": 21, "day": 2}])
     printed = job.run("run", "--quiet")
-    assert "If those are late rows" in printed and "the dead letters of the earlier result" in printed, printed
+    assert "To keep late rows" in printed and "the dead letters of the earlier result" in printed, printed
     assert numbers(restore(job, printed)) == [*range(20)]
 
 

@@ -203,15 +203,15 @@ def test_a_merged_table_does_not_hide_the_row_of_another_writer(ch, job):
 @each_table
 def test_a_truncated_download_does_not_supersede_the_table(out, trashed, job):
     job.define(sink=out.having(existing="replace"), edition=2)
-    for end in 100, 50, 20:
+    for end in 100, 90, 60:
         only_input(job, numbered(0, end))
         printed = job.run("run", "--quiet")
-        assert bool(printed) == (end == 20)
-    assert trashed(printed) == [*range(50)]
+        assert bool(printed) == (end == 60)
+    assert trashed(printed) == [*range(90)]
 
 
 @pytest.mark.parametrize("out", ["ch", "lake"], indirect=True)
-def test_a_late_row_moves_its_partition_to_the_trash(out, trashed, job, request):
+def test_a_late_row_or_another_pipeline_moves_a_partition_to_the_trash(out, trashed, job, request):
     if "clickhouse" in out.sink:
         request.getfixturevalue("ch")("CREATE TABLE t (n Int64, day Int64) ENGINE = MergeTree PARTITION BY day ORDER BY n")
     job.define(sink=out.having(existing="replacePartitions", **({"partitionBy": ["day"]} if "iceberg" in out.sink else {})))
@@ -220,3 +220,5 @@ def test_a_late_row_moves_its_partition_to_the_trash(out, trashed, job, request)
         assert job.run("run", "--quiet") == ""
     only_input(job, [{"n": 20, "day": 1}, {"n": 21, "day": 2}])
     assert (trashed(job.run("run", "--quiet")), out.numbers()) == ([*range(20)], [20, 21])
+    job.name = "other"
+    assert trashed(job.run("run", "--quiet")) == [20, 21]

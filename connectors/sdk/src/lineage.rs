@@ -4,7 +4,7 @@
 
 use conveyor_model::PipelineId;
 use conveyor_model::hash::fnv1a;
-use conveyor_model::rebuild::{ADVICE_FOR_DELIVERIES, Rebuild, has_lost_most_rows};
+use conveyor_model::rebuild::{ADVICE_FOR_DELIVERIES, Rebuild, has_lost_many_rows};
 
 use crate::staged::Entry;
 
@@ -21,6 +21,8 @@ pub fn pipeline() -> PipelineId {
 pub struct Lineage {
     /// A hash of the pipeline, the sources and the values of parameters.
     selection: String,
+    /// The same for a run that replaces only some partitions. Parameter values count only if they change a source.
+    sources: String,
     reads_deliveries: bool,
 }
 
@@ -40,13 +42,25 @@ impl Lineage {
     /// That of the current run of a pipeline.
     pub fn new(pipeline: &PipelineId, rebuild: &Rebuild) -> Self {
         let folder = std::env::current_dir().ok().filter(|_| rebuild.has_relative_input).unwrap_or_default();
+        let hash = |input: u64| format!("{:016x}", fnv1a(format!("{pipeline} {input} {}", folder.display())));
         Self {
-            selection: format!(
-                "{:016x}",
-                fnv1a(format!("{pipeline} {} {}", rebuild.selection, folder.display()))
-            ),
+            selection: hash(rebuild.selection),
+            sources: format!("partitions {}", hash(rebuild.sources)),
             reads_deliveries: rebuild.reads_deliveries,
         }
+    }
+
+    /// The entry of a table in which this run has replaced some partitions. No result of the whole table supersedes it.
+    pub fn entry_of_partitions(&self) -> Entry {
+        Entry { life: self.sources.clone(), ..Entry::default() }
+    }
+
+    /// Whether a partition of this run takes the place of one with `earlier` rows. `recorded` is the table's entry, which tells only
+    /// of its last rebuild. It is `None` if the sink cannot have a ledger.
+    pub fn supersedes_partition(&self, rows: u64, earlier: u64, recorded: Option<&Entry>) -> bool {
+        recorded.is_none_or(|entry| entry.life == self.sources)
+            && !has_lost_many_rows(earlier, rows)
+            && !self.reads_deliveries
     }
 
     /// The entry of a table that has this many rows of this run. An empty entry supersedes nothing.
@@ -54,13 +68,13 @@ impl Lineage {
         Entry { life: self.selection.clone(), start: rows.to_string(), ..Entry::default() }
     }
 
-    /// Whether a result with this many rows takes the place of the earlier ones. A result that has lost most of its rows or all its
+    /// Whether a result with this many rows takes the place of the earlier ones. A result that has lost many of its rows or all its
     /// columns more likely comes from a broken input.
     pub fn supersedes(&self, rows: u64, earlier: &Earlier) -> bool {
         let is_same_result = earlier.recorded.as_ref().is_none_or(|(entry, now)| {
             entry.life == self.selection && entry.start.parse().is_ok_and(|left: u64| *now <= left)
         });
-        let has_shrunk = has_lost_most_rows(earlier.recorded.as_ref().map_or(0, |(_, now)| *now), rows);
+        let has_shrunk = has_lost_many_rows(earlier.recorded.as_ref().map_or(0, |(_, now)| *now), rows);
         is_same_result
             && !has_shrunk
             && earlier.shares_a_column
@@ -79,7 +93,11 @@ mod tests {
     use super::*;
 
     fn lineage(selection: &str) -> Lineage {
-        Lineage { selection: selection.to_owned(), reads_deliveries: false }
+        Lineage {
+            selection: selection.to_owned(),
+            sources: format!("partitions {selection}"),
+            reads_deliveries: false,
+        }
     }
 
     #[test]
@@ -99,5 +117,22 @@ mod tests {
             assert!(!monday.supersedes(1, &Earlier { is_input: true, ..earlier.clone() }));
             assert!(!Lineage { reads_deliveries: true, ..monday.clone() }.supersedes(1, &earlier));
         }
+    }
+
+    #[test]
+    fn only_a_run_with_the_same_sources_supersedes_a_partition() {
+        let europe = lineage("europe");
+        let own = europe.entry_of_partitions();
+        assert!(europe.supersedes_partition(300, 300, Some(&own)));
+        assert!(europe.supersedes_partition(300, 300, None), "without a ledger");
+        assert!(!europe.supersedes_partition(200, 300, Some(&own)), "late rows");
+        assert!(!lineage("asia").supersedes_partition(300, 300, Some(&own)));
+        assert!(!europe.supersedes_partition(300, 300, Some(&Entry::default())));
+        assert!(
+            !europe.supersedes(
+                300,
+                &Earlier { recorded: Some((own, 0)), shares_a_column: true, is_input: false }
+            )
+        );
     }
 }

@@ -6,22 +6,30 @@ use conveyor_model::connector::Registry;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::Plan;
-use conveyor_model::rebuild::{EndedRun, Replacement, Support};
+use conveyor_model::rebuild::{EndedRun, Replacement, Support, is_rebuild, run_identity};
 use conveyor_model::trash::{Cause, Record, Retention};
 
 use super::Publisher;
 
-/// A hash of each target that keeps the partitions that get no rows, by the name of the sink's node.
-pub(super) struct PartitionedTargets(BTreeMap<String, u64>);
+/// What is known about a run from its plan.
+pub(super) struct PlannedRun {
+    /// Only a rebuild has one.
+    identity: Option<u64>,
+    /// A hash of each target that keeps the partitions that get no rows, by the name of the sink's node.
+    partitioned: BTreeMap<String, u64>,
+}
 
-impl PartitionedTargets {
+impl PlannedRun {
     pub(super) fn of(plan: &Plan, registry: &Registry) -> Self {
         let sinks = plan.sinks().filter(|(_, sink)| Support::of(sink, registry) == Support::Partitions);
         let hashes = sinks.filter_map(|(node, sink)| {
             let target = registry.sinks.get(sink.connector.as_str())?.target(&sink.config);
             Some((node.name.clone(), fnv1a(target.to_string())))
         });
-        Self(hashes.collect())
+        Self {
+            identity: is_rebuild(plan).then(|| run_identity(plan, registry)),
+            partitioned: hashes.collect(),
+        }
     }
 }
 
@@ -34,10 +42,14 @@ impl Publisher {
         run.at_us = self.clock.wall_us();
         run.has_dead_letters = last.totals.values().any(|rows| rows.dead_letters > 0);
         run.retention = Retention::of(&self.plan);
+        run.identity = self.planned.identity;
+        let owner = (&last.pipeline, self.life.id.as_str());
+        let removal = format!("dead letters {}", self.since);
+        run.trash = Record::new(owner, Cause::Rebuild, &removal, run.retention, run.at_us);
         if conveyor_epoch::rebuild::failure_at(&self.plan, last).is_some() {
             return run;
         }
-        for (node, target) in &self.partitioned.0 {
+        for (node, target) in &self.planned.partitioned {
             let sink = self.sinks.iter().find(|sink| sink.node == *node);
             match sink.map(|sink| sink.committer.replacement()) {
                 Some(Replacement::Partitions { replaced, .. }) => run
@@ -47,11 +59,7 @@ impl Publisher {
                 _ => run.partitions.extend([format!("{target:016x} unknown {}", last.epoch)]),
             }
         }
-        if self.sinks.iter().any(|sink| sink.committer.replacement().uses_trash()) {
-            let owner = (&last.pipeline, self.life.id.as_str());
-            let removal = format!("dead letters {}", self.since);
-            run.trash = Record::new(owner, Cause::Rebuild, &removal, run.retention, run.at_us);
-        }
+        run.uses_trash = self.sinks.iter().any(|sink| sink.committer.replacement().uses_trash());
         run
     }
 }

@@ -60,6 +60,12 @@ pub struct Rebuild {
     /// A hash of the sources' identities and the values of parameters. Runs that differ in it may have unrelated rows.
     #[serde(default)]
     pub selection: u64,
+    /// The same without the values of parameters, unless they change an identity. Runs for different days may share it.
+    #[serde(default)]
+    pub sources: u64,
+    /// The job is a script, whose `COPY` orders it to overwrite a file.
+    #[serde(default)]
+    pub is_script: bool,
     /// See [`PlanFacts::reads_frames`](super::PlanFacts::reads_frames). Their paths are no part of the selection.
     #[serde(default)]
     pub reads_frames: bool,

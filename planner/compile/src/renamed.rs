@@ -377,7 +377,8 @@ fn renamed_sink_warning(objects: &Objects, id: &PipelineId, sink: &str, place: &
         "{place} has rows that {id} wrote through the sink {sink}, with state that is not here; it reads its sources from the start \
          and writes them again"
     );
-    let help = "use the earlier data directory or cluster; otherwise remove the earlier rows, or give the sink another target";
+    let help = "use the earlier data directory or cluster; otherwise give the sink another target, or remove the \
+                earlier rows. Rows whose input is gone do not come back, so copy them first";
     objects.warning(id, codes::ROWS_AGAIN, message, help.to_owned())
 }
 
@@ -406,7 +407,7 @@ fn warning(
     };
     let help = format!(
         "{undo} to resume where it stopped, provided that its state still exists; otherwise remove \
-         the earlier rows, or give the sink another target"
+         the earlier rows, or give the sink another target. Rows whose input is gone do not come back, so copy them first"
     );
     objects.warning(id, codes::ROWS_AGAIN, message, help)
 }

@@ -259,7 +259,7 @@ fn decide_replay(sink: &SinkPlan, is_foreign: Answer<bool>) -> Result<()> {
 fn stays(held: &Holdings) -> Option<String> {
     (held.rows > 0 && !held.replaced).then(|| {
         format!(
-            "{} keeps {} rows that this pipeline has written, and all of them are written again next to them",
+            "{} keeps {} rows that this pipeline has written, and those that the sources still have are written again next to them",
             held.place, held.rows
         )
     })

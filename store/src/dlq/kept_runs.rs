@@ -19,13 +19,17 @@ use crate::{codes, paths};
 const FORMAT: u32 = 1;
 const WHAT: &str = "record of a run whose dead letters stay";
 
-/// A run that has dead letters, and partitions that no later run has replaced.
+/// A run that has dead letters.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct KeptRun {
     format: u32,
     since: Epoch,
     last: Epoch,
+    /// Those that no later run has replaced. Without any, the next run removes the dead letters.
     partitions: BTreeSet<String>,
+    /// See [`EndedRun::identity`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    identity: Option<u64>,
 }
 
 impl KeptRun {
@@ -35,15 +39,21 @@ impl KeptRun {
 
     /// The partitions that are left after a later run.
     fn partitions_after(&self, run: &EndedRun) -> BTreeSet<String> {
-        let has_replaced_all = run.partitions.is_empty() && run.trash.is_some();
+        let has_replaced_all = run.partitions.is_empty() && run.uses_trash;
         if has_replaced_all { BTreeSet::new() } else { &self.partitions - &run.partitions }
+    }
+
+    /// Whether a later run has read other input or written elsewhere, so that it has not replaced the output of this one.
+    fn is_unrelated_to(&self, run: &EndedRun) -> bool {
+        self.partitions.is_empty() && self.identity.zip(run.identity).is_some_and(|(own, other)| own != other)
     }
 }
 
 impl DeadLetterReader {
     /// For each run of a rebuild whose dead letters stay: the last epoch before it.
     pub async fn kept_runs(&self, pipeline: &PipelineId, life: &str) -> Result<BTreeSet<Epoch>> {
-        Ok(self.read_kept_runs(pipeline, life).await?.0.into_keys().collect())
+        let runs = self.read_kept_runs(pipeline, life).await?.0.into_values();
+        Ok(runs.filter(|run| !run.partitions.is_empty()).map(|run| run.since).collect())
     }
 
     /// The newest record of each run, and the keys of all records with their runs.
@@ -82,12 +92,13 @@ impl DeadLetterReader {
 
     /// See [`DeadLetterQueue::end_rebuild`](conveyor_model::dead_letter::DeadLetterQueue::end_rebuild).
     pub(super) async fn end_rebuild(&self, pipeline: &PipelineId, life: &str, run: &EndedRun) -> Result<()> {
-        if run.has_dead_letters && !run.partitions.is_empty() {
+        if run.has_dead_letters {
             let own = KeptRun {
                 format: FORMAT,
                 since: run.since,
                 last: run.last,
                 partitions: run.partitions.clone(),
+                identity: run.identity,
             };
             self.write_kept_run(pipeline, life, &own, run.since).await?;
         }
@@ -95,10 +106,12 @@ impl DeadLetterReader {
             return Ok(());
         }
         let (earlier, mut outdated) = self.read_kept_runs(pipeline, life).await?;
+        outdated.retain(|(since, _)| *since != run.since);
         let mut files = self.files(None).await?;
         files.retain(|file| file.pipeline.original() == *pipeline && file.life == life);
         let (current, mut removed): (Vec<_>, Vec<_>) =
             files.into_iter().partition(|file| !file.pipeline.is_replay() && file.epoch > run.since);
+        let uses_trash = run.uses_trash || earlier.values().any(|before| before.is_unrelated_to(run));
         for before in earlier.into_values() {
             let is_current = before.since == run.since;
             let partitions =
@@ -118,7 +131,7 @@ impl DeadLetterReader {
             removed.retain(|file| !before.has(file) && !replays.contains(&file.pipeline.name));
         }
         self.expire_trash(pipeline, life, run).await?;
-        if let Some(record) = &run.trash {
+        if let Some(record) = run.trash.as_ref().filter(|_| uses_trash) {
             self.copy_to_trash(record, &removed).await?;
         }
         for file in &removed {
@@ -181,5 +194,18 @@ mod tests {
         assert_eq!(after(&[]), ["a", "b"], "a run that has failed");
         assert_eq!(after(&["b", "c"]), ["a"]);
         assert!(after(&["a", "b"]).is_empty());
+    }
+
+    #[test]
+    fn only_a_run_of_the_same_identity_supersedes_dead_letters() {
+        let golden = r#"{"format":1,"since":3,"last":5,"partitions":[],"identity":7}"#;
+        let monday: KeptRun = serde_json::from_str(golden).unwrap();
+        assert_eq!(serde_json::to_string(&monday).unwrap(), golden);
+        let is_unrelated = |identity| {
+            let mut run = EndedRun::default();
+            run.identity = identity;
+            monday.is_unrelated_to(&run)
+        };
+        assert_eq!([Some(7), Some(8), None].map(is_unrelated), [false, true, false]);
     }
 }

@@ -13,7 +13,7 @@ use conveyor_connector_sdk::trash::TableRecord;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::{ADVICE_FOR_LATE_ROWS, Clearable, Rebuild, Replacement, has_lost_most_rows};
+use conveyor_model::rebuild::{ADVICE_FOR_PARTITIONS, Clearable, Rebuild, Replacement};
 use conveyor_model::sink::{Committer, SinkContext};
 use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
@@ -195,24 +195,35 @@ impl Replacer {
         let (Publisher { config, client, context, policy, trash, .. }, name) =
             (&self.sink, self.sink.config.name()?);
         let partitions = ddl::partitions(client, new).await?;
-        let mut shrunk = match ddl::partitions(client, &name).await {
+        let mut kept = match ddl::partitions(client, &name).await {
             // This setting works without SELECT on the table.
             Err(error) if is_access_denied(&error) => BTreeMap::new(),
             counted => counted?,
         };
-        shrunk.retain(|id, had| partitions.get(id).is_some_and(|gets| has_lost_most_rows(*had, *gets)));
-        self.forget_lineage().await?;
+        let mut lineage = self.lineage_ledger().await?;
+        let recorded = match &mut lineage {
+            Some(ledger) => Some(ledger.read().await?.entry),
+            None => None,
+        };
+        kept.retain(|id, had| {
+            partitions
+                .get(id)
+                .is_some_and(|gets| !self.lineage.supersedes_partition(*gets, *had, recorded.as_ref()))
+        });
         let trashed = match policy.record(context, &self.rebuild.by.life, Cause::Rebuild, &config.table) {
-            Some(record) if !shrunk.is_empty() => {
-                trash.keep_partitions(*policy, record, (&name, old), &shrunk).await?
+            Some(record) if !kept.is_empty() => {
+                trash.keep_partitions(*policy, record, (&name, old), &kept).await?
             }
             _ => None,
         };
+        if let Some(ledger) = &mut lineage {
+            ledger.replace(self.lineage.entry_of_partitions()).await?;
+        }
         let replace =
             |id: &String| format!("ALTER TABLE {name} REPLACE PARTITION ID {} FROM {new}", literal(id));
         ddl::run(client, &Vec::from_iter(partitions.keys().map(replace))).await?;
         if let Some(record) = &trashed {
-            record.announce(&trash.query(record), ADVICE_FOR_LATE_ROWS);
+            record.announce(&trash.query(record), ADVICE_FOR_PARTITIONS);
         }
         Ok(Replacement::Partitions {
             replaced: partitions.into_keys().collect(),

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::{Claim, Rebuild, Replacement};
+use conveyor_model::rebuild::{Claim, Rebuild, Replacement, has_lost_many_bytes};
 use conveyor_model::sink::{Committer, Holdings};
 use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::{Epoch, Error, Result};
@@ -86,6 +86,15 @@ impl Replacer {
         Some(record)
     }
 
+    /// Whether the single file loses much of its size. A script or a load of data frames overwrites it as DuckDB and pandas do.
+    async fn shrinks_file(&self, name: &str, staged: &[StagedRef]) -> Result<bool> {
+        let target = &self.sink.target;
+        if self.rebuild.is_script || self.rebuild.reads_frames || !target.exists(name).await? {
+            return Ok(false);
+        }
+        Ok(has_lost_many_bytes(target.size(name).await?, staged.iter().map(|part| part.bytes).sum()))
+    }
+
     async fn replace_file(&mut self, name: &str, staged: &[StagedRef]) -> Result<()> {
         let FileCommitter { target, plan, .. } = &self.sink;
         let writers = self.replaced().await?.writers;
@@ -94,7 +103,10 @@ impl Replacer {
             // A file that an incremental job has written is not the result of a rebuild.
             let is_collected = writers.iter().any(|writer| !writer.pipeline.is_replay());
             let is_empty = staged.iter().all(|part| part.rows == 0);
-            let is_superseded = !is_collected && !is_empty && !self.rebuild.reads_deliveries;
+            let is_superseded = !is_collected
+                && !is_empty
+                && !self.rebuild.reads_deliveries
+                && !self.shrinks_file(name, staged).await?;
             let mut copied = None;
             if let Some(record) = self.trash_record(&self.names.staged("whole")).filter(|_| !is_superseded) {
                 copied = record.copy(target, name).await?.map(|bytes| (record, bytes));
@@ -172,9 +184,9 @@ impl Replacer {
         if self.sink.plan.config.existing.is_by_partition() {
             let partitions = self.partitions_of(staged);
             replaced.files.retain(|path| partitions.contains(&self.partition_of(path)));
+            trash = self.to_trash(&replaced, staged, number).await?;
             // Only its ledger tells whose files a replay has left in the other partitions.
             replaced.writers.retain(|writer| !writer.pipeline.is_replay());
-            trash = self.to_trash(&replaced, staged, number).await?;
         } else {
             lineage = Some(self.lineage());
             trash = self.to_trash(&replaced, staged, number).await?;
@@ -186,6 +198,7 @@ impl Replacer {
         replaced.files.extend(left);
         let mut change = Change::new(by, staged, replaced.files);
         change.lineage = lineage;
+        change.sources = Some(self.sources());
         change.trash = trash;
         Ok(change)
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use conveyor_model::rebuild::{ADVICE_FOR_DELIVERIES, ADVICE_FOR_LATE_ROWS};
+use conveyor_model::rebuild::{ADVICE_FOR_DELIVERIES, ADVICE_FOR_PARTITIONS};
 use conveyor_model::sink::SinkContext;
 use conveyor_model::trash::{self, Cause, FOLDER, LOG_TARGET, SUFFIX, record_path, shell_word, trashed_path};
 use conveyor_model::units::show_size;
@@ -40,9 +40,9 @@ pub(super) struct Record {
     /// See [`Rebuild::reads_deliveries`](conveyor_model::rebuild::Rebuild::reads_deliveries).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_deliveries: bool,
-    /// A rebuild has replaced partitions with far fewer rows.
+    /// A rebuild has replaced only the partitions that got rows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) has_shrunk_partitions: bool,
+    pub(super) has_replaced_partitions: bool,
 }
 
 impl FileCommitter {
@@ -55,7 +55,7 @@ impl FileCommitter {
             removal,
             has_dropped_partitions: false,
             has_deliveries: false,
-            has_shrunk_partitions: false,
+            has_replaced_partitions: false,
         })
     }
 
@@ -184,8 +184,8 @@ impl Record {
         };
         let advice = if self.has_deliveries {
             ADVICE_FOR_DELIVERIES
-        } else if self.has_shrunk_partitions {
-            ADVICE_FOR_LATE_ROWS
+        } else if self.has_replaced_partitions {
+            ADVICE_FOR_PARTITIONS
         } else if self.has_dropped_partitions {
             ". To keep partitions that get no rows, use `existing: replacePartitions` (OVERWRITE_OR_IGNORE)"
         } else {

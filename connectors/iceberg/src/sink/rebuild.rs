@@ -8,7 +8,7 @@ use conveyor_connector_sdk::replace::{self, Existing};
 use conveyor_connector_sdk::trash::TableRecord;
 use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::{ADVICE_FOR_LATE_ROWS, Clearable, Rebuild, Replacement, has_lost_most_rows};
+use conveyor_model::rebuild::{ADVICE_FOR_PARTITIONS, Clearable, Rebuild, Replacement};
 use conveyor_model::sink::Committer;
 use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
@@ -151,18 +151,23 @@ impl Replacer {
         Ok(trash::keep(record.filter(|_| !self.lineage.supersedes(rows, &earlier)), edit))
     }
 
-    /// Makes the earlier snapshot an entry of the trash if an edit leaves a partition without most of its rows.
-    fn keep_shrunk_partitions(&self, table: &Table, edit: &mut Edit) -> (Option<TableRecord>, Replacement) {
+    /// The same for an edit that replaces some partitions. The entry has all of them if one is not superseded.
+    fn keep_partitions(&self, table: &Table, edit: &mut Edit) -> Result<(Option<TableRecord>, Replacement)> {
         let Publisher { context, policy, .. } = &self.sink;
+        let recorded = Ledger::of_lineage().read(table)?.unwrap_or_default().entry;
         let before = rows_by_partition(edit.removed.iter().map(|of| &of.file));
         let after = rows_by_partition(edit.added.iter());
-        let has_shrunk = before
-            .iter()
-            .any(|(partition, had)| after.get(partition).is_some_and(|gets| has_lost_most_rows(*had, *gets)));
+        let are_superseded = before.iter().all(|(partition, had)| {
+            after
+                .get(partition)
+                .is_some_and(|gets| self.lineage.supersedes_partition(*gets, *had, Some(&recorded)))
+        });
+        let lineage = Record { entry: self.lineage.entry_of_partitions(), ..Record::default() };
+        edit.summary.insert(LINEAGE.to_owned(), serde_json::json!(lineage).to_string());
         let record = policy.record(context, &self.rebuild.by.life, Cause::Rebuild, &table.name);
-        let trashed = trash::keep(record.filter(|_| has_shrunk), edit);
+        let trashed = trash::keep(record.filter(|_| !are_superseded), edit);
         let uses_trash = trashed.is_some();
-        (trashed, Replacement::Partitions { replaced: after.into_keys().collect(), uses_trash })
+        Ok((trashed, Replacement::Partitions { replaced: after.into_keys().collect(), uses_trash }))
     }
 
     async fn find(&self) -> Result<Option<Table>> {
@@ -234,9 +239,8 @@ impl Replacer {
         let rows = staged.iter().map(|object| object.rows).sum();
         let (trashed, advice);
         if self.sink.target.config.existing == Some(Existing::ReplacePartitions) {
-            Ledger::forget_lineage(&table, &mut edit);
-            (trashed, self.replacement) = self.keep_shrunk_partitions(&table, &mut edit);
-            advice = ADVICE_FOR_LATE_ROWS;
+            (trashed, self.replacement) = self.keep_partitions(&table, &mut edit)?;
+            advice = ADVICE_FOR_PARTITIONS;
         } else {
             trashed = self.keep_unless_superseded(&table, &mut edit, rows)?;
             self.replacement = if trashed.is_some() { Replacement::Trashed } else { Replacement::Superseded };

@@ -227,8 +227,8 @@ impl Replay<'_> {
             self.observer.pipeline_notice(
                 of,
                 format_args!(
-                    "dead letters from before the last reset are skipped, because their rows have \
-                     been read again since"
+                    "dead letters from before the last reset are skipped, because a reset reads the input \
+                     again. If theirs was gone by then, `conveyorctl dlq query` still has them"
                 ),
             );
         }

@@ -12,8 +12,8 @@ use crate::control::ledgers::Ahead;
 /// empty.
 pub(super) fn reused_name_warning(objects: &Objects, id: &PipelineId, epoch: Epoch) -> Option<Diagnostic> {
     let message = format!(
-        "there was a pipeline {id} before, until epoch {epoch}: this one reads its sources from the start, and writes all rows again \
-         next to what that one has published"
+        "there was a pipeline {id} before, until epoch {epoch}: this one reads its sources from the start, and writes all rows again. \
+         What that one has published stays, unless a sink replaces it"
     );
     let help = "move the existing output away or give the sinks new targets: otherwise rows are duplicated, and rows since \
      deleted from a source remain";

@@ -32,6 +32,9 @@ pub(super) struct Change {
     /// What the published files are the result of. 0.4.0 did not record it, and a run that replaces only some partitions has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) lineage: Option<Lineage>,
+    /// A hash of the pipeline, the sink and the sources. 0.4.0 did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) sources: Option<String>,
     /// It includes the files of `trash`, so that 0.4.0 can complete the entry.
     delete: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -47,7 +50,15 @@ pub(super) struct ToTrash {
 
 impl Change {
     pub(super) fn new(by: String, publish: &[StagedRef], delete: Vec<String>) -> Self {
-        Self { format: FORMAT, by, publish: publish.to_vec(), lineage: None, delete, trash: None }
+        Self {
+            format: FORMAT,
+            by,
+            publish: publish.to_vec(),
+            lineage: None,
+            sources: None,
+            delete,
+            trash: None,
+        }
     }
 
     /// Like [`Self::read`], for an entry that is complete. A damaged one counts as missing.

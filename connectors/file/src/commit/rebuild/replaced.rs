@@ -6,7 +6,7 @@ use arrow::compute::kernels::cast_utils::string_to_timestamp_nanos;
 use arrow::datatypes::DataType;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::settings::ConnectorSettings;
-use conveyor_model::{Error, Result};
+use conveyor_model::{Error, PipelineId, Result};
 
 use super::Replacer;
 use crate::base::config::{SourceConfig, by_name};
@@ -29,10 +29,11 @@ pub(super) struct Replaced {
 }
 
 impl Replaced {
-    /// Whether an incremental job has written one of the files.
-    pub(super) fn is_collected(&self, path: &str) -> bool {
-        publisher(split_file(path).1).is_none()
-            && self.writers.iter().any(|writer| !writer.pipeline.is_replay() && writer.has_written(path))
+    /// Whether a replay of this pipeline's dead letters has written one of the files.
+    pub(super) fn is_replayed(&self, path: &str, pipeline: &PipelineId) -> bool {
+        let is_replay =
+            |writer: &&Writer| writer.pipeline.is_replay() && writer.pipeline.original() == *pipeline;
+        self.writers.iter().filter(is_replay).any(|writer| writer.has_written(path))
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use conveyor_model::Result;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::has_lost_most_rows;
+use conveyor_model::rebuild::has_lost_many_rows;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -35,15 +35,21 @@ impl Lineage {
 impl Replacer {
     /// That of this run.
     pub(super) fn lineage(&self) -> Lineage {
+        let columns = self.sink.context.schema.fields().iter().map(|field| field.name().clone());
+        Lineage { selection: self.hash_with(self.rebuild.selection), columns: columns.collect() }
+    }
+
+    /// Like the selection of the lineage, but it is the same for parameter values that only filter the input.
+    pub(super) fn sources(&self) -> String {
+        self.hash_with(self.rebuild.sources)
+    }
+
+    fn hash_with(&self, input: u64) -> String {
         let FileCommitter { context, .. } = &self.sink;
         // A relative path selects other files in another working directory.
         let paths =
             BTreeSet::from_iter(self.input_patterns().into_iter().filter(|_| !self.rebuild.reads_frames));
-        let selection = json!([context.pipeline, *context.name, self.rebuild.selection, paths]);
-        Lineage {
-            selection: format!("{:016x}", fnv1a(selection.to_string())),
-            columns: context.schema.fields().iter().map(|field| field.name().clone()).collect(),
-        }
+        format!("{:016x}", fnv1a(json!([context.pipeline, *context.name, input, paths]).to_string()))
     }
 
     /// The part of `replaced` that the journal entry `number` moves to the trash, if there is any.
@@ -58,10 +64,8 @@ impl Replacer {
             return Ok(None);
         };
         if self.sink.plan.config.existing.is_by_partition() {
-            let mut files = self.in_shrunk_partitions(replaced, staged, number).await?;
-            record.has_shrunk_partitions = !files.is_empty();
-            record.has_deliveries = false;
-            files.extend(replaced.files.iter().filter(|path| replaced.is_collected(path)).cloned());
+            let files = self.not_superseded_in_partitions(replaced, staged, number).await?;
+            record.has_replaced_partitions = true;
             return Ok((!files.is_empty()).then(|| ToTrash { record, files: files.into_iter().collect() }));
         }
         let mut files = self.not_superseded(replaced, staged, number).await?;
@@ -83,22 +87,32 @@ impl Replacer {
         replaced.files.iter().filter(is_dropped).cloned().collect()
     }
 
-    /// The replaced files of the partitions that lose most of their rows. Only the journal knows the rows of earlier files.
-    async fn in_shrunk_partitions(
+    /// The same as [`Self::not_superseded`] for a run that replaces only the partitions that get rows. It supersedes the pipeline's
+    /// own files, unless the journal shows that they had other sources, or many more rows.
+    async fn not_superseded_in_partitions(
         &self,
         replaced: &Replaced,
         staged: &[StagedRef],
         next: u64,
     ) -> Result<BTreeSet<String>> {
-        let mut uncounted =
-            BTreeSet::from_iter(replaced.files.iter().filter(|path| publisher(split_file(path).1).is_some()));
+        let FileCommitter { target, context, .. } = &self.sink;
+        let own_hash = hash(&context.pipeline);
+        let is_own = |path: &String| publisher(split_file(path).1) == Some(&own_hash);
+        let (mut unexplained, mut left): (BTreeSet<_>, BTreeSet<_>) =
+            replaced.files.iter().cloned().partition(|path| is_own(path) && !self.rebuild.reads_deliveries);
+        left.retain(|path| !replaced.is_replayed(path, &context.pipeline));
+        let sources = self.sources();
         let mut earlier = Vec::new();
         for number in journal::earlier_numbers(next) {
-            if uncounted.is_empty() {
+            if unexplained.is_empty() {
                 break;
             }
-            let Some(change) = Change::read_earlier(&self.sink.target, number).await? else { continue };
-            earlier.extend(change.publish.into_iter().filter(|file| uncounted.remove(&file.publish)));
+            let Some(change) = Change::read_earlier(target, number).await? else { continue };
+            let has_other_sources = change.sources.is_some_and(|earlier| earlier != sources);
+            for file in change.publish.into_iter().filter(|file| unexplained.remove(&file.publish)) {
+                left.extend(has_other_sources.then(|| file.publish.clone()));
+                earlier.push(file);
+            }
         }
         let before = self.rows_by_partition(&earlier);
         let after = self.rows_by_partition(staged);
@@ -107,9 +121,10 @@ impl Replacer {
             before
                 .get(&partition)
                 .zip(after.get(&partition))
-                .is_some_and(|(had, gets)| has_lost_most_rows(*had, *gets))
+                .is_some_and(|(had, gets)| has_lost_many_rows(*had, *gets))
         };
-        Ok(replaced.files.iter().filter(has_shrunk).cloned().collect())
+        left.extend(replaced.files.iter().filter(has_shrunk).cloned());
+        Ok(left)
     }
 
     fn rows_by_partition(&self, files: &[StagedRef]) -> BTreeMap<Vec<String>, u64> {
@@ -141,7 +156,7 @@ impl Replacer {
             }
             let Some(change) = Change::read_earlier(target, number).await? else { continue };
             let supersedes = !self.rebuild.reads_deliveries
-                && !has_lost_most_rows(change.publish.iter().map(|file| file.rows).sum(), rows)
+                && !has_lost_many_rows(change.publish.iter().map(|file| file.rows).sum(), rows)
                 && change.lineage.as_ref().is_some_and(|earlier| lineage.supersedes(earlier));
             for file in &change.publish {
                 if unexplained.remove(&file.publish) && (supersedes || file.rows == 0) {
@@ -151,14 +166,7 @@ impl Replacer {
             }
         }
         // The rows that replays have added belong to that result, and this run has applied their corrections again.
-        for writer in &replaced.writers {
-            if supersedes_result
-                && writer.pipeline.is_replay()
-                && writer.pipeline.original() == context.pipeline
-            {
-                left.retain(|path| !writer.has_written(path));
-            }
-        }
+        left.retain(|path| !supersedes_result || !replaced.is_replayed(path, &context.pipeline));
         Ok(left)
     }
 }

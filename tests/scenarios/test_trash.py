@@ -309,7 +309,7 @@ def test_plan_shows_a_rollback_without_doing_it(job):
     assert (job.numbers(), entries(job)) == ([0, 1], [])
 
 
-@pytest.mark.parametrize("out", ["folder", "csv"], indirect=True)
+@pytest.mark.parametrize("out", ["folder", "csv", "parquet"], indirect=True)
 def test_a_truncated_download_does_not_supersede_the_result(out, job):
     job.define({"file": {"path": "in/all.ndjson"}}, out.sink, edition=2, laterRuns="rebuild")
     for end in 1000, 900, 600:

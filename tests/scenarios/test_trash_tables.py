@@ -222,3 +222,14 @@ def test_a_late_row_or_another_pipeline_moves_a_partition_to_the_trash(out, tras
     assert (trashed(job.run("run", "--quiet")), out.numbers()) == ([*range(20)], [20, 21])
     job.name = "other"
     assert trashed(job.run("run", "--quiet")) == [20, 21]
+
+
+@pytest.mark.parametrize("later_runs, flags", [("rebuild", ()), ("incremental", ("--reset",))])
+def test_values_that_someone_else_has_entered_are_not_superseded(later_runs, flags, job, pg):
+    pg.execute("CREATE TABLE t (id serial, n int, loaded timestamptz DEFAULT now(), note text)")
+    job.add(numbered(0, 3))
+    job.define(sink={"postgres": {"url": pg.url, "password": PASSWORD, "table": "t"}}, edition=2, laterRuns=later_runs).run()
+    assert job.run("run", "--quiet", *flags) == ""
+    pg.execute("UPDATE t SET note = 'checked' WHERE n = 1")
+    query = re.search(r"SELECT \* FROM [^`]*", job.run("run", *flags))[0]
+    assert pg.execute(f"SELECT n, note FROM ({query}) kept WHERE note IS NOT NULL").fetchall() == [(1, "checked")]

@@ -45,7 +45,7 @@ pub(crate) fn ended_replay(replay: &PipelineId) -> String {
 
 /// Folder of the records of a rebuild's runs whose dead letters stay.
 pub(crate) fn kept_runs(id: &PipelineId, life: &str) -> String {
-    super::records("kept", id, life)
+    super::letters::records("kept", id, life)
 }
 
 /// The record of the run after the epoch `since`, as the run after `version` has left it. Later versions sort last.

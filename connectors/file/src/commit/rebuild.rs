@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::{Claim, Rebuild, Replacement, has_lost_many_bytes};
+use conveyor_model::rebuild::{Claim, Rebuild, Replacement, has_lost_many_bytes, has_lost_many_rows};
 use conveyor_model::sink::{Committer, Holdings};
 use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::{Epoch, Error, Result};
@@ -21,10 +21,11 @@ use super::trash::Record;
 use super::writers::Writer;
 use super::{FileCommitter, bulk, compact};
 use crate::codes;
+use crate::read::parquet;
 use crate::write::config::{Encoding, Existing, split_file};
 use crate::write::layout::{STAGING, within};
 use crate::write::rebuild_names::{RebuildNames, by_partition};
-use crate::write::target::{Target, aside};
+use crate::write::target::{self, Target, aside};
 use crate::write::{checksum, encode};
 
 /// Replaces the output of one file sink.
@@ -86,11 +87,18 @@ impl Replacer {
         Some(record)
     }
 
-    /// Whether the single file loses much of its size. A script or a load of data frames overwrites it as DuckDB and pandas do.
+    /// Whether the single file loses many rows. Only Parquet records their number, so otherwise its size counts.
+    /// A script or a load of data frames overwrites it as DuckDB and pandas do.
     async fn shrinks_file(&self, name: &str, staged: &[StagedRef]) -> Result<bool> {
         let target = &self.sink.target;
         if self.rebuild.is_script || self.rebuild.reads_frames || !target.exists(name).await? {
             return Ok(false);
+        }
+        // The file may have any content.
+        if matches!(self.sink.plan.encoding, Encoding::Parquet(_))
+            && let Ok(earlier) = parquet::rows(&target::file(target, name).await?.into()).await
+        {
+            return Ok(has_lost_many_rows(earlier, staged.iter().map(|part| part.rows).sum()));
         }
         Ok(has_lost_many_bytes(target.size(name).await?, staged.iter().map(|part| part.bytes).sum()))
     }

@@ -87,6 +87,13 @@ pub(crate) async fn schema(file: &Arc<SourceFile>) -> Result<Schema> {
     Ok(found.schema().as_ref().clone())
 }
 
+/// The number of rows in a file.
+/// Fails with `file-corrupt` if the footer cannot be read.
+pub(crate) async fn rows(file: &Arc<SourceFile>) -> Result<u64> {
+    let found = footer(file, ArrowReaderOptions::new()).await?;
+    Ok(u64::try_from(found.metadata().file_metadata().num_rows()).unwrap_or(0))
+}
+
 /// Divides a file into splits of whole row groups, about `range_bytes` each.
 pub(crate) async fn splits(file: &Arc<SourceFile>, range_bytes: u64) -> Result<Vec<Split>> {
     let metadata = footer(file, ArrowReaderOptions::new()).await?;

@@ -391,8 +391,11 @@ impl Committer for Publisher {
         if target::count(&connection, &settings.table).await? > 0 {
             // The rows stay if the run could not write new ones.
             let table = Target::open(&connection, settings, &context.schema).await?.table;
-            if let Some(record) = self.trash.record(context, &life, Cause::Reset, &settings.table) {
-                trashed = trash::keep(&connection, settings, self.trash, record, (&table, "true")).await?;
+            let mut policy = self.trash;
+            policy.is_superseded &=
+                !trash::has_other_values(&connection, settings, &context.schema, &table).await?;
+            if let Some(record) = policy.record(context, &life, Cause::Reset, &settings.table) {
+                trashed = trash::keep(&connection, settings, policy, record, (&table, "true")).await?;
             }
             target::delete(&connection, &table, "true").await?;
         }

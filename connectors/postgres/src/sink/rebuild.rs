@@ -146,7 +146,8 @@ impl Replacer {
         let table = Table::get(connection, &settings.table).await?;
         earlier.shares_a_column =
             context.schema.fields().iter().any(|field| table.column(field.name()).is_some());
-        let is_superseded = self.lineage.supersedes(staged.iter().map(|object| object.rows).sum(), &earlier);
+        let is_superseded = self.lineage.supersedes(staged.iter().map(|object| object.rows).sum(), &earlier)
+            && !trash::has_other_values(connection, settings, &context.schema, &table).await?;
         // An upsert deletes nothing by itself, so only `existing` says that the rows of other keys are outdated.
         let keeps_other_keys = settings.mode == super::WriteMode::Upsert && settings.existing.is_none();
         let record = policy

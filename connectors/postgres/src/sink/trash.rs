@@ -1,5 +1,6 @@
 //! The trash of the sink: a table for each entry, next to the ledger. Its comment is the record (ADR 55).
 
+use arrow::datatypes::Schema;
 use async_trait::async_trait;
 use conveyor_connector_sdk::settings::ConnectorSettings as _;
 use conveyor_connector_sdk::trash::{self, Policy, TABLE_PREFIX, TableRecord, TableTrash};
@@ -8,6 +9,7 @@ use conveyor_model::sink::SinkContext;
 use conveyor_model::trash::Trash;
 use serde_json::Value;
 
+use super::rebuild::columns::follows_rows;
 use super::{Config, Settings};
 use crate::catalog::Table;
 use crate::connection::Connection;
@@ -43,6 +45,32 @@ pub(super) async fn expire(
     policy
         .expire(&SchemaTrash { settings: settings.clone(), connection: Some(connection) }, context, life)
         .await;
+}
+
+/// Whether another writer has filled a column that the sink does not write, so that no run restores those values.
+/// A column with a default tells nothing, and a sink that has created the table wrote all its columns.
+pub(super) async fn has_other_values(
+    connection: &Connection,
+    settings: &Settings,
+    schema: &Schema,
+    table: &Table,
+) -> Result<bool> {
+    let others = table.columns.iter().filter(|column| {
+        schema.index_of(&column.name).is_err()
+            && !column.has_default
+            && !column.generated
+            && !column.always_identity
+    });
+    let others = Vec::from_iter(others.map(|column| quoted(&column.name)));
+    if others.is_empty()
+        || follows_rows(connection, settings, table).await?
+        || !connection.is(&format!("has_table_privilege({}, 'SELECT')", table.oid)).await?
+    {
+        return Ok(false);
+    }
+    let filled =
+        format!("EXISTS (SELECT FROM {} WHERE num_nonnulls({}) > 0)", table.only(), others.join(", "));
+    Ok(connection.is(&filled).await?)
 }
 
 /// Copies the rows of a table that match a condition to a new entry, within the transaction that deletes them. In the condition, the

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::array::{Array, RecordBatch};
 use conveyor_model::facts::RecordsSplit;
@@ -79,12 +80,14 @@ struct Split {
     done: bool,
     /// As of the last check.
     idle: bool,
+    /// See [`Source::unconfirmed_for`](conveyor_model::source::Source::unconfirmed_for).
+    unconfirmed_us: u64,
 }
 
 impl Split {
     fn new(state: &SplitState, now_us: u64) -> Self {
         let (max_us, done) = (state.event_time_max_us, state.done);
-        Self { max_us, last_rows_us: now_us, rested: false, done, idle: false }
+        Self { max_us, last_rows_us: now_us, rested: false, done, idle: false, unconfirmed_us: 0 }
     }
 }
 
@@ -168,6 +171,7 @@ impl EventTimes {
             rested: false,
             done: false,
             idle: false,
+            unconfirmed_us: 0,
         });
         (state.last_rows_us, state.rested) = (now_us, false);
         // The split holds back the watermark until the source next reports it as done.
@@ -241,13 +245,24 @@ impl EventTimes {
         }
     }
 
+    /// Records for each open split how old the source's knowledge of its end is.
+    pub(crate) fn set_unconfirmed(&mut self, unconfirmed_for: impl Fn(&str) -> Duration) {
+        if self.settings.idle_timeout_ms.is_some() || self.settings.max_lag_ms.is_some() {
+            for (id, split) in &mut self.splits {
+                split.unconfirmed_us = if split.done { 0 } else { unconfirmed_for(id).as_micros() as u64 };
+            }
+        }
+    }
+
     /// Applies `maxLag` after a read that found nothing, unless the source knows of unread rows.
     pub(crate) fn follow_clock(&mut self, is_behind: impl Fn(&str) -> bool, clock: &dyn Clock) {
         if let Some(ms) = self.settings.max_lag_ms
             && self.unopened_us.is_none()
             && !self.splits.iter().any(|(id, split)| !split.done && is_behind(id))
         {
-            self.watermark = self.watermark.max(Watermark(clock.wall_us().saturating_sub(micros(ms))));
+            let unconfirmed_us = self.splits.values().map(|split| split.unconfirmed_us).max().unwrap_or(0);
+            let confirmed_us = clock.wall_us().saturating_sub_unsigned(unconfirmed_us);
+            self.watermark = self.watermark.max(Watermark(confirmed_us.saturating_sub(micros(ms))));
         }
     }
 
@@ -263,7 +278,10 @@ impl EventTimes {
         let silent = |idle: bool| idle && !planted("silence-holds-back");
         let (mut open, mut holds) = (false, false);
         let marks = self.splits.values_mut().map(|split| {
-            split.idle = silent(!split.done && (idle(split.last_rows_us) || still && split.rested));
+            // A split that is idle stays so during a stall, because the watermark has passed it.
+            let since_us =
+                split.last_rows_us.saturating_add(if split.idle { 0 } else { split.unconfirmed_us });
+            split.idle = silent(!split.done && (idle(since_us) || still && split.rested));
             let holding = !split.done && !split.idle;
             open |= !split.done;
             holds |= holding;

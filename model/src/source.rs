@@ -195,6 +195,12 @@ pub trait Source: Send {
         false
     }
 
+    /// The age of the answer on which [`Self::is_behind`] rests, counted from its request. Rows may have arrived since then, so
+    /// `idleTimeout` and `maxLag` leave out that time.
+    fn unconfirmed_for(&self, _split: &str) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
+
     /// Unreadable input that this subtask has skipped; `None` if there is none.
     fn set_aside(&self) -> Option<&SetAside> {
         None

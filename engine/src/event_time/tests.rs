@@ -176,6 +176,20 @@ fn neither_timeout_nor_clock_passes_unread_rows() {
     assert_eq!(times.watermark(60_000, true), (Watermark(45_000), true));
 }
 
+#[test]
+fn neither_timeout_nor_clock_counts_the_time_of_a_stall() {
+    let restored = Positions::from([("a".into(), state(false, Some(10)))]);
+    let mut times =
+        begun(EventTime { max_lag_ms: Some(5), ..settings(0, Some(10)) }, &restored, Watermark::MIN);
+    let clock = ManualClock::default();
+    clock.advance(50_000);
+    for (stalled_ms, expected) in [(44, (Watermark(1_000), false)), (1, (Watermark(44_000), true))] {
+        times.set_unconfirmed(|_| Duration::from_millis(stalled_ms));
+        times.follow_clock(|_| false, &clock);
+        assert_eq!(times.watermark(50_000, true), expected);
+    }
+}
+
 proptest! {
     #[test]
     fn lateness_does_not_depend_on_batches(

@@ -29,11 +29,20 @@ pub(super) struct Chunk {
     pub(super) then: PartitionOffset,
 }
 
-/// The end offsets of the splits whose last fetch has succeeded.
-pub(super) type Ends = Arc<Mutex<BTreeMap<Arc<str>, i64>>>;
+/// The ends of the splits whose last fetch has succeeded.
+pub(super) type Ends = Arc<Mutex<BTreeMap<Arc<str>, End>>>;
+
+/// The end of a split's records.
+#[derive(Clone, Copy)]
+pub(super) struct End {
+    pub(super) offset: i64,
+    /// When the fetch was sent, since its answer may have been delayed. `None` for a deleted topic, which gets no more records.
+    pub(super) asked_at: Option<Instant>,
+}
 
 struct Answer {
     leader: i32,
+    asked_at: Instant,
     splits: Vec<Arc<str>>,
     wanted: Vec<FetchPosition>,
     fetched: Result<Vec<Result<Fetched>>>,
@@ -124,13 +133,14 @@ impl Fetcher {
                 });
             }
             self.fetches.spawn(async move {
+                let asked_at = Instant::now();
                 let fetched = client.fetch(leader, &wanted, limits).await;
-                Answer { leader, splits, wanted, fetched }
+                Answer { leader, asked_at, splits, wanted, fetched }
             });
         }
     }
 
-    fn take(&mut self, Answer { leader, splits, wanted, fetched }: Answer) -> Result<Vec<Chunk>> {
+    fn take(&mut self, Answer { leader, asked_at, splits, wanted, fetched }: Answer) -> Result<Vec<Chunk>> {
         self.asked.remove(&leader);
         self.answers += 1;
         let (mut fetched, mut errors) = match fetched {
@@ -143,7 +153,9 @@ impl Fetcher {
             (one.fetching, one.failing) = (false, false);
             let fetched = fetched.next();
             match &fetched {
-                Some(Ok(Fetched::Batches(_, _, Some(end)))) => self.ends.lock().insert(split.clone(), *end),
+                Some(Ok(Fetched::Batches(_, _, Some(end)))) => {
+                    self.ends.lock().insert(split.clone(), End { offset: *end, asked_at: Some(asked_at) })
+                }
                 _ => self.ends.lock().remove(&split),
             };
             match fetched {
@@ -233,7 +245,7 @@ impl Fetcher {
             if one.leader.take().is_some() | std::mem::take(&mut one.failing) {
                 tracing::warn!(%split, offset = one.place.offset, "the topic was deleted, or may no longer be read; continuing without it");
             }
-            self.ends.lock().insert(split.clone(), 0);
+            self.ends.lock().insert(split.clone(), End { offset: 0, asked_at: None });
         }
         Ok(())
     }

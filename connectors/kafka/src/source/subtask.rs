@@ -243,7 +243,11 @@ impl Source for Subtask {
 
     fn is_behind(&self, split: &str) -> bool {
         let end = self.ends.lock().get(split).copied();
-        self.places.lock().get(split).is_some_and(|place| end.is_none_or(|end| place.offset < end))
+        self.places.lock().get(split).is_some_and(|place| end.is_none_or(|end| place.offset < end.offset))
+    }
+
+    fn unconfirmed_for(&self, split: &str) -> Duration {
+        self.ends.lock().get(split).and_then(|end| end.asked_at).map_or(Duration::ZERO, |at| at.elapsed())
     }
 
     fn has_input(&self) -> bool {

@@ -112,6 +112,7 @@ impl SourceTask {
             events.reach(time_us);
         }
         events.set_unopened(self.source.unopened_event_time_us());
+        events.set_unconfirmed(|split| self.source.unconfirmed_for(split));
         events.keep_active(|split| self.source.is_behind(split), now_us);
         if self.quiet && !self.draining {
             events.follow_clock(|split| self.source.is_behind(split), clock);

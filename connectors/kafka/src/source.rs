@@ -90,7 +90,7 @@ impl TypedSource for KafkaSource {
     }
 
     fn is_rereadable(&self, config: &Self::Settings) -> bool {
-        config.start != "latest" && config.start_group.is_none()
+        !config.start_moves()
     }
 
     async fn find_missing_input(
@@ -100,7 +100,7 @@ impl TypedSource for KafkaSource {
         earlier: &EarlierInput,
     ) -> Result<Option<String>> {
         let client = Client::new(&config.connection);
-        retry_until_ready(|| missing::find(&client, &config, &context.restore, earlier.rows)).await
+        retry_until_ready(|| missing::find(&client, &config, context, earlier.rows)).await
     }
 
     async fn find_missing_since(

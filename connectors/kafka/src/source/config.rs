@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use arrow::compute::kernels::cast_utils::string_to_timestamp_nanos;
 use conveyor_connector_sdk::settings::Settings;
 use conveyor_model::Result;
+use conveyor_model::units::duration_ms;
 use serde_json::Value;
 
 use super::extras::Extra;
@@ -28,7 +29,7 @@ pub struct SourceConfig {
     /// Topics or patterns that the patterns in `topics` skip.
     #[setting(default, operational, inferred, since = 3)]
     pub(super) exclude: Vec<String>,
-    /// Where to start a topic that has no saved offsets: `earliest`, `latest`, or a time such as `2026-03-01T09:00:00Z`.
+    /// Where to start a topic that has no saved offsets: `earliest`, `latest`, a time such as `2026-03-01T09:00:00Z`, or `-1h` for one hour before the start.
     #[setting(default = "earliest", operational)]
     pub(super) start: String,
     /// Or offsets by partition: `{0: 17}` or `{orders/0: 17}`. Other partitions start at `earliest`.
@@ -112,7 +113,7 @@ impl SourceConfig {
         }
         (self.patterns, self.topics) =
             std::mem::take(&mut self.topics).into_iter().partition(|name| is_pattern(name));
-        self.start_spec()?;
+        self.start_spec(0)?;
         self.start_offsets(self.topics.first().map_or("", String::as_str))?;
         if self.envelope.is_none() && !self.encodings.is_empty() {
             return Err(invalid("`encodings` applies only to change events")
@@ -134,16 +135,27 @@ impl SourceConfig {
         }
     }
 
-    /// Where partitions without an explicit offset start.
-    pub(super) fn start_spec(&self) -> Result<OffsetSpec> {
-        match self.start.as_str() {
-            "earliest" => Ok(OffsetSpec::Earliest),
-            "latest" => Ok(self.end_spec()),
-            time => string_to_timestamp_nanos(time).map(|ns| OffsetSpec::Timestamp(ns.saturating_add(999_999) / 1_000_000)).map_err(|_| {
-                invalid(format!("`start` cannot be `{time}`"))
-                    .help("write `earliest`, `latest`, a time such as `2026-03-01T09:00:00Z`, or offsets such as `{0: 17}`")
-            }),
-        }
+    /// Where partitions without an explicit offset start at this time.
+    pub(super) fn start_spec(&self, now_us: i64) -> Result<OffsetSpec> {
+        let time_ms = match self.start.as_str() {
+            "earliest" => return Ok(OffsetSpec::Earliest),
+            "latest" => return Ok(self.end_spec()),
+            // Negative timestamps have other meanings in the protocol.
+            time if let Some(age) = time.strip_prefix('-') => {
+                duration_ms(age).map(|age_ms| (now_us / 1000).saturating_sub_unsigned(age_ms).max(0))
+            }
+            time => string_to_timestamp_nanos(time).ok().map(|ns| ns.saturating_add(999_999) / 1_000_000),
+        };
+        time_ms.map(OffsetSpec::Timestamp).ok_or_else(|| {
+            invalid(format!("`start` cannot be `{}`", self.start)).help(
+                "write `earliest`, `latest`, a time such as `2026-03-01T09:00:00Z`, an age such as `-1h`, or offsets such as `{0: 17}`",
+            )
+        })
+    }
+
+    /// Whether `start` selects other records at each start without saved offsets.
+    pub(super) fn start_moves(&self) -> bool {
+        self.start == "latest" || self.start.starts_with('-') || self.start_group.is_some()
     }
 
     /// The offsets that are given for partitions of a topic.

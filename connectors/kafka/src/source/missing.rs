@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use conveyor_model::source::SourceContext;
 use conveyor_model::{Positions, Result};
 
 use super::config::SourceConfig;
@@ -12,11 +13,11 @@ use crate::wire::{Client, OffsetSpec};
 pub(super) async fn find(
     client: &Client,
     config: &SourceConfig,
-    saved: &Positions,
+    context: &SourceContext,
     rows: u64,
 ) -> Result<Option<String>> {
     let mut topics = BTreeMap::<&str, BTreeMap<i32, PartitionOffset>>::new();
-    for (split, state) in saved {
+    for (split, state) in &context.restore {
         let ((topic, partition), at) = (position::parts(split), PartitionOffset::of(split, state)?);
         if at.offset > 0 || at.generation.is_some() {
             topics.entry(topic).or_default().insert(partition, at);
@@ -39,8 +40,9 @@ pub(super) async fn find(
             )));
         }
         let (numbers, given) = (Vec::from_iter(read.keys().copied()), config.start_offsets(name)?);
-        for ((number, at), start) in
-            read.iter().zip(client.offsets(&topic, &numbers, config.start_spec()?).await?)
+        for ((number, at), start) in read
+            .iter()
+            .zip(client.offsets(&topic, &numbers, config.start_spec(context.clock.wall_us())?).await?)
         {
             // There is no offset for a time after the last record.
             let start = given.get(number).copied().unwrap_or(if start < 0 { at.offset } else { start });

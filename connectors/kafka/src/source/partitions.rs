@@ -125,7 +125,7 @@ impl Partitions {
         };
         for topic in topics {
             if config.is_new(&topic.name, &context.restore) {
-                this.begin(&topic).await?;
+                this.begin(&topic, context.clock.wall_us()).await?;
                 this.take_over(&topic, of_group.get(&*topic.name).map_or(&[], Vec::as_slice));
             }
             this.add_new(&topic);
@@ -255,9 +255,9 @@ impl Partitions {
     }
 
     /// Positions the partitions of a topic that was never read, according to `start`.
-    async fn begin(&mut self, topic: &Topic) -> Result<()> {
+    async fn begin(&mut self, topic: &Topic, now_us: i64) -> Result<()> {
         self.add_new(topic);
-        let (mark, given) = (self.config.start_spec()?, self.config.start_offsets(&topic.name)?);
+        let (mark, given) = (self.config.start_spec(now_us)?, self.config.start_offsets(&topic.name)?);
         if let Some(number) = given.keys().find(|number| !(0..topic.partitions()).contains(number)) {
             return Err(invalid(format!(
                 "`start` names the partition {number}, which `{}` does not have",

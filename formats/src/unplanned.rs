@@ -33,7 +33,7 @@ impl UnplannedWarner {
 
     /// Warns about an unplanned column.
     pub(crate) fn column(self, name: &str) {
-        self.warn_once(name, "name it with its type under the `schema` of the source or step");
+        self.warn_once(name, "name it with its type under the `schema` of the source or step. For Kafka, queues and HTTP, list all other fields there too");
     }
 
     /// Warns about an unplanned member of a nested column.
@@ -62,7 +62,7 @@ impl UnplannedWarner {
 /// The dead letter of a record whose unplanned values are required.
 pub(crate) fn rejection(what: &str) -> RowError {
     let message = format!(
-        "the inferred schema lacks {what}: give its column with the whole type in the source's `schema`, or set `dropUnknown: true`, and replay the record"
+        "the inferred schema lacks {what}: give its column with the whole type in the source's `schema` (for Kafka and HTTP, with all other columns), or set `dropUnknown: true`, and replay the record"
     );
     RowError::new(crate::codes::VALUES_DROPPED, message)
 }

@@ -110,7 +110,7 @@ impl ScalarUDFImpl for Function {
         }
         if self.kind == Kind::Encode {
             encode(&new_empty_array(&arguments[0]), |_| ())?;
-        } else if !is_text(&arguments[0]) {
+        } else if !is_text(&arguments[0]) && !arguments[0].is_binary() {
             let found = type_name(&arguments[0]);
             return plan_err!(
                 "`{name}` reads JSON text, not {found}: write column.member for a struct, or to_json(column)"
@@ -144,12 +144,23 @@ impl ScalarUDFImpl for Function {
             encode(&first, |json| all.append_option(json.map(String::from_utf8_lossy)))?;
             return Ok(ColumnarValue::Array(Arc::new(all.finish())));
         }
+        // Bytes that are not UTF-8 are null here.
         let texts = texts(&first)?;
-        Ok(ColumnarValue::Array(if self.kind == Kind::Valid {
-            Arc::new(texts.iter().map(|json| Some(scan::find(json?, &[]).is_ok())).collect::<BooleanArray>())
-        } else {
-            results(self.kind, &find_all(&texts, &call.args[1..])?).map_err(invalid)?
-        }))
+        let is_garbled =
+            |row: usize| first.data_type().is_binary() && first.is_valid(row) && texts.is_null(row);
+        if self.kind == Kind::Valid {
+            let is_valid = |(row, json): (usize, Option<&str>)| match json {
+                Some(json) => Some(scan::find(json, &[]).is_ok()),
+                None => is_garbled(row).then_some(false),
+            };
+            return Ok(ColumnarValue::Array(Arc::new(
+                texts.iter().enumerate().map(is_valid).collect::<BooleanArray>(),
+            )));
+        }
+        if texts.null_count() > first.null_count() && (0..texts.len()).any(is_garbled) {
+            return Err(invalid("it is not UTF-8"));
+        }
+        Ok(ColumnarValue::Array(results(self.kind, &find_all(&texts, &call.args[1..])?).map_err(invalid)?))
     }
 }
 

@@ -30,6 +30,22 @@ const HINTS: &[(&str, &str)] = &[
     ),
 ];
 
+/// Our spelling of a window or a temporal join, if the SQL has that of Flink.
+pub(crate) fn for_flink(sql: &str) -> Option<&'static str> {
+    static FORMS: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"(?i)\b(?:(descriptor)\s*\(|for\s+system_time\b)")
+            .expect("a pattern that is written here")
+    });
+    let is_window = FORMS.captures(sql)?.get(1).is_some();
+    Some(if is_window {
+        "write FROM tumble(t, size), hop(t, size, every) or session(t, gap), with lengths such as INTERVAL '1 hour', \
+         and group by window_start or window_end. The time is the source's `eventTime`. Unlike in Flink, hop takes the size first"
+    } else {
+        "for the newest right row at the time of the left one, write ASOF JOIN r ON l.k = r.k AND l.t >= r.t; \
+         for a table's current rows, use a `lookup` step"
+    })
+}
+
 /// A suggested correction for invalid SQL, if one is known.
 pub(crate) fn advice(sql: &str) -> Option<String> {
     static KNOWN: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
@@ -51,5 +67,6 @@ pub(crate) fn advice(sql: &str) -> Option<String> {
     if within("(") || within(")") {
         return Some("each ( needs a matching )".to_owned());
     }
-    KNOWN.iter().find(|(pattern, _)| pattern.is_match(&bare)).map(|(_, help)| (*help).to_owned())
+    let known = || KNOWN.iter().find(|(pattern, _)| pattern.is_match(&bare)).map(|(_, help)| *help);
+    for_flink(&bare).or_else(known).map(str::to_owned)
 }

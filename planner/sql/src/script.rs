@@ -303,6 +303,9 @@ pub fn end_of_table(sql: &str, start: usize) -> Option<usize> {
 }
 
 fn syntax_help(sql: &str) -> &'static str {
+    if let Some(help) = crate::hints::for_flink(sql) {
+        return help;
+    }
     if sql.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word.eq_ignore_ascii_case("unpivot"))
     {
         return "write UNPIVOT t ON a, b INTO NAME n VALUE v; a keyword as a name needs double quotes";

@@ -62,6 +62,7 @@ nav:
           - tasks/orchestrators.md
           - tasks/run-a-job-again.md
           - tasks/incremental-reports.md
+          - tasks/independent-sinks.md
           - tasks/change-a-running-pipeline.md
           - tasks/undo-a-bad-deploy.md
           - repair.md

@@ -81,6 +81,11 @@ fn rolling_files() {
 }
 
 #[test]
+fn streams() {
+    pytest(&["test_streams.py"]);
+}
+
+#[test]
 fn supervision() {
     pytest(&["test_supervision.py"]);
 }

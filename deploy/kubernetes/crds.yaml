@@ -9223,7 +9223,7 @@ spec:
                               type: string
                             nullable: true
                           start:
-                            description: "Where to start a topic that has no saved offsets: `earliest`, `latest`, or a time such as `2026-03-01T09:00:00Z`. Default: earliest. Or offsets by partition: `{0: 17}` or `{orders/0: 17}`. Other partitions start at `earliest`."
+                            description: "Where to start a topic that has no saved offsets: `earliest`, `latest`, a time such as `2026-03-01T09:00:00Z`, or `-1h` for one hour before the start. Default: earliest. Or offsets by partition: `{0: 17}` or `{orders/0: 17}`. Other partitions start at `earliest`."
                             x-kubernetes-preserve-unknown-fields: true
                             nullable: true
                           startGroup:
@@ -12550,7 +12550,7 @@ spec:
                         type: string
                       nullable: true
                     start:
-                      description: "Where to start a topic that has no saved offsets: `earliest`, `latest`, or a time such as `2026-03-01T09:00:00Z`. Default: earliest. Or offsets by partition: `{0: 17}` or `{orders/0: 17}`. Other partitions start at `earliest`."
+                      description: "Where to start a topic that has no saved offsets: `earliest`, `latest`, a time such as `2026-03-01T09:00:00Z`, or `-1h` for one hour before the start. Default: earliest. Or offsets by partition: `{0: 17}` or `{orders/0: 17}`. Other partitions start at `earliest`."
                       x-kubernetes-preserve-unknown-fields: true
                       nullable: true
                     startGroup:

@@ -258,7 +258,7 @@ pub struct RunArgs {
     #[arg(long = "final")]
     pub close_windows: bool,
     /// Continues with a changed manifest even if that discards state. With `--reset` or a savepoint, it also moves output whose input is gone
-    /// to the trash. Without this flag, the error says what would be lost.
+    /// to the trash. It discards rows that a failing target has not taken. Without this flag, the error says what would be lost.
     #[arg(long)]
     pub accept_state_loss: bool,
     /// Discards positions and state, and starts from the beginning. In a job of edition 2, or with `existing: replace`, it also removes

@@ -331,6 +331,16 @@ def test_a_partition_is_superseded_only_from_the_same_script_and_sources(job):
     assert numbers(restore(job, load("second.sql", "us"))) == [1]
 
 
+def test_repaired_rows_go_to_the_trash_with_their_partition(job):
+    sink = {"file": {"path": "out/", "format": "parquet", "partitionBy": ["day"], "existing": "replacePartitions"}}
+    for region, values in ("eu", [1, -2]), ("us", [3]):
+        (job.folder / f"in/{region}.ndjson").write_text("".join(json.dumps({"n": n, "day": 1}) + "\n" for n in values))
+    job.define({"file": {"path": "in/eu.ndjson"}}, sink, steps=[{"validate": {"rules": {"natural": "n >= 0"}}}], edition=2).run()
+    job.run("dlq", "replay", "--correct", "n = -n")
+    job.spec["source"]["file"]["path"] = "in/us.ndjson"
+    assert numbers(restore(job, job.run())) == [1, 2]
+
+
 def test_a_run_for_another_target_moves_the_earlier_dead_letters_to_the_trash(job):
     def load(day):
         return ctl(job, "run", "load.sql", "--quiet", "--set", f"day={day}")

@@ -74,7 +74,7 @@ pub struct ApplyArgs {
     #[arg(long, value_name = "N")]
     pub if_version: Option<u64>,
     /// Continues with a changed manifest even if that discards state. With `--reset` or a savepoint, it also moves output whose input is gone
-    /// to the trash. Without this flag, the error says what would be lost.
+    /// to the trash. It discards rows that a failing target has not taken. Without this flag, the error says what would be lost.
     #[arg(long)]
     pub accept_state_loss: bool,
     /// Discards positions and state, and starts from the beginning. In a job of edition 2, or with `existing: replace`, it also removes
@@ -203,7 +203,7 @@ pub struct RollbackArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub to: u64,
     /// Continues even if that discards state. With `--reset` or a savepoint, it also moves output whose input is gone
-    /// to the trash. Without this flag, the error says what would be lost.
+    /// to the trash. It discards rows that a failing target has not taken. Without this flag, the error says what would be lost.
     #[arg(long)]
     pub accept_state_loss: bool,
     /// Discards positions and state, and starts from the beginning. In a job of edition 2, or with `existing: replace`, it also removes

@@ -34,7 +34,7 @@ fn has_settings(path: &str) -> bool {
     matches!(
         path.split('/').skip(2).collect::<Vec<_>>()[..],
         ["pipelines", _, _]
-            | ["pipelines", _, _, "manifest" | "plan" | "diff"]
+            | ["pipelines", _, _, "manifest" | "plan" | "diff" | "removals" | "trash"]
             | ["objects" | "sources" | "transforms" | "lookups" | "sinks", ..]
     )
 }

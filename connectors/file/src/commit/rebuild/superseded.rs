@@ -124,6 +124,10 @@ impl Replacer {
                 .is_some_and(|(had, gets)| has_lost_many_rows(*had, *gets))
         };
         left.extend(replaced.files.iter().filter(has_shrunk).cloned());
+        // The rows that replays have added belong to the earlier files of their partition.
+        let kept = BTreeSet::from_iter(left.iter().map(|path| self.partition_of(path)));
+        let replayed = replaced.files.iter().filter(|path| replaced.is_replayed(path, &context.pipeline));
+        left.extend(replayed.filter(|path| kept.contains(&self.partition_of(path))).cloned());
         Ok(left)
     }
 

@@ -10032,7 +10032,7 @@ spec:
                             type: boolean
                             nullable: true
                           incremental:
-                            description: "With `mode: query`: a column that increases with each new or changed row. Without it the query is read once."
+                            description: "With `mode: query`: a column that increases with each new or changed row. Without it, only a rebuild or a job that upserts asks the query again."
                             type: string
                             nullable: true
                           key:
@@ -13359,7 +13359,7 @@ spec:
                       type: boolean
                       nullable: true
                     incremental:
-                      description: "With `mode: query`: a column that increases with each new or changed row. Without it the query is read once."
+                      description: "With `mode: query`: a column that increases with each new or changed row. Without it, only a rebuild or a job that upserts asks the query again."
                       type: string
                       nullable: true
                     key:

@@ -214,13 +214,19 @@ impl Control {
         warnings: &[Diagnostic],
         accept: Accept,
     ) -> Result<(PlanProposal, PipelineState)> {
-        let (state, old) = self.known(&compiled.plan, accept).await?;
+        let mut retries = 0..3;
+        let (state, old, diff) = loop {
+            let (state, old) = self.known(&compiled.plan, accept).await?;
+            match migration::diff(&self.0.store, &self.0.registry, &state, old.as_ref(), &compiled.plan).await
+            {
+                Err(error) if may_be_outdated(&error) && retries.next().is_some() => {}
+                diff => break (state, old, diff?),
+            }
+        };
         let removals =
             Removal::section(&self.checks().removals(&state, old.as_ref(), &compiled.plan, accept).await?);
         let explained = conveyor_planner::explain(&compiled) + &removals;
         let summary = conveyor_planner::summarize(&compiled) + &removals;
-        let diff =
-            migration::diff(&self.0.store, &self.0.registry, &state, old.as_ref(), &compiled.plan).await?;
         let version = if state.plan.is_some() { state.version } else { 0 };
         let planned = PlanProposal {
             sha256: migration::fingerprint(&compiled.plan)?,
@@ -334,11 +340,16 @@ impl Control {
         }
         let mut retries = 0..3;
         let mut may_close_files = !validate_only;
-        let (state, old, admitted) = loop {
+        let (state, old, admitted, checkpoint_version) = loop {
             let (state, old) = self.known(&plan, accept).await?;
             let current = if state.plan.is_some() { state.version } else { 0 };
             if expect != current {
                 return Err(stale(expect, current).in_pipeline(&id));
+            }
+            // A reset works without that checkpoint, so its error waits until the version is needed.
+            let checkpoint_version = self.checkpoint_version(&id, &state).await;
+            if checkpoint_version.as_ref().is_err_and(may_be_outdated) && retries.next().is_some() {
+                continue;
             }
             match self.checks().admit(&state, old.as_ref(), plan.clone(), accept).await {
                 Err(error) if may_be_outdated(&error) && retries.next().is_some() => {}
@@ -351,7 +362,7 @@ impl Control {
                     {
                         continue;
                     }
-                    break (state, old, admitted);
+                    break (state, old, admitted, checkpoint_version);
                 }
             }
         };
@@ -378,7 +389,7 @@ impl Control {
             pipeline: id.clone(),
             plan: reference,
             expect_version: if state.plan.is_some() { expect } else { state.version },
-            expect_epoch: self.plan_for_state(&id, &state, &admitted).await?,
+            expect_epoch: Self::plan_for_state(&state, checkpoint_version, &admitted)?,
             reset: accept.reset && !same,
             at_us,
         };
@@ -410,10 +421,9 @@ impl Control {
 
     /// The committed epoch that determines what a new plan inherits: none, or one from an earlier version.
     /// Later epochs do not affect that.
-    async fn plan_for_state(
-        &self,
-        id: &PipelineId,
+    fn plan_for_state(
         state: &PipelineState,
+        checkpoint_version: Result<Option<u64>>,
         admitted: &Admitted,
     ) -> Result<Option<Epoch>> {
         if admitted.has_limited_reset() {
@@ -423,8 +433,13 @@ impl Control {
             return Ok(None);
         }
         let Some(committed) = &state.committed else { return Ok(Some(Epoch(0))) };
-        let manifest = self.0.store.read(id, &committed.manifest).await?;
-        Ok((manifest.plan_version < state.version).then_some(committed.epoch))
+        Ok((checkpoint_version? < Some(state.version)).then_some(committed.epoch))
+    }
+
+    /// The plan version of the last checkpoint. Read it before any slow check, because a running pipeline soon deletes that checkpoint.
+    async fn checkpoint_version(&self, id: &PipelineId, state: &PipelineState) -> Result<Option<u64>> {
+        let Some(committed) = &state.committed else { return Ok(None) };
+        Ok(Some(self.0.store.read(id, &committed.manifest).await?.plan_version))
     }
 
     /// Rolls back to an earlier version's plan, as a new version, and returns that version.

@@ -192,8 +192,8 @@ impl Replacer {
 
     /// Puts the partitions of the filled table in the place of those of the `old` one.
     async fn replace_partitions(&self, new: &TableName, old: &Table) -> Result<Replacement> {
-        let (Publisher { config, client, context, policy, trash, .. }, name) =
-            (&self.sink, self.sink.config.name()?);
+        let Publisher { config, client, context, policy, trash, .. } = &self.sink;
+        let name = config.name()?;
         let partitions = ddl::partitions(client, new).await?;
         let mut kept = match ddl::partitions(client, &name).await {
             // This setting works without SELECT on the table.

@@ -152,7 +152,7 @@ impl Replacer {
     }
 
     /// The same for an edit that replaces some partitions. The entry has all of them if one is not superseded.
-    fn keep_partitions(&self, table: &Table, edit: &mut Edit) -> Result<(Option<TableRecord>, Replacement)> {
+    fn keep_partitions(&self, table: &Table, edit: &mut Edit) -> Result<Option<TableRecord>> {
         let Publisher { context, policy, .. } = &self.sink;
         let recorded = Ledger::of_lineage().read(table)?.unwrap_or_default().entry;
         let before = rows_by_partition(edit.removed.iter().map(|of| &of.file));
@@ -165,9 +165,7 @@ impl Replacer {
         let lineage = Record { entry: self.lineage.entry_of_partitions(), ..Record::default() };
         edit.summary.insert(LINEAGE.to_owned(), serde_json::json!(lineage).to_string());
         let record = policy.record(context, &self.rebuild.by.life, Cause::Rebuild, &table.name);
-        let trashed = trash::keep(record.filter(|_| !are_superseded), edit);
-        let uses_trash = trashed.is_some();
-        Ok((trashed, Replacement::Partitions { replaced: after.into_keys().collect(), uses_trash }))
+        Ok(trash::keep(record.filter(|_| !are_superseded), edit))
     }
 
     async fn find(&self) -> Result<Option<Table>> {
@@ -237,18 +235,23 @@ impl Replacer {
             edit.summary.insert(COLUMNS_MARK.to_owned(), mark(&evolved.metadata.schema().fields));
         }
         let rows = staged.iter().map(|object| object.rows).sum();
-        let (trashed, advice);
-        if self.sink.target.config.existing == Some(Existing::ReplacePartitions) {
-            (trashed, self.replacement) = self.keep_partitions(&table, &mut edit)?;
-            advice = ADVICE_FOR_PARTITIONS;
+        let by_partition = self.sink.target.config.existing == Some(Existing::ReplacePartitions);
+        let trashed = match by_partition {
+            true => self.keep_partitions(&table, &mut edit)?,
+            false => self.keep_unless_superseded(&table, &mut edit, rows)?,
+        };
+        self.replacement = if by_partition {
+            let replaced = rows_by_partition(edit.added.iter()).into_keys().collect();
+            Replacement::Partitions { replaced, uses_trash: trashed.is_some() }
+        } else if trashed.is_some() {
+            Replacement::Trashed
         } else {
-            trashed = self.keep_unless_superseded(&table, &mut edit, rows)?;
-            self.replacement = if trashed.is_some() { Replacement::Trashed } else { Replacement::Superseded };
-            advice = self.lineage.advice();
-        }
+            Replacement::Superseded
+        };
         let record = Record { entry: replace::record(rows), ..Record::default() };
         let replaced = self.sink.send(&table, evolved, edit, record).await?;
         if let Some(record) = trashed {
+            let advice = if by_partition { ADVICE_FOR_PARTITIONS } else { self.lineage.advice() };
             trash::announce(&record, &table, advice);
         }
         Ok(replaced)

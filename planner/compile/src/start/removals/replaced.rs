@@ -48,10 +48,16 @@ pub(super) async fn add(checks: &Checks<'_>, request: Request<'_>, list: &mut Re
         let Some(holdings) = ask_target(checks, request, &known).await else { continue };
         let input = ask_sources(checks, request, &known, &holdings).await;
         match (decide(request, &known, holdings, &input)?, input.possible_loss()) {
-            (Outcome::Deleted, _) => drop(list.superseded.insert(sink.name.clone())),
+            (Outcome::Deleted, _) => {
+                list.superseded.insert(sink.name.clone());
+            }
             // The rows stay, here or in an earlier target to which the sink may return.
-            (Outcome::Kept, Some(loss)) => drop(missing.insert(node.name.clone(), loss)),
-            (Outcome::Trashed, Some(_)) => drop(missing.remove(&node.name)),
+            (Outcome::Kept, Some(loss)) => {
+                missing.insert(node.name.clone(), loss);
+            }
+            (Outcome::Trashed, Some(_)) => {
+                missing.remove(&node.name);
+            }
             (Outcome::Kept | Outcome::Trashed, None) => {}
         }
     }

@@ -12,9 +12,10 @@ use conveyor_model::facts::NodeFact;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::{Manifest, StagedRef};
 use conveyor_model::plan::{Node, Plan, Retry, SinkPlan};
-use conveyor_model::rebuild::{self, is_rebuild};
+use conveyor_model::rebuild::{self, Rebuild, is_rebuild};
 use conveyor_model::results::target_emptied;
 use conveyor_model::sink::{Committer, SinkConnector, SinkContext};
+use conveyor_model::source::LostFiles;
 use conveyor_model::trash::Retention;
 use conveyor_model::waits::Waits;
 use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, PipelineId, Result, TaskId, level, planted};
@@ -198,13 +199,18 @@ impl Publisher {
         metrics: &Metrics,
     ) -> Result<Self> {
         let EngineComponents { registry, clock, .. } = components;
+        let lost_files = match is_rebuild(plan) {
+            true => components.state.lost_files(&plan.pipeline).await?,
+            false => LostFiles::None,
+        };
         let mut targets = Vec::new();
         for (node, sink) in plan.sinks().filter(|(node, _)| share.contains(&node.name)) {
             let connector = connector(registry, sink)?;
             let waits = metrics.waits(&node.name);
             let mut backoff = Backoff::new(sink.retry).told(waits.place());
             let mut committer = loop {
-                let context = context(registry, plan, node, sink, part, 0, clock.clone());
+                let mut context = context(registry, plan, node, sink, part, 0, clock.clone());
+                Rebuild::set_lost_files(&mut context.config, lost_files);
                 let staging = Rows {
                     store: components.state.clone(),
                     pipeline: plan.pipeline.clone(),

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use arrow_array::RecordBatch;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::connector::Registry;
@@ -16,7 +17,7 @@ use crate::life::Holder;
 use crate::plan::{Mode, Plan, SinkPlan};
 use crate::relational::is_script;
 use crate::runs::WriteMode;
-use crate::source::SourceConnector;
+use crate::source::{LostFiles, SourceConnector};
 use crate::trash::{Record, Retention};
 use crate::{Epoch, PipelineId, Result, RowRef};
 
@@ -60,6 +61,55 @@ impl Rebuild {
     /// Reads it from [`SinkContext::config`](crate::sink::SinkContext::config); `None` outside a rebuild.
     pub fn of(config: &Value) -> Option<Self> {
         ConfigFact::REBUILD.get(config)
+    }
+
+    /// Sets [`Self::lost_files`] in the settings of a committer, if they are those of a rebuild.
+    pub fn set_lost_files(config: &mut Value, lost_files: LostFiles) {
+        if let Some(rebuild) = Self::of(config) {
+            ConfigFact::REBUILD.set(config, &Self { lost_files, ..rebuild });
+        }
+    }
+
+    /// Why the input of this run may lack rows of the earlier result.
+    pub fn input_gap(&self) -> Option<InputGap> {
+        if self.reads_deliveries {
+            Some(InputGap::Deliveries)
+        } else {
+            (self.lost_files != LostFiles::None).then_some(InputGap::LostFiles)
+        }
+    }
+
+    /// Whether the input of this run may have the rows of the partitions that it replaces. A job that recomputes the last week
+    /// loses one file each night, and that file's partition stays.
+    pub fn may_supersede_partitions(&self) -> bool {
+        !self.reads_deliveries && self.lost_files != LostFiles::All
+    }
+}
+
+/// Why the result of a rebuild supersedes no earlier one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum InputGap {
+    /// See [`Rebuild::reads_deliveries`].
+    Deliveries,
+    /// See [`Rebuild::lost_files`].
+    LostFiles,
+}
+
+impl InputGap {
+    /// The end of the line that announces the entry of the trash.
+    pub fn advice(self) -> &'static str {
+        match self {
+            Self::Deliveries => {
+                ". With `onReplace: read`, each run replaces the earlier deliveries: \
+                 `laterRuns: incremental` collects them, and a rebuild without `onReplace` needs no trash"
+            }
+            Self::LostFiles => {
+                ". Input files of the earlier result are gone or much smaller. \
+                 `laterRuns: incremental` keeps the rows of such files, and `trash: {keep: 0s}` deletes them at once"
+            }
+        }
     }
 }
 
@@ -111,6 +161,7 @@ pub fn sink_config(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder
             reads_frames: plan.facts().reads_frames,
             has_relative_input: any_source(plan, registry, has_relative_path),
             reads_deliveries: any_source(plan, registry, |connector, of| connector.may_repeat_rows(of)),
+            lost_files: LostFiles::None,
         };
         ConfigFact::REBUILD.set(&mut config, &rebuild);
     } else if can_replace && plan.facts().reset_replaces {
@@ -233,10 +284,6 @@ pub struct EndedRun {
     /// The pipeline's setting.
     pub retention: Retention,
 }
-
-/// The end of the line that announces an entry of the trash, if the rebuild [reads deliveries](Rebuild::reads_deliveries).
-pub const ADVICE_FOR_DELIVERIES: &str = ". With `onReplace: read`, each run replaces the earlier deliveries: \
-    `laterRuns: incremental` collects them, and a rebuild without `onReplace` needs no trash";
 
 /// An incremental job whose output a rebuild would replace.
 #[derive(Debug, Clone)]

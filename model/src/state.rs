@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::reset::{ResetTargets, Superseded};
+use crate::source::LostFiles;
 use crate::{Epoch, Incarnation, PipelineId, Result, TaskId};
 
 /// The objects with the state that a replay of dead letters has added, by step id.
@@ -89,6 +90,14 @@ pub trait StateStore: Send + Sync {
     /// If the store is unavailable.
     async fn superseded(&self, _pipeline: &PipelineId) -> Result<Option<Superseded>> {
         Ok(None)
+    }
+
+    /// How many input files the current run of a rebuild lacks, of those that its last published result had.
+    ///
+    /// # Errors
+    /// If the store is unavailable.
+    async fn lost_files(&self, _pipeline: &PipelineId) -> Result<LostFiles> {
+        Ok(LostFiles::None)
     }
 
     /// What a finished replay has added to a pipeline's state. Replays are numbered from 0, without gaps.

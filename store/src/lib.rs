@@ -11,6 +11,7 @@ pub mod dlq;
 mod ended_replays;
 mod failures;
 mod holder;
+mod input_files;
 mod input_version;
 mod instances;
 mod missing_input;

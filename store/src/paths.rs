@@ -162,6 +162,14 @@ pub(crate) fn input_version(id: &PipelineId) -> String {
     format!("{}/input-version", pipeline(id))
 }
 
+pub(crate) fn input_file_lists(id: &PipelineId) -> String {
+    format!("{}/input-files/", pipeline(id))
+}
+
+pub(crate) fn input_file_list(id: &PipelineId, number: u64) -> String {
+    format!("{}{number:020}.json", input_file_lists(id))
+}
+
 pub(crate) fn missing_input(id: &PipelineId) -> String {
     format!("{}/missing-input.json", pipeline(id))
 }

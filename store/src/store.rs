@@ -323,6 +323,10 @@ impl StateStore for Store {
         self.get_superseded(pipeline).await
     }
 
+    async fn lost_files(&self, pipeline: &PipelineId) -> Result<conveyor_model::source::LostFiles> {
+        self.get_lost_files(pipeline).await
+    }
+
     async fn replay_state(&self, pipeline: &PipelineId, number: u64) -> Result<Option<ReplayState>> {
         self.read_replay_state(pipeline, number).await
     }

@@ -377,3 +377,33 @@ def test_a_job_does_not_overwrite_the_files_of_a_namesake_whose_ledger_a_rebuild
     job.add([{"n": 10, "day": 2}])
     job.run()
     assert numbers(job.folder / "lake/day=2") == [9, 10]
+
+
+@pytest.mark.parametrize("path", ["out/", "out/all.ndjson"])
+@pytest.mark.parametrize("loss", ["deleted", "emptied"])
+def test_a_result_whose_input_file_is_gone_is_kept_even_after_a_failed_run(path, loss, job):
+    job.define(sink={"file": {"path": path, "format": "ndjson"}}, edition=2, laterRuns="rebuild", dlq={"maxRatio": 0})
+    for day in range(5):
+        job.add([{"n": day}])
+        assert job.run("run", "--quiet") == ""
+    monday = min(job.folder.glob("in/*"))
+    monday.unlink() if loss == "deleted" else monday.write_text("")
+    (job.folder / "in/new.ndjson").write_text('{"n": 5}\nbroken\n')
+    job.fails("")
+    (job.folder / "in/new.ndjson").write_text('{"n": 5}\n{"n": 6}\n')
+
+    printed = job.run("run", "--quiet")
+    assert "Input files of the earlier result are gone" in printed
+    assert numbers(restore(job, printed)) == [0, 1, 2, 3, 4]
+    assert job.run("run", "--quiet") == ""
+
+
+def test_replaced_partitions_are_kept_only_if_all_their_input_files_are_gone(job):
+    job.define(sink={"file": FOLDER["file"] | {"partitionBy": ["shop"], "existing": "replacePartitions"}}, edition=2)
+    for day in range(4):
+        job.add([{"n": day, "shop": "a"}])
+        for old in sorted(job.folder.glob("in/*"))[:-2]:
+            old.unlink()
+        assert job.run("run", "--quiet") == ""
+    only_input(job, [{"n": 4, "shop": "a"}, {"n": 5, "shop": "a"}])
+    assert numbers(restore(job, job.run("run", "--quiet"))) == [2, 3]

@@ -233,3 +233,13 @@ def test_values_that_someone_else_has_entered_are_not_superseded(later_runs, fla
     pg.execute("UPDATE t SET note = 'checked' WHERE n = 1")
     query = re.search(r"SELECT \* FROM [^`]*", job.run("run", *flags))[0]
     assert pg.execute(f"SELECT n, note FROM ({query}) kept WHERE note IS NOT NULL").fetchall() == [(1, "checked")]
+
+
+@each_table
+def test_a_result_whose_input_file_is_gone_is_kept(out, trashed, job):
+    job.define(sink=out.sink, edition=2, laterRuns="rebuild").add([{"n": 1}])
+    assert job.run("run", "--quiet") == ""
+    only_input(job, [{"n": 2}])
+    assert (trashed(job.run("run", "--quiet")), out.numbers()) == ([1], [2])
+    job.add([{"n": 3}])
+    assert job.run("run", "--quiet") == ""

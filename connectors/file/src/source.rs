@@ -12,7 +12,7 @@ use conveyor_model::plan::Mode;
 use conveyor_model::predicate::OptionalConditions;
 use conveyor_model::secret::Secrets;
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, EarlierInput, Examined, Pushdown, Rereader, SavedRecords, Source,
+    DiscoverRequest, Discovered, EarlierInput, Examined, InputFiles, InputListing, Pushdown, Rereader, SavedRecords, Source,
     SourceCheckpoint, SourceContext, Survival,
 };
 use conveyor_model::{Error, Positions, Result};
@@ -187,8 +187,10 @@ impl TypedSource for FileSourceConnector {
         names.any(|pattern| overlap::covers(&pattern, product))
     }
 
-    async fn version_of_input(&self, config: SourceConfig) -> Option<String> {
-        let files = discover::files(&config, &*self.secrets, Mode::Job).await.ok()?;
+    async fn listing_of_input(&self, config: SourceConfig) -> InputListing {
+        let Ok(files) = discover::files(&config, &*self.secrets, Mode::Job).await else {
+            return InputListing::default();
+        };
         // A web server need not say when a file has changed.
         let is_known = files.iter().all(|file| file.store.local || file.etag.is_some());
         let hash = files.iter().fold(0, |hash: u64, file| {
@@ -197,7 +199,9 @@ impl TypedSource for FileSourceConnector {
                 file.url, file.size, file.modified_us, file.node, file.etag
             ))
         });
-        is_known.then(|| format!("{} files, {hash:016x}", files.len()))
+        let mut sizes = InputFiles::default();
+        files.iter().for_each(|file| sizes.insert(&file.url, file.size));
+        InputListing::new(is_known.then(|| format!("{} files, {hash:016x}", files.len())), sizes)
     }
 
     fn reads_untyped_text(&self, config: &SourceConfig) -> bool {

@@ -4,7 +4,7 @@
 
 use conveyor_model::PipelineId;
 use conveyor_model::hash::fnv1a;
-use conveyor_model::rebuild::{ADVICE_FOR_DELIVERIES, Rebuild, has_lost_many_rows};
+use conveyor_model::rebuild::{InputGap, Rebuild, has_lost_many_rows};
 
 use crate::staged::Entry;
 
@@ -23,7 +23,8 @@ pub struct Lineage {
     selection: String,
     /// The same for a run that replaces only some partitions. Parameter values count only if they change a source.
     sources: String,
-    reads_deliveries: bool,
+    input_gap: Option<InputGap>,
+    may_supersede_partitions: bool,
 }
 
 /// What a commit knows about the rows that it replaces.
@@ -46,7 +47,8 @@ impl Lineage {
         Self {
             selection: hash(rebuild.selection),
             sources: format!("partitions {}", hash(rebuild.sources)),
-            reads_deliveries: rebuild.reads_deliveries,
+            input_gap: rebuild.input_gap(),
+ may_supersede_partitions: rebuild.may_supersede_partitions(),
         }
     }
 
@@ -60,7 +62,7 @@ impl Lineage {
     pub fn supersedes_partition(&self, rows: u64, earlier: u64, recorded: Option<&Entry>) -> bool {
         recorded.is_none_or(|entry| entry.life == self.sources)
             && !has_lost_many_rows(earlier, rows)
-            && !self.reads_deliveries
+            && self.may_supersede_partitions
     }
 
     /// The entry of a table that has this many rows of this run. An empty entry supersedes nothing.
@@ -79,12 +81,12 @@ impl Lineage {
             && !has_shrunk
             && earlier.shares_a_column
             && !earlier.is_input
-            && !self.reads_deliveries
+            && self.input_gap.is_none()
     }
 
     /// The end of the line that announces an entry of the trash.
     pub fn advice(&self) -> &'static str {
-        if self.reads_deliveries { ADVICE_FOR_DELIVERIES } else { "" }
+        self.input_gap.map_or("", InputGap::advice)
     }
 }
 
@@ -96,7 +98,8 @@ mod tests {
         Lineage {
             selection: selection.to_owned(),
             sources: format!("partitions {selection}"),
-            reads_deliveries: false,
+            input_gap: None,
+ may_supersede_partitions: true,
         }
     }
 
@@ -115,7 +118,7 @@ mod tests {
             assert!(!monday.supersedes(0, &earlier));
             assert!(!monday.supersedes(1, &Earlier { shares_a_column: false, ..earlier.clone() }));
             assert!(!monday.supersedes(1, &Earlier { is_input: true, ..earlier.clone() }));
-            assert!(!Lineage { reads_deliveries: true, ..monday.clone() }.supersedes(1, &earlier));
+            assert!(!Lineage { input_gap: Some(InputGap::LostFiles), ..monday.clone() }.supersedes(1, &earlier));
         }
     }
 

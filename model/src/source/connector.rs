@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 
-use super::{CANNOT_REWIND, SourceCheckpoint};
+use super::{CANNOT_REWIND, InputFiles, InputListing, SourceCheckpoint};
 use super::{
     DiscoverRequest, Discovered, EarlierInput, Examined, Rereader, SavedRecords, Source, SourceContext,
     Survival, no_dry_run, no_rereader,
@@ -145,6 +145,12 @@ pub trait SourceConnector: Send + Sync {
     /// the same. It is also called with the settings of a lookup of the same connector.
     async fn input_version(&self, _config: &serde_json::Value) -> Option<String> {
         None
+    }
+
+    /// The [version](Self::input_version) of the input together with its files. If files of a rebuild's earlier result are gone,
+    /// that result goes to the trash.
+    async fn input_listing(&self, config: &serde_json::Value) -> InputListing {
+        InputListing::new(self.input_version(config).await, InputFiles::default())
     }
 
     /// Whether it guesses types from text, so that `3.10` could be a number or a text.

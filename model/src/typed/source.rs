@@ -7,7 +7,7 @@ use crate::connector::{Abilities, ConnectorSpec, Descriptor, Probe, released};
 use crate::plan::Mode;
 use crate::settings::{ConnectorSettings, Role};
 use crate::source::{
-    CANNOT_REWIND, DiscoverRequest, Discovered, EarlierInput, Examined, Rereader, SavedRecords, Source,
+    CANNOT_REWIND, DiscoverRequest, Discovered, EarlierInput, Examined, InputFiles, InputListing, Rereader, SavedRecords, Source,
     SourceCheckpoint, SourceConnector, SourceContext, Survival, no_dry_run, no_rereader,
 };
 use crate::{Positions, Result};
@@ -141,6 +141,11 @@ pub trait TypedSource: Send + Sync {
     /// See [`SourceConnector::input_version`].
     async fn version_of_input(&self, _settings: Self::Settings) -> Option<String> {
         None
+    }
+
+    /// See [`SourceConnector::input_listing`].
+    async fn listing_of_input(&self, settings: Self::Settings) -> InputListing {
+        InputListing::new(self.version_of_input(settings).await, InputFiles::default())
     }
 
     /// See [`SourceConnector::guesses_types`].
@@ -294,7 +299,12 @@ impl<T: TypedSource> SourceConnector for T {
     }
 
     async fn input_version(&self, config: &Value) -> Option<String> {
-        self.version_of_input(T::Settings::from_config(config).ok()?).await
+        self.input_listing(config).await.version
+    }
+
+    async fn input_listing(&self, config: &Value) -> InputListing {
+        let Ok(settings) = T::Settings::from_config(config) else { return InputListing::default() };
+        self.listing_of_input(settings).await
     }
 
     fn guesses_types(&self, config: &Value) -> bool {

@@ -6,6 +6,7 @@ use conveyor_model::manifest::{Manifest, Manifests};
 use conveyor_model::plan::{Mode, Plan};
 use conveyor_model::rebuild::{can_take_back, is_rebuild};
 use conveyor_model::runs::is_stateless;
+use conveyor_model::source::{InputFiles, InputListing};
 use conveyor_model::state::StateStore as _;
 use conveyor_model::transform::RemoteStep;
 use conveyor_model::{Error, Kind, Result};
@@ -83,9 +84,10 @@ async fn start_over(
     if state.phase == Phase::Draining {
         return Ok(false);
     }
-    let input = input_version(plan, targets.registry).await;
+    let input = list_input(plan, targets.registry).await;
+    let is_published = is_published(store, &state, plan).await?;
     if state.committed.is_some() {
-        if let Some(input) = &input
+        if let Some(input) = &input.version
             && let Some(checkpoint) = interrupted(store, &state, plan).await?
             && checkpoint.plan_version == version
             && store.has_input_version(id, input).await?
@@ -103,7 +105,15 @@ async fn start_over(
         }
     }
     // After the reset, so that an earlier checkpoint is never taken for one of this input.
-    store.put_input_version(id, input).await.map(|()| true)
+    store.put_input_version(id, input.version).await?;
+    store.put_input_files(id, input.files, is_published).await.map(|()| true)
+}
+
+/// Whether the last run is known to have replaced the output.
+async fn is_published(store: &Store, state: &PipelineState, plan: &Plan) -> Result<bool> {
+    let Some(committed) = state.committed.as_ref().filter(|_| state.is_settled()) else { return Ok(false) };
+    let last = if_usable(store.read(&plan.pipeline, &committed.manifest).await)?;
+    Ok(last.is_some_and(|last| last.finished && conveyor_epoch::rebuild::failure_at(plan, &last).is_none()))
 }
 
 /// The last checkpoint, unless it ends a run or is damaged. A run that was interrupted while it published is done again.
@@ -119,18 +129,32 @@ pub(crate) async fn interrupted(
     }
 }
 
-/// The versions of all sources and lookups. Users' code has none.
-async fn input_version(plan: &Plan, registry: &Registry) -> Option<String> {
-    if plan.nodes.iter().flat_map(|node| &node.steps).any(|step| step.op.keyword() == RemoteStep::KEYWORD) {
-        return None;
-    }
-    let mut inputs = Vec::from_iter(plan.sources().map(|(_, source)| (&source.connector, &source.config)));
-    inputs.extend(plan.lookups.values().map(|lookup| (&lookup.connector, &lookup.config)));
+/// The files of all sources, and one version for all sources and lookups. Users' code has no version.
+async fn list_input(plan: &Plan, registry: &Registry) -> InputListing {
+    let mut files = InputFiles::default();
     let mut versions = Vec::new();
-    for (connector, config) in inputs {
-        versions.push(registry.sources.get(connector.as_str())?.input_version(config).await?);
+    for (_, source) in plan.sources() {
+        let listing = listing_of(registry, &source.connector, &source.config).await;
+        versions.push(listing.version);
+        // A frame has a new path in each run.
+        if !plan.facts().reads_frames {
+            files.merge(listing.files);
+        }
     }
-    Some(versions.join("\n"))
+    for lookup in plan.lookups.values() {
+        versions.push(listing_of(registry, &lookup.connector, &lookup.config).await.version);
+    }
+    let mut steps = plan.nodes.iter().flat_map(|node| &node.steps);
+    let has_users_code = steps.any(|step| step.op.keyword() == RemoteStep::KEYWORD);
+    let versions = versions.into_iter().collect::<Option<Vec<_>>>().filter(|_| !has_users_code);
+    InputListing::new(versions.map(|versions| versions.join("\n")), files)
+}
+
+async fn listing_of(registry: &Registry, connector: &str, config: &serde_json::Value) -> InputListing {
+    match registry.sources.get(connector) {
+        Some(connector) => connector.input_listing(config).await,
+        None => InputListing::default(),
+    }
 }
 
 async fn sinks_can_resume(

@@ -83,7 +83,7 @@ impl Replacer {
     /// The record for a removal by this run; `None` if the pipeline keeps no trash.
     fn trash_record(&self, removal: &str) -> Option<Record> {
         let mut record = self.sink.trash_record(&self.rebuild.by.life, Cause::Rebuild, removal)?;
-        record.has_deliveries = self.rebuild.reads_deliveries;
+        record.input_gap = self.rebuild.input_gap();
         Some(record)
     }
 
@@ -113,7 +113,7 @@ impl Replacer {
             let is_empty = staged.iter().all(|part| part.rows == 0);
             let is_superseded = !is_collected
                 && !is_empty
-                && !self.rebuild.reads_deliveries
+                && self.rebuild.input_gap().is_none()
                 && !self.shrinks_file(name, staged).await?;
             let mut copied = None;
             if let Some(record) = self.trash_record(&self.names.staged("whole")).filter(|_| !is_superseded) {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use conveyor_model::rebuild::{ADVICE_FOR_DELIVERIES, ADVICE_FOR_PARTITIONS};
+use conveyor_model::rebuild::{ADVICE_FOR_PARTITIONS, InputGap};
 use conveyor_model::sink::SinkContext;
 use conveyor_model::trash::{self, Cause, FOLDER, LOG_TARGET, SUFFIX, record_path, shell_word, trashed_path};
 use conveyor_model::units::show_size;
@@ -37,9 +37,9 @@ pub(super) struct Record {
     /// A rebuild has removed whole partitions, because they got no rows.
     #[serde(default)]
     pub(super) has_dropped_partitions: bool,
-    /// See [`Rebuild::reads_deliveries`](conveyor_model::rebuild::Rebuild::reads_deliveries).
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) has_deliveries: bool,
+    /// Why the input of a rebuild may lack the removed rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) input_gap: Option<InputGap>,
     /// A rebuild has replaced only the partitions that got rows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_replaced_partitions: bool,
@@ -54,7 +54,7 @@ impl FileCommitter {
         Some(Record {
             removal,
             has_dropped_partitions: false,
-            has_deliveries: false,
+            input_gap: None,
             has_replaced_partitions: false,
         })
     }
@@ -182,14 +182,14 @@ impl Record {
             true => format!("--path {}", shell_word(&place)),
             false => "-f MANIFEST".to_owned(),
         };
-        let advice = if self.has_deliveries {
-            ADVICE_FOR_DELIVERIES
+        let advice = if self.input_gap == Some(InputGap::Deliveries) {
+            InputGap::Deliveries.advice()
         } else if self.has_replaced_partitions {
             ADVICE_FOR_PARTITIONS
         } else if self.has_dropped_partitions {
             ". To keep partitions that get no rows, use `existing: replacePartitions` (OVERWRITE_OR_IGNORE)"
         } else {
-            ""
+            self.input_gap.map_or("", InputGap::advice)
         };
         tracing::warn!(
             target: LOG_TARGET,

@@ -99,7 +99,7 @@ impl Replacer {
         let own_hash = hash(&context.pipeline);
         let is_own = |path: &String| publisher(split_file(path).1) == Some(&own_hash);
         let (mut unexplained, mut left): (BTreeSet<_>, BTreeSet<_>) =
-            replaced.files.iter().cloned().partition(|path| is_own(path) && !self.rebuild.reads_deliveries);
+            replaced.files.iter().cloned().partition(|path| is_own(path) && self.rebuild.may_supersede_partitions());
         left.retain(|path| !replaced.is_replayed(path, &context.pipeline));
         let sources = self.sources();
         let mut earlier = Vec::new();
@@ -159,7 +159,7 @@ impl Replacer {
                 break;
             }
             let Some(change) = Change::read_earlier(target, number).await? else { continue };
-            let supersedes = !self.rebuild.reads_deliveries
+            let supersedes = self.rebuild.input_gap().is_none()
                 && !has_lost_many_rows(change.publish.iter().map(|file| file.rows).sum(), rows)
                 && change.lineage.as_ref().is_some_and(|earlier| lineage.supersedes(earlier));
             for file in &change.publish {

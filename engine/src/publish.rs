@@ -15,7 +15,7 @@ use conveyor_model::plan::{Node, Plan, Retry, SinkPlan};
 use conveyor_model::rebuild::{self, Rebuild, is_rebuild};
 use conveyor_model::results::target_emptied;
 use conveyor_model::sink::{Committer, SinkConnector, SinkContext};
-use conveyor_model::source::LostFiles;
+use conveyor_model::state::StateStore;
 use conveyor_model::trash::Retention;
 use conveyor_model::waits::Waits;
 use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, PipelineId, Result, TaskId, level, planted};
@@ -45,6 +45,7 @@ pub(crate) struct Publisher {
     swept: bool,
     sinks: Vec<Target>,
     planned: PlannedRun,
+    state: Arc<dyn StateStore>,
     clock: Arc<dyn Clock>,
 }
 
@@ -60,6 +61,8 @@ struct Target {
     ledger: Option<Epoch>,
     /// The last epoch has left rows of a result in it.
     has_result: bool,
+    /// See [`Rebuild::has_lost_files`].
+    has_lost_files: bool,
     /// Epochs that have a whole result are marked, which older cluster versions do not do.
     checks_result: bool,
     /// The running plan has this target too. Otherwise nothing would write the rows again that a rollback removes.
@@ -199,18 +202,16 @@ impl Publisher {
         metrics: &Metrics,
     ) -> Result<Self> {
         let EngineComponents { registry, clock, .. } = components;
-        let lost_files = match is_rebuild(plan) {
-            true => components.state.lost_files(&plan.pipeline).await?,
-            false => LostFiles::None,
-        };
         let mut targets = Vec::new();
         for (node, sink) in plan.sinks().filter(|(node, _)| share.contains(&node.name)) {
+            let has_lost_files =
+                is_rebuild(plan) && components.state.has_lost_files(&plan.pipeline, &sink.name).await?;
             let connector = connector(registry, sink)?;
             let waits = metrics.waits(&node.name);
             let mut backoff = Backoff::new(sink.retry).told(waits.place());
             let mut committer = loop {
                 let mut context = context(registry, plan, node, sink, part, 0, clock.clone());
-                Rebuild::set_lost_files(&mut context.config, lost_files);
+                Rebuild::set_lost_files(&mut context.config, has_lost_files);
                 let staging = Rows {
                     store: components.state.clone(),
                     pipeline: plan.pipeline.clone(),
@@ -244,6 +245,7 @@ impl Publisher {
                 committer,
                 ledger: None,
                 has_result: false,
+                has_lost_files,
                 checks_result: part.level >= level::FIFTH,
                 is_continued: part.plan.sinks().any(|(_, now)| registry.same_target(now, sink)),
             });
@@ -260,6 +262,7 @@ impl Publisher {
             swept: false,
             sinks: targets,
             planned: PlannedRun::of(plan, registry),
+            state: components.state.clone(),
             clock: clock.clone(),
         })
     }
@@ -388,6 +391,11 @@ impl Publisher {
         } else if manifest.finished || !is_rebuild(&self.plan) {
             // Concurrently, so that a slow or unavailable target does not delay the others.
             try_join_all(self.sinks.iter_mut().map(|target| target.publish(&self.plan, manifest))).await?;
+            for target in self.sinks.iter_mut().filter(|target| target.has_lost_files) {
+                if let Err(error) = self.state.forget_lost_files(&manifest.pipeline, &target.name).await {
+                    tracing::warn!(%error, sink = %target.name, "the store was not updated, so the next run will use the trash too");
+                }
+            }
         }
         self.sweep(manifest).await;
         if let Some(dlq) = self.dlq.as_ref().filter(|_| self.joins && !dead.is_empty())

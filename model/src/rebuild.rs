@@ -17,7 +17,7 @@ use crate::life::Holder;
 use crate::plan::{Mode, Plan, SinkPlan};
 use crate::relational::is_script;
 use crate::runs::WriteMode;
-use crate::source::{LostFiles, SourceConnector};
+use crate::source::SourceConnector;
 use crate::trash::{Record, Retention};
 use crate::{Epoch, PipelineId, Result, RowRef};
 
@@ -63,10 +63,10 @@ impl Rebuild {
         ConfigFact::REBUILD.get(config)
     }
 
-    /// Sets [`Self::lost_files`] in the settings of a committer, if they are those of a rebuild.
-    pub fn set_lost_files(config: &mut Value, lost_files: LostFiles) {
+    /// Sets [`Self::has_lost_files`] in the settings of a committer, if they are those of a rebuild.
+    pub fn set_lost_files(config: &mut Value, has_lost_files: bool) {
         if let Some(rebuild) = Self::of(config) {
-            ConfigFact::REBUILD.set(config, &Self { lost_files, ..rebuild });
+            ConfigFact::REBUILD.set(config, &Self { has_lost_files, ..rebuild });
         }
     }
 
@@ -75,14 +75,8 @@ impl Rebuild {
         if self.reads_deliveries {
             Some(InputGap::Deliveries)
         } else {
-            (self.lost_files != LostFiles::None).then_some(InputGap::LostFiles)
+            self.has_lost_files.then_some(InputGap::LostFiles)
         }
-    }
-
-    /// Whether the input of this run may have the rows of the partitions that it replaces. A job that recomputes the last week
-    /// loses one file each night, and that file's partition stays.
-    pub fn may_supersede_partitions(&self) -> bool {
-        !self.reads_deliveries && self.lost_files != LostFiles::All
     }
 }
 
@@ -93,7 +87,7 @@ impl Rebuild {
 pub enum InputGap {
     /// See [`Rebuild::reads_deliveries`].
     Deliveries,
-    /// See [`Rebuild::lost_files`].
+    /// See [`Rebuild::has_lost_files`].
     LostFiles,
 }
 
@@ -107,7 +101,7 @@ impl InputGap {
             }
             Self::LostFiles => {
                 ". Input files of the earlier result are gone or much smaller. \
-                 `laterRuns: incremental` keeps the rows of such files, and `trash: {keep: 0s}` deletes them at once"
+                 An incremental job (`laterRuns: incremental`) with a new target keeps the rows of such files, and `trash: {keep: 0s}` deletes them at once"
             }
         }
     }
@@ -161,7 +155,7 @@ pub fn sink_config(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder
             reads_frames: plan.facts().reads_frames,
             has_relative_input: any_source(plan, registry, has_relative_path),
             reads_deliveries: any_source(plan, registry, |connector, of| connector.may_repeat_rows(of)),
-            lost_files: LostFiles::None,
+            has_lost_files: false,
         };
         ConfigFact::REBUILD.set(&mut config, &rebuild);
     } else if can_replace && plan.facts().reset_replaces {
@@ -215,8 +209,8 @@ fn source_identities(plan: &Plan, registry: &Registry) -> BTreeSet<String> {
     identities
 }
 
-/// Whether a result with this many rows is too small to supersede an earlier one, or a partition of it. It more likely comes from
-/// a truncated download, deleted input or late rows.
+/// Whether a result with this many rows is too small to supersede an earlier one. It more likely comes from
+/// a truncated download or deleted input.
 pub fn has_lost_many_rows(earlier: u64, rows: u64) -> bool {
     rows == 0 || has_shrunk(earlier, rows, 10)
 }
@@ -233,8 +227,8 @@ fn has_shrunk(earlier: u64, now: u64, least_loss: u64) -> bool {
 }
 
 /// The end of the line that announces an entry of the trash with replaced partitions.
-pub const ADVICE_FOR_PARTITIONS: &str = ". A run replaces each partition that gets a row, and these had far more rows, \
-    or rows of other input. To keep late rows or several inputs in one partition, read them in one run, or use an incremental job";
+pub const ADVICE_FOR_PARTITIONS: &str = ". A run replaces each partition that gets a row, and these had more rows, \
+    or rows of other input. To keep late rows or several inputs in one partition, read them in one run, or use an incremental job with a new target";
 
 /// What the commit of a rebuild has done to the earlier output of a sink.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use async_trait::async_trait;
 pub use self::backlog::{Backlog, BacklogGauge};
 pub use self::connector::SourceConnector;
 pub use self::earlier::{CANNOT_REWIND, EarlierInput, SourceCheckpoint};
-pub use self::listing::{InputFiles, InputListing, LostFiles};
+pub use self::listing::{InputFiles, InputListing};
 pub use self::records::{RecordChange, SavedRecords};
 pub(crate) use self::reread::no_rereader;
 pub use self::reread::{Reread, Rereader};

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::reset::{ResetTargets, Superseded};
-use crate::source::LostFiles;
 use crate::{Epoch, Incarnation, PipelineId, Result, TaskId};
 
 /// The objects with the state that a replay of dead letters has added, by step id.
@@ -92,12 +91,20 @@ pub trait StateStore: Send + Sync {
         Ok(None)
     }
 
-    /// How many input files the current run of a rebuild lacks, of those that its last published result had.
+    /// Whether the current run of a rebuild lacks input files that the last published result of this sink had.
     ///
     /// # Errors
     /// If the store is unavailable.
-    async fn lost_files(&self, _pipeline: &PipelineId) -> Result<LostFiles> {
-        Ok(LostFiles::None)
+    async fn has_lost_files(&self, _pipeline: &PipelineId, _sink: &str) -> Result<bool> {
+        Ok(false)
+    }
+
+    /// Records that this sink has published the result of the current input files.
+    ///
+    /// # Errors
+    /// If the store is unavailable.
+    async fn forget_lost_files(&self, _pipeline: &PipelineId, _sink: &str) -> Result<()> {
+        Ok(())
     }
 
     /// What a finished replay has added to a pipeline's state. Replays are numbered from 0, without gaps.

@@ -416,12 +416,18 @@ fn states(old: &Plan, new: &Plan, registry: &Registry) -> Vec<StateChange> {
     meaning::judge(&mut all, old, new);
     incremental::judge(&mut all, old, new);
     let new_sinks = sinks(new);
-    for (name, (_, before)) in sinks(old) {
+    let old_sinks = sinks(old);
+    for (&name, &(_, before)) in &old_sinks {
         let parts = parts_of(before, old.mode, registry);
         let (verdict, reason) = ledger(before, new_sinks.get(name).map(|(_, sink)| *sink), parts, registry);
         let is_result =
             new_sinks.get(name).is_some_and(|(node, _)| conveyor_model::relational::is_result(&node.schema));
+        let mut added = new_sinks.iter().filter(|(name, _)| !old_sinks.contains_key(*name));
+        let renamed = added.find(|(_, (_, after))| registry.same_target(after, before));
         let reason = match verdict {
+            StateVerdict::Drop if let Some((new_name, _)) = renamed => format!(
+                "{reason}. If `{new_name}` is the same sink, name it `{name}` again: a reset would write those rows a second time"
+            ),
             StateVerdict::Rebuild if is_result => {
                 "the old target is no longer updated, and the new one keeps outdated rows unless it is empty"
                     .to_owned()

@@ -170,6 +170,10 @@ pub(crate) fn input_file_list(id: &PipelineId, number: u64) -> String {
     format!("{}{number:020}.json", input_file_lists(id))
 }
 
+pub(crate) fn lost_files(id: &PipelineId, sink: &str) -> String {
+    format!("{}/lost-files/{:016x}", pipeline(id), conveyor_model::hash::fnv1a(sink))
+}
+
 pub(crate) fn missing_input(id: &PipelineId) -> String {
     format!("{}/missing-input.json", pipeline(id))
 }

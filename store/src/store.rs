@@ -323,8 +323,12 @@ impl StateStore for Store {
         self.get_superseded(pipeline).await
     }
 
-    async fn lost_files(&self, pipeline: &PipelineId) -> Result<conveyor_model::source::LostFiles> {
-        self.get_lost_files(pipeline).await
+    async fn has_lost_files(&self, pipeline: &PipelineId, sink: &str) -> Result<bool> {
+        Ok(self.objects.get(&paths::lost_files(pipeline, sink)).await?.is_some())
+    }
+
+    async fn forget_lost_files(&self, pipeline: &PipelineId, sink: &str) -> Result<()> {
+        self.objects.delete(&paths::lost_files(pipeline, sink)).await
     }
 
     async fn replay_state(&self, pipeline: &PipelineId, number: u64) -> Result<Option<ReplayState>> {

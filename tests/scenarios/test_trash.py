@@ -49,6 +49,10 @@ def only_input(job, rows):
     job.add(rows)
 
 
+def overwrite_input(job, rows):
+    (job.folder / "in/export.ndjson").write_text("".join(json.dumps(row) + "\n" for row in rows))
+
+
 def daily(job, day, option="", columns="day", target="lake"):
     (job.folder / "in/all.csv").write_text("n,day,shop\n1,1,a\n2,2,a\n")
     (job.folder / "daily.sql").write_text(DAILY.format(target, columns, option))
@@ -357,7 +361,7 @@ def test_a_late_row_moves_its_partition_and_its_dead_letters_to_the_trash(job):
     sink = {"file": {"path": "out/", "format": "parquet", "partitionBy": ["day"], "existing": "replacePartitions"}}
     job.define(sink=sink, steps=[{"validate": {"rules": {"natural": "n >= 0"}}}], edition=2)
     for _ in range(2):
-        only_input(job, [{"n": n, "day": 1} for n in range(-1, 20)])
+        overwrite_input(job, [{"n": n, "day": 1} for n in range(-1, 20)])
         assert "trash" not in job.run("run", "--quiet")
     only_input(job, [{"n": 20, "day": 1}, {"n": 21, "day": 2}])
     printed = job.run("run", "--quiet")
@@ -398,12 +402,45 @@ def test_a_result_whose_input_file_is_gone_is_kept_even_after_a_failed_run(path,
     assert job.run("run", "--quiet") == ""
 
 
-def test_replaced_partitions_are_kept_only_if_all_their_input_files_are_gone(job):
-    job.define(sink={"file": FOLDER["file"] | {"partitionBy": ["shop"], "existing": "replacePartitions"}}, edition=2)
+BY_DAY = {"file": FOLDER["file"] | {"partitionBy": ["day"], "existing": "replacePartitions"}}
+
+
+def test_a_job_that_recomputes_the_last_days_needs_no_trash(job):
+    job.define(sink=BY_DAY, edition=2)
     for day in range(4):
-        job.add([{"n": day, "shop": "a"}])
+        job.add([{"n": day, "day": day}])
         for old in sorted(job.folder.glob("in/*"))[:-2]:
             old.unlink()
         assert job.run("run", "--quiet") == ""
-    only_input(job, [{"n": 4, "shop": "a"}, {"n": 5, "shop": "a"}])
-    assert numbers(restore(job, job.run("run", "--quiet"))) == [2, 3]
+
+
+@pytest.mark.parametrize("runs_between", [0, 1, 17])
+@pytest.mark.parametrize("late", [[5], [5, 6], [5, 6, 7]])
+def test_late_rows_do_not_supersede_a_partition_whose_input_is_archived(runs_between, late, job):
+    job.define(sink=BY_DAY, edition=2)
+    for day in 1, 2:
+        job.add([{"n": n + 2 * day - 2, "day": day} for n in range(2)])
+    job.run()
+    min(job.folder.glob("in/*")).unlink()
+    for _ in range(runs_between):
+        assert job.run("run", "--quiet") == ""
+    job.add([{"n": n, "day": 1} for n in late])
+    assert numbers(restore(job, job.run("run", "--quiet"))) == [0, 1]
+    assert job.run("run", "--quiet") == ""
+
+
+def test_the_single_file_of_a_rebuild_is_kept_when_the_job_becomes_incremental(job):
+    sink = {"path": "out/all.ndjson"}
+    job.add(numbered(0, 2))
+    job.define(sink={"file": sink}, edition=2).run()
+    only_input(job, numbered(2, 4))
+    job.define(sink={"file": sink}, edition=2, laterRuns="incremental").fails("`replace` removes its rows")
+    printed = job.define(sink={"file": sink | {"existing": "replace"}}, edition=2, laterRuns="incremental").run()
+    assert numbers(restore(job, printed)) == [0, 1]
+
+
+def test_a_renamed_sink_gets_its_old_name_as_advice(job):
+    job.add(numbered(0, 2))
+    job.define(laterRuns="incremental").run()
+    job.spec["sink"]["name"] = "lake"
+    job.fails("If `lake` is the same sink, name it `out` again")

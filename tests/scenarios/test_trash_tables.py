@@ -7,7 +7,7 @@ import shutil
 import pytest
 from outputs import TABLES
 from rigs import PASSWORD, numbered
-from test_trash import RESET, ctl, entries, only_input
+from test_trash import RESET, ctl, entries, only_input, overwrite_input
 
 each_table = pytest.mark.parametrize("out", TABLES, indirect=True)
 
@@ -58,7 +58,7 @@ def test_a_run_for_another_day_keeps_the_first(out, more, trashed, job):
 def test_a_broken_download_does_not_destroy_the_table(out, trashed, job):
     job.define(sink=out.having(existing="replace"), edition=2)
     for end in 1, 2:
-        only_input(job, numbered(0, end))
+        overwrite_input(job, numbered(0, end))
         assert job.run("run", "--quiet") == ""
     only_input(job, [{"error": "quota"}])
     assert trashed(job.run()) == [0, 1]
@@ -204,7 +204,7 @@ def test_a_merged_table_does_not_hide_the_row_of_another_writer(ch, job):
 def test_a_truncated_download_does_not_supersede_the_table(out, trashed, job):
     job.define(sink=out.having(existing="replace"), edition=2)
     for end in 100, 90, 60:
-        only_input(job, numbered(0, end))
+        overwrite_input(job, numbered(0, end))
         printed = job.run("run", "--quiet")
         assert bool(printed) == (end == 60)
     assert trashed(printed) == [*range(90)]
@@ -216,7 +216,7 @@ def test_a_late_row_or_another_pipeline_moves_a_partition_to_the_trash(out, tras
         request.getfixturevalue("ch")("CREATE TABLE t (n Int64, day Int64) ENGINE = MergeTree PARTITION BY day ORDER BY n")
     job.define(sink=out.having(existing="replacePartitions", **({"partitionBy": ["day"]} if "iceberg" in out.sink else {})))
     for _ in range(2):
-        only_input(job, [{"n": n, "day": 1} for n in range(20)])
+        overwrite_input(job, [{"n": n, "day": 1} for n in range(20)])
         assert job.run("run", "--quiet") == ""
     only_input(job, [{"n": 20, "day": 1}, {"n": 21, "day": 2}])
     assert (trashed(job.run("run", "--quiet")), out.numbers()) == ([*range(20)], [20, 21])

@@ -12,8 +12,8 @@ use conveyor_model::plan::Mode;
 use conveyor_model::predicate::OptionalConditions;
 use conveyor_model::secret::Secrets;
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, EarlierInput, Examined, InputFiles, InputListing, Pushdown, Rereader, SavedRecords, Source,
-    SourceCheckpoint, SourceContext, Survival,
+    DiscoverRequest, Discovered, EarlierInput, Examined, InputFiles, InputListing, Pushdown, Rereader,
+    SavedRecords, Source, SourceCheckpoint, SourceContext, Survival,
 };
 use conveyor_model::{Error, Positions, Result};
 use conveyor_objects::EnvSecrets;

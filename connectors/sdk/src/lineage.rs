@@ -24,7 +24,6 @@ pub struct Lineage {
     /// The same for a run that replaces only some partitions. Parameter values count only if they change a source.
     sources: String,
     input_gap: Option<InputGap>,
-    may_supersede_partitions: bool,
 }
 
 /// What a commit knows about the rows that it replaces.
@@ -48,7 +47,6 @@ impl Lineage {
             selection: hash(rebuild.selection),
             sources: format!("partitions {}", hash(rebuild.sources)),
             input_gap: rebuild.input_gap(),
- may_supersede_partitions: rebuild.may_supersede_partitions(),
         }
     }
 
@@ -60,9 +58,7 @@ impl Lineage {
     /// Whether a partition of this run takes the place of one with `earlier` rows. `recorded` is the table's entry, which tells only
     /// of its last rebuild. It is `None` if the sink cannot have a ledger.
     pub fn supersedes_partition(&self, rows: u64, earlier: u64, recorded: Option<&Entry>) -> bool {
-        recorded.is_none_or(|entry| entry.life == self.sources)
-            && !has_lost_many_rows(earlier, rows)
-            && self.may_supersede_partitions
+        recorded.is_none_or(|entry| entry.life == self.sources) && rows >= earlier && self.input_gap.is_none()
     }
 
     /// The entry of a table that has this many rows of this run. An empty entry supersedes nothing.
@@ -99,7 +95,6 @@ mod tests {
             selection: selection.to_owned(),
             sources: format!("partitions {selection}"),
             input_gap: None,
- may_supersede_partitions: true,
         }
     }
 
@@ -118,7 +113,9 @@ mod tests {
             assert!(!monday.supersedes(0, &earlier));
             assert!(!monday.supersedes(1, &Earlier { shares_a_column: false, ..earlier.clone() }));
             assert!(!monday.supersedes(1, &Earlier { is_input: true, ..earlier.clone() }));
-            assert!(!Lineage { input_gap: Some(InputGap::LostFiles), ..monday.clone() }.supersedes(1, &earlier));
+            assert!(
+                !Lineage { input_gap: Some(InputGap::LostFiles), ..monday.clone() }.supersedes(1, &earlier)
+            );
         }
     }
 
@@ -128,7 +125,7 @@ mod tests {
         let own = europe.entry_of_partitions();
         assert!(europe.supersedes_partition(300, 300, Some(&own)));
         assert!(europe.supersedes_partition(300, 300, None), "without a ledger");
-        assert!(!europe.supersedes_partition(200, 300, Some(&own)), "late rows");
+        assert!(!europe.supersedes_partition(299, 300, Some(&own)), "late rows");
         assert!(!lineage("asia").supersedes_partition(300, 300, Some(&own)));
         assert!(!europe.supersedes_partition(300, 300, Some(&Entry::default())));
         assert!(

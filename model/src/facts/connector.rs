@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::life::Holder;
-use crate::source::LostFiles;
 
 /// A table that its source can read again at any time.
 ///
@@ -76,9 +75,9 @@ pub struct Rebuild {
     /// A source takes an overwritten file for a new delivery, so a later result never supersedes an earlier one.
     #[serde(default)]
     pub reads_deliveries: bool,
-    /// How many input files of the last published result are gone. Only a committer learns this.
+    /// Input files of the last published result are gone. Only a committer learns this.
     #[serde(default)]
-    pub lost_files: LostFiles,
+    pub has_lost_files: bool,
 }
 
 /// How the changes of a query's result apply to its target.

@@ -28,20 +28,6 @@ impl InputListing {
 #[serde(transparent)]
 pub struct InputFiles(BTreeMap<u64, u64>);
 
-/// How many input files of an earlier result are gone, or have lost much of their content.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub enum LostFiles {
-    /// None, or the files are unknown.
-    #[default]
-    None,
-    /// Some are lost, and others are still there.
-    Some,
-    /// All are lost.
-    All,
-}
-
 impl InputFiles {
     /// Adds a file.
     pub fn insert(&mut self, location: &str, bytes: u64) {
@@ -58,17 +44,9 @@ impl InputFiles {
         self.0.is_empty()
     }
 
-    /// Compares these files with `earlier` ones. A file that has less than half of its size counts as lost.
-    pub fn lost_since(&self, earlier: &Self) -> LostFiles {
-        let mut with_content = earlier.0.iter().filter(|(_, bytes)| **bytes > 0);
-        let is_lost = |(file, bytes): (&u64, &u64)| self.0.get(file).is_none_or(|now| *now < bytes.div_ceil(2));
-        if !with_content.clone().any(is_lost) {
-            LostFiles::None
-        } else if with_content.all(is_lost) {
-            LostFiles::All
-        } else {
-            LostFiles::Some
-        }
+    /// Whether one of the `earlier` files is gone, or has less than half of its size.
+    pub fn lacks_any_of(&self, earlier: &Self) -> bool {
+        earlier.0.iter().any(|(file, bytes)| self.0.get(file).copied().unwrap_or(0) < bytes.div_ceil(2))
     }
 }
 
@@ -85,11 +63,10 @@ mod tests {
     #[test]
     fn a_file_is_lost_if_it_is_gone_or_has_less_than_half_of_its_size() {
         let earlier = files(&[("monday", 100), ("tuesday", 100), ("empty", 0)]);
-        let lost = |now| files(now).lost_since(&earlier);
-        assert_eq!(lost(&[("monday", 50), ("tuesday", 200), ("wednesday", 1)]), LostFiles::None);
-        assert_eq!(lost(&[("monday", 49), ("tuesday", 100)]), LostFiles::Some);
-        assert_eq!(lost(&[("tuesday", 100), ("wednesday", 100)]), LostFiles::Some);
-        assert_eq!(lost(&[("wednesday", 200), ("empty", 0)]), LostFiles::All);
-        assert_eq!(earlier.lost_since(&InputFiles::default()), LostFiles::None);
+        let lacks_any = |now| files(now).lacks_any_of(&earlier);
+        assert!(!lacks_any(&[("monday", 50), ("tuesday", 200), ("wednesday", 1)]));
+        assert!(lacks_any(&[("monday", 49), ("tuesday", 100)]));
+        assert!(lacks_any(&[("tuesday", 100), ("wednesday", 100)]));
+        assert!(!earlier.lacks_any_of(&InputFiles::default()));
     }
 }

@@ -7,8 +7,9 @@ use crate::connector::{Abilities, ConnectorSpec, Descriptor, Probe, released};
 use crate::plan::Mode;
 use crate::settings::{ConnectorSettings, Role};
 use crate::source::{
-    CANNOT_REWIND, DiscoverRequest, Discovered, EarlierInput, Examined, InputFiles, InputListing, Rereader, SavedRecords, Source,
-    SourceCheckpoint, SourceConnector, SourceContext, Survival, no_dry_run, no_rereader,
+    CANNOT_REWIND, DiscoverRequest, Discovered, EarlierInput, Examined, InputFiles, InputListing, Rereader,
+    SavedRecords, Source, SourceCheckpoint, SourceConnector, SourceContext, Survival, no_dry_run,
+    no_rereader,
 };
 use crate::{Positions, Result};
 

@@ -85,7 +85,6 @@ async fn start_over(
         return Ok(false);
     }
     let input = list_input(plan, targets.registry).await;
-    let is_published = is_published(store, &state, plan).await?;
     if state.committed.is_some() {
         if let Some(input) = &input.version
             && let Some(checkpoint) = interrupted(store, &state, plan).await?
@@ -106,14 +105,8 @@ async fn start_over(
     }
     // After the reset, so that an earlier checkpoint is never taken for one of this input.
     store.put_input_version(id, input.version).await?;
-    store.put_input_files(id, input.files, is_published).await.map(|()| true)
-}
-
-/// Whether the last run is known to have replaced the output.
-async fn is_published(store: &Store, state: &PipelineState, plan: &Plan) -> Result<bool> {
-    let Some(committed) = state.committed.as_ref().filter(|_| state.is_settled()) else { return Ok(false) };
-    let last = if_usable(store.read(&plan.pipeline, &committed.manifest).await)?;
-    Ok(last.is_some_and(|last| last.finished && conveyor_epoch::rebuild::failure_at(plan, &last).is_none()))
+    let sinks = Vec::from_iter(plan.sinks().map(|(_, sink)| sink.name.as_str()));
+    store.put_input_files(id, input.files, &sinks).await.map(|()| true)
 }
 
 /// The last checkpoint, unless it ends a run or is damaged. A run that was interrupted while it published is done again.

@@ -195,7 +195,7 @@ impl Targets<'_> {
             let is_renamed = !there.is_empty() && there.iter().all(|(name, _)| *name != node);
             if let Some(why) = stays(&Holdings { replaced: false, ..held }).filter(|_| is_renamed) {
                 let help = format!(
-                    "the sink was called `{node}` then, and `existing: replace` deletes only what a sink of the \
+                    "the sink was called `{node}` then, and a reset deletes only what a sink of the \
                      same name has written: move the older files away"
                 );
                 all.push((why, help));

@@ -30,7 +30,8 @@ impl FileCommitter {
             return self.check_types().await;
         };
         let ours = self.target.exists(name).await? && self.has_made(name).await?;
-        let help = "move it away, or set `existing: append` or `existing: replace`";
+        let help = "move it away, or set `existing: append` or `existing: replace`. \
+            `append` also adds the rows that the file has already, and `replace` removes its rows";
         self.check_there(name, ours)
             .await
             .map_err(|e| if e.code() == codes::TARGET_EXISTS { e.help(help) } else { e })

@@ -188,8 +188,10 @@ impl Replacer {
         let left = self.verify(staged).await?;
         let mut replaced = self.replaced().await?;
         let mut lineage = None;
+        let mut selection = None;
         let trash;
         if self.sink.plan.config.existing.is_by_partition() {
+            selection = Some(self.selection());
             let partitions = self.partitions_of(staged);
             replaced.files.retain(|path| partitions.contains(&self.partition_of(path)));
             trash = self.to_trash(&replaced, staged, number).await?;
@@ -206,6 +208,7 @@ impl Replacer {
         replaced.files.extend(left);
         let mut change = Change::new(by, staged, replaced.files);
         change.lineage = lineage;
+        change.selection = selection;
         change.sources = Some(self.sources());
         change.trash = trash;
         Ok(change)

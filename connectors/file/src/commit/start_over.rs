@@ -54,16 +54,21 @@ impl FileCommitter {
         self.trash_record_in_life(Cause::Reset, &forgotten.to_string()).await
     }
 
-    /// Copies the single file to the trash before the run after a reset replaces it, if the sink has written rows to it.
+    /// Copies the single file to the trash before the run after a reset replaces it, unless its rows are superseded.
     pub(super) async fn trash_earlier_file(&self, name: &str) -> Result<()> {
         let Some(forgotten) = self.context.forgotten else { return Ok(()) };
-        if self.ledger.last_file().await?.as_deref() == Some(name)
-            && !self.had_no_rows().await?
-            && let Some(record) = self.trash_record_of_reset(forgotten, &[name.to_owned()]).await?
-        {
-            record.take_copy(&self.target, name).await?;
+        let record = if self.ledger.last_file().await?.as_deref() != Some(name) {
+            // A rebuild or another program has written it, so the sources have not been asked for its input.
+            self.trash_record_in_life(Cause::Reset, &forgotten.to_string()).await?
+        } else if self.had_no_rows().await? {
+            None
+        } else {
+            self.trash_record_of_reset(forgotten, &[name.to_owned()]).await?
+        };
+        match record {
+            Some(record) => record.take_copy(&self.target, name).await,
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// Whether the ledger lists no row from before the reset. A run that finds its output folder deleted leaves such an empty file.
@@ -121,11 +126,12 @@ impl FileCommitter {
 
     /// Refuses to write the rows of those files a second time.
     pub(super) async fn check_rebuilt(&self) -> Result<()> {
-        let are_replaced = self.is_replaced_on_reset() && self.context.forgotten.is_some();
-        if self.rebuilt_files().await?.is_empty()
-            || are_replaced
-                && !self.target.exists(&rebuild_names::by_partition(&self.context.pipeline)).await?
-        {
+        if self.rebuilt_files().await?.is_empty() {
+            return Ok(());
+        }
+        let is_by_partition =
+            self.target.exists(&rebuild_names::by_partition(&self.context.pipeline)).await?;
+        if self.is_replaced_on_reset() && self.context.forgotten.is_some() && !is_by_partition {
             return Ok(());
         }
         Err(Error::bad_input(
@@ -134,7 +140,10 @@ impl FileCommitter {
         )
         .because("as an incremental job, it would add the same rows again")
         .in_split(self.target.display(""))
-        .help("move them away, or set `laterRuns: rebuild`"))
+        .help(match is_by_partition {
+            true => "move them away, give the sink another path, or set `existing: replacePartitions` again",
+            false => "move them away, or set `laterRuns: rebuild`",
+        }))
     }
 
     /// Files from before a reset that the ledger lacks: those of a rebuild, and of a last epoch that was only partly published.

@@ -16,13 +16,16 @@ pub(super) fn named(name: &str, sum: u32) -> String {
     format!("{stem}{MARK}{sum:08x}.{extension}")
 }
 
+/// The checksum in a name, if it has one.
+pub(crate) fn stated(name: &str) -> Option<u32> {
+    let (_, rest) = name.rsplit_once(MARK).filter(|(_, rest)| !rest.contains('/'))?;
+    u32::from_str_radix(rest.get(..8)?, 16).ok()
+}
+
 /// Compares an object with the checksum in its name, if it has one and still exists.
 /// Fails with `Corrupt` if they differ.
 pub(crate) async fn verify(target: &Target, name: &str) -> Result<()> {
-    let stated = name.rsplit_once(MARK).filter(|(_, rest)| !rest.contains('/'));
-    let Some(stated) = stated.and_then(|(_, rest)| u32::from_str_radix(rest.get(..8)?, 16).ok()) else {
-        return Ok(());
-    };
+    let Some(stated) = stated(name) else { return Ok(()) };
     match sum(target, name).await {
         Ok(found) if found == stated => Ok(()),
         Ok(_) => {

@@ -35,6 +35,9 @@ pub(super) struct Change {
     /// A hash of the pipeline, the sink and the sources. 0.4.0 did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) sources: Option<String>,
+    /// The same with the values of parameters, for a run that replaces only some partitions. 0.4.0 did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) selection: Option<String>,
     /// It includes the files of `trash`, so that 0.4.0 can complete the entry.
     delete: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -56,6 +59,7 @@ impl Change {
             publish: publish.to_vec(),
             lineage: None,
             sources: None,
+            selection: None,
             delete,
             trash: None,
         }

@@ -13,6 +13,7 @@ use super::Replacer;
 use super::journal::{self, Change, ToTrash};
 use super::replaced::Replaced;
 use crate::commit::FileCommitter;
+use crate::write::checksum;
 use crate::write::config::split_file;
 use crate::write::rebuild_names::{hash, publisher};
 
@@ -32,11 +33,30 @@ impl Lineage {
     }
 }
 
+/// What one run has written to a partition.
+#[derive(Default)]
+struct Contents {
+    rows: u64,
+    /// The size and the checksum of each file.
+    files: BTreeSet<(u64, Option<u32>)>,
+}
+
+impl Contents {
+    fn is_repeated_by(&self, later: &Self) -> bool {
+        self.files.iter().all(|file @ (_, checksum)| checksum.is_some() && later.files.contains(file))
+    }
+}
+
 impl Replacer {
     /// That of this run.
     pub(super) fn lineage(&self) -> Lineage {
         let columns = self.sink.context.schema.fields().iter().map(|field| field.name().clone());
-        Lineage { selection: self.hash_with(self.rebuild.selection), columns: columns.collect() }
+        Lineage { selection: self.selection(), columns: columns.collect() }
+    }
+
+    /// See [`Lineage::selection`].
+    pub(super) fn selection(&self) -> String {
+        self.hash_with(self.rebuild.selection)
     }
 
     /// Like the selection of the lineage, but it is the same for parameter values that only filter the input.
@@ -88,7 +108,7 @@ impl Replacer {
     }
 
     /// The same as [`Self::not_superseded`] for a run that replaces only the partitions that get rows. It supersedes the pipeline's
-    /// own files, unless the journal shows that they had other sources, or many more rows.
+    /// own files, unless their input may be gone or they had more rows. A partition with the same bytes is always superseded.
     async fn not_superseded_in_partitions(
         &self,
         replaced: &Replaced,
@@ -99,10 +119,13 @@ impl Replacer {
         let own_hash = hash(&context.pipeline);
         let is_own = |path: &String| publisher(split_file(path).1) == Some(&own_hash);
         let (mut unexplained, mut left): (BTreeSet<_>, BTreeSet<_>) =
-            replaced.files.iter().cloned().partition(|path| is_own(path) && self.rebuild.may_supersede_partitions());
+            replaced.files.iter().cloned().partition(is_own);
         left.retain(|path| !replaced.is_replayed(path, &context.pipeline));
         let sources = self.sources();
+        let selection = self.selection();
+        let mut lacks_input = self.rebuild.input_gap().is_some();
         let mut earlier = Vec::new();
+        let mut doubtful = Vec::new();
         for number in journal::earlier_numbers(next) {
             if unexplained.is_empty() {
                 break;
@@ -110,20 +133,23 @@ impl Replacer {
             let Some(change) = Change::read_earlier(target, number).await? else { continue };
             let has_other_sources = change.sources.is_some_and(|earlier| earlier != sources);
             for file in change.publish.into_iter().filter(|file| unexplained.remove(&file.publish)) {
-                left.extend(has_other_sources.then(|| file.publish.clone()));
+                doubtful.extend((lacks_input || has_other_sources).then(|| file.publish.clone()));
                 earlier.push(file);
             }
+            // That run had no rows for the partitions of older runs, so their input was gone by then.
+            lacks_input |= change.selection.as_ref() == Some(&selection);
         }
-        let before = self.rows_by_partition(&earlier);
-        let after = self.rows_by_partition(staged);
-        let has_shrunk = |path: &&String| {
+        left.extend(unexplained.into_iter().filter(|_| lacks_input));
+        let before = self.contents_by_partition(&earlier);
+        let after = self.contents_by_partition(staged);
+        let holds = |path: &String, test: fn(&Contents, &Contents) -> bool| {
             let partition = self.partition_of(path);
-            before
-                .get(&partition)
-                .zip(after.get(&partition))
-                .is_some_and(|(had, gets)| has_lost_many_rows(*had, *gets))
+            before.get(&partition).zip(after.get(&partition)).is_some_and(|(had, gets)| test(had, gets))
         };
-        left.extend(replaced.files.iter().filter(has_shrunk).cloned());
+        left.extend(doubtful.into_iter().filter(|path| !holds(path, Contents::is_repeated_by)));
+        left.extend(
+            replaced.files.iter().filter(|path| holds(path, |had, gets| gets.rows < had.rows)).cloned(),
+        );
         // The rows that replays have added belong to the earlier files of their partition.
         let kept = BTreeSet::from_iter(left.iter().map(|path| self.partition_of(path)));
         let replayed = replaced.files.iter().filter(|path| replaced.is_replayed(path, &context.pipeline));
@@ -131,12 +157,14 @@ impl Replacer {
         Ok(left)
     }
 
-    fn rows_by_partition(&self, files: &[StagedRef]) -> BTreeMap<Vec<String>, u64> {
-        let mut rows = BTreeMap::new();
+    fn contents_by_partition(&self, files: &[StagedRef]) -> BTreeMap<Vec<String>, Contents> {
+        let mut all = BTreeMap::<_, Contents>::new();
         for file in files {
-            *rows.entry(self.partition_of(&file.publish)).or_default() += file.rows;
+            let contents = all.entry(self.partition_of(&file.publish)).or_default();
+            contents.rows += file.rows;
+            contents.files.insert((file.bytes, checksum::stated(&file.staged)));
         }
-        rows
+        all
     }
 
     /// The replaced files that are not an earlier result of the same selection.

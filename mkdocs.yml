@@ -51,6 +51,7 @@ nav:
           - tasks/recipes.md
           - tasks/times-and-zones.md
           - tasks/nested-json.md
+          - tasks/route-messages.md
           - tasks/enrich.md
           - tasks/aggregate-by-window.md
           - tasks/join-two-streams.md

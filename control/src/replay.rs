@@ -9,6 +9,7 @@ mod into_state;
 mod job;
 pub mod letters_file;
 mod masked;
+mod messages;
 pub mod plan;
 mod recorder;
 pub mod source;

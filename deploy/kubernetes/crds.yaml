@@ -748,6 +748,12 @@ spec:
                             type: integer
                             nullable: true
                         nullable: true
+                      otherFields:
+                        description: "For JSON objects: sinks of JSON write each message with all its fields, and only those that a step uses are decoded."
+                        type: string
+                        enum:
+                          - keep
+                        nullable: true
                       eventTime:
                         description: "The event-time column and its watermark settings."
                         type: object
@@ -4599,6 +4605,335 @@ spec:
                                 type: boolean
                                 nullable: true
                             nullable: true
+                          kafka:
+                            description: "Keeps the last record of each key of Kafka topics in memory, and follows new records. A tombstone deletes its key."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              brokers:
+                                description: "Bootstrap brokers, as `host:port`."
+                                type: array
+                                items:
+                                  type: string
+                                nullable: true
+                              topics:
+                                description: "The topics, or patterns with `*`."
+                                type: array
+                                items:
+                                  type: string
+                                nullable: true
+                              format:
+                                description: "Format of the record values. `avro` and `protobuf` require `registry`. Default: json."
+                                type: string
+                                enum:
+                                  - json
+                                  - avro
+                                  - protobuf
+                                nullable: true
+                              registry:
+                                description: "A schema registry with Confluent's API and wire format."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  url:
+                                    description: "Base URL of the API."
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  subject:
+                                    description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                                    type: string
+                                    nullable: true
+                                  keySubject:
+                                    description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                                    type: string
+                                    nullable: true
+                                  username:
+                                    description: "User name or API key."
+                                    type: string
+                                    nullable: true
+                                  password:
+                                    description: "The password or API secret. Without `username`, a bearer token."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  tls:
+                                    description: "Certificates for an `https` URL."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      caCert:
+                                        description: "PEM file of the CA certificates to trust. They replace the system's."
+                                        type: string
+                                        nullable: true
+                                      cert:
+                                        description: "PEM file of the certificate and chain that Conveyor presents."
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        description: "The private key of `cert`, in PEM format and not encrypted."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          secret:
+                                            type: object
+                                            x-kubernetes-preserve-unknown-fields: true
+                                            properties:
+                                              env:
+                                                type: string
+                                                nullable: true
+                                              file:
+                                                type: string
+                                                nullable: true
+                                              name:
+                                                type: string
+                                                nullable: true
+                                              key:
+                                                type: string
+                                                nullable: true
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              message:
+                                description: "Protobuf: the message whose fields become the columns. By default the first one in the schema."
+                                type: string
+                                nullable: true
+                              keyColumn:
+                                description: "Adds a column with the record key: of the type that the registry has for keys, or else a string. `schema` can declare another type."
+                                type: string
+                                nullable: true
+                              sasl:
+                                description: "SASL authentication."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  mechanism:
+                                    description: "The mechanism that the broker's listener uses."
+                                    type: string
+                                    enum:
+                                      - PLAIN
+                                      - SCRAM-SHA-256
+                                      - SCRAM-SHA-512
+                                      - OAUTHBEARER
+                                      - AWS_MSK_IAM
+                                    nullable: true
+                                  username:
+                                    description: "User name, or an AWS access key. Not used with `OAUTHBEARER`."
+                                    type: string
+                                    nullable: true
+                                  password:
+                                    description: "The password, or the token for `OAUTHBEARER`. It is read again for each connection."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  oauth:
+                                    description: "`OAUTHBEARER`: fetches and renews tokens."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      tokenUrl:
+                                        description: "The token endpoint."
+                                        type: string
+                                        nullable: true
+                                      clientId:
+                                        description: "The client's id."
+                                        type: string
+                                        nullable: true
+                                      clientSecret:
+                                        description: "The client's secret."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          secret:
+                                            type: object
+                                            x-kubernetes-preserve-unknown-fields: true
+                                            properties:
+                                              env:
+                                                type: string
+                                                nullable: true
+                                              file:
+                                                type: string
+                                                nullable: true
+                                              name:
+                                                type: string
+                                                nullable: true
+                                              key:
+                                                type: string
+                                                nullable: true
+                                            nullable: true
+                                        nullable: true
+                                      clientAuth:
+                                        description: "Sends them as basic authentication, or in the body. Default: basic."
+                                        type: string
+                                        enum:
+                                          - basic
+                                          - body
+                                        nullable: true
+                                      scopes:
+                                        description: "Scopes to request."
+                                        type: array
+                                        items:
+                                          type: string
+                                        nullable: true
+                                      audience:
+                                        description: "The API that the token is for."
+                                        type: string
+                                        nullable: true
+                                      form:
+                                        description: "Other form fields, such as `resource`."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        nullable: true
+                                      secretForm:
+                                        description: "Form fields whose values are secrets, such as `refresh_token`."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        nullable: true
+                                      caCert:
+                                        description: "PEM file of the endpoint's CA."
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                  extensions:
+                                    description: "`OAUTHBEARER`: SASL extensions, such as `logicalCluster`."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                  region:
+                                    description: "`AWS_MSK_IAM`: the region, if the brokers' names lack it."
+                                    type: string
+                                    nullable: true
+                                  roleArn:
+                                    description: "`AWS_MSK_IAM`: a role to assume with the process's credentials."
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                              tls:
+                                description: "Encrypts the connections to the brokers. `{}` trusts the system's CAs."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    description: "PEM file of the CA certificates to trust. They replace the system's."
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    description: "PEM file of the certificate and chain that Conveyor presents."
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    description: "The private key of `cert`, in PEM format and not encrypted."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              retryTimeout:
+                                description: "How long a running pipeline retries unreachable brokers or an unreachable registry before it fails. Default: 15m."
+                                type: string
+                                nullable: true
+                              properties:
+                                description: "Client properties, with Kafka's names. Only these are supported."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  client.id:
+                                    description: "The client's name in the brokers' logs and quotas. Default: conveyor."
+                                    type: string
+                                    nullable: true
+                                  request.timeout.ms:
+                                    description: "Timeout of one request. Default: 30000."
+                                    type: integer
+                                    nullable: true
+                                  socket.connection.setup.timeout.ms:
+                                    description: "Timeout for connecting and authenticating. Default: 10000."
+                                    type: integer
+                                    nullable: true
+                                  metadata.max.age.ms:
+                                    description: "How often to check for new partitions and topics. Default: 5000."
+                                    type: integer
+                                    nullable: true
+                                  send.buffer.bytes:
+                                    description: "Size of a socket's send buffer."
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                  receive.buffer.bytes:
+                                    description: "Size of a socket's receive buffer."
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
                           postgres:
                             description: "A PostgreSQL table, view or query, loaded whole or queried by key."
                             type: object
@@ -6695,6 +7030,15 @@ spec:
                             nullable: true
                           timestampColumn:
                             type: string
+                            nullable: true
+                          inherit:
+                            type: array
+                            items:
+                              type: string
+                              enum:
+                                - key
+                                - headers
+                                - timestamp
                             nullable: true
                           topicColumn:
                             type: string
@@ -11026,6 +11370,12 @@ spec:
                       description: "Its version; the active one if omitted or 0."
                       type: integer
                       nullable: true
+                  nullable: true
+                otherFields:
+                  description: "For JSON objects: sinks of JSON write each message with all its fields, and only those that a step uses are decoded."
+                  type: string
+                  enum:
+                    - keep
                   nullable: true
                 eventTime:
                   description: "The event-time column and its watermark settings."
@@ -15392,6 +15742,335 @@ spec:
                                 type: boolean
                                 nullable: true
                             nullable: true
+                          kafka:
+                            description: "Keeps the last record of each key of Kafka topics in memory, and follows new records. A tombstone deletes its key."
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              brokers:
+                                description: "Bootstrap brokers, as `host:port`."
+                                type: array
+                                items:
+                                  type: string
+                                nullable: true
+                              topics:
+                                description: "The topics, or patterns with `*`."
+                                type: array
+                                items:
+                                  type: string
+                                nullable: true
+                              format:
+                                description: "Format of the record values. `avro` and `protobuf` require `registry`. Default: json."
+                                type: string
+                                enum:
+                                  - json
+                                  - avro
+                                  - protobuf
+                                nullable: true
+                              registry:
+                                description: "A schema registry with Confluent's API and wire format."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  url:
+                                    description: "Base URL of the API."
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  subject:
+                                    description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                                    type: string
+                                    nullable: true
+                                  keySubject:
+                                    description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                                    type: string
+                                    nullable: true
+                                  username:
+                                    description: "User name or API key."
+                                    type: string
+                                    nullable: true
+                                  password:
+                                    description: "The password or API secret. Without `username`, a bearer token."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  tls:
+                                    description: "Certificates for an `https` URL."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      caCert:
+                                        description: "PEM file of the CA certificates to trust. They replace the system's."
+                                        type: string
+                                        nullable: true
+                                      cert:
+                                        description: "PEM file of the certificate and chain that Conveyor presents."
+                                        type: string
+                                        nullable: true
+                                      key:
+                                        description: "The private key of `cert`, in PEM format and not encrypted."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          secret:
+                                            type: object
+                                            x-kubernetes-preserve-unknown-fields: true
+                                            properties:
+                                              env:
+                                                type: string
+                                                nullable: true
+                                              file:
+                                                type: string
+                                                nullable: true
+                                              name:
+                                                type: string
+                                                nullable: true
+                                              key:
+                                                type: string
+                                                nullable: true
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              message:
+                                description: "Protobuf: the message whose fields become the columns. By default the first one in the schema."
+                                type: string
+                                nullable: true
+                              keyColumn:
+                                description: "Adds a column with the record key: of the type that the registry has for keys, or else a string. `schema` can declare another type."
+                                type: string
+                                nullable: true
+                              sasl:
+                                description: "SASL authentication."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  mechanism:
+                                    description: "The mechanism that the broker's listener uses."
+                                    type: string
+                                    enum:
+                                      - PLAIN
+                                      - SCRAM-SHA-256
+                                      - SCRAM-SHA-512
+                                      - OAUTHBEARER
+                                      - AWS_MSK_IAM
+                                    nullable: true
+                                  username:
+                                    description: "User name, or an AWS access key. Not used with `OAUTHBEARER`."
+                                    type: string
+                                    nullable: true
+                                  password:
+                                    description: "The password, or the token for `OAUTHBEARER`. It is read again for each connection."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                  oauth:
+                                    description: "`OAUTHBEARER`: fetches and renews tokens."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      tokenUrl:
+                                        description: "The token endpoint."
+                                        type: string
+                                        nullable: true
+                                      clientId:
+                                        description: "The client's id."
+                                        type: string
+                                        nullable: true
+                                      clientSecret:
+                                        description: "The client's secret."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          secret:
+                                            type: object
+                                            x-kubernetes-preserve-unknown-fields: true
+                                            properties:
+                                              env:
+                                                type: string
+                                                nullable: true
+                                              file:
+                                                type: string
+                                                nullable: true
+                                              name:
+                                                type: string
+                                                nullable: true
+                                              key:
+                                                type: string
+                                                nullable: true
+                                            nullable: true
+                                        nullable: true
+                                      clientAuth:
+                                        description: "Sends them as basic authentication, or in the body. Default: basic."
+                                        type: string
+                                        enum:
+                                          - basic
+                                          - body
+                                        nullable: true
+                                      scopes:
+                                        description: "Scopes to request."
+                                        type: array
+                                        items:
+                                          type: string
+                                        nullable: true
+                                      audience:
+                                        description: "The API that the token is for."
+                                        type: string
+                                        nullable: true
+                                      form:
+                                        description: "Other form fields, such as `resource`."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        nullable: true
+                                      secretForm:
+                                        description: "Form fields whose values are secrets, such as `refresh_token`."
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        nullable: true
+                                      caCert:
+                                        description: "PEM file of the endpoint's CA."
+                                        type: string
+                                        nullable: true
+                                    nullable: true
+                                  extensions:
+                                    description: "`OAUTHBEARER`: SASL extensions, such as `logicalCluster`."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                  region:
+                                    description: "`AWS_MSK_IAM`: the region, if the brokers' names lack it."
+                                    type: string
+                                    nullable: true
+                                  roleArn:
+                                    description: "`AWS_MSK_IAM`: a role to assume with the process's credentials."
+                                    type: string
+                                    nullable: true
+                                nullable: true
+                              tls:
+                                description: "Encrypts the connections to the brokers. `{}` trusts the system's CAs."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  caCert:
+                                    description: "PEM file of the CA certificates to trust. They replace the system's."
+                                    type: string
+                                    nullable: true
+                                  cert:
+                                    description: "PEM file of the certificate and chain that Conveyor presents."
+                                    type: string
+                                    nullable: true
+                                  key:
+                                    description: "The private key of `cert`, in PEM format and not encrypted."
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    properties:
+                                      secret:
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                        properties:
+                                          env:
+                                            type: string
+                                            nullable: true
+                                          file:
+                                            type: string
+                                            nullable: true
+                                          name:
+                                            type: string
+                                            nullable: true
+                                          key:
+                                            type: string
+                                            nullable: true
+                                        nullable: true
+                                    nullable: true
+                                nullable: true
+                              retryTimeout:
+                                description: "How long a running pipeline retries unreachable brokers or an unreachable registry before it fails. Default: 15m."
+                                type: string
+                                nullable: true
+                              properties:
+                                description: "Client properties, with Kafka's names. Only these are supported."
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                                properties:
+                                  client.id:
+                                    description: "The client's name in the brokers' logs and quotas. Default: conveyor."
+                                    type: string
+                                    nullable: true
+                                  request.timeout.ms:
+                                    description: "Timeout of one request. Default: 30000."
+                                    type: integer
+                                    nullable: true
+                                  socket.connection.setup.timeout.ms:
+                                    description: "Timeout for connecting and authenticating. Default: 10000."
+                                    type: integer
+                                    nullable: true
+                                  metadata.max.age.ms:
+                                    description: "How often to check for new partitions and topics. Default: 5000."
+                                    type: integer
+                                    nullable: true
+                                  send.buffer.bytes:
+                                    description: "Size of a socket's send buffer."
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                  receive.buffer.bytes:
+                                    description: "Size of a socket's receive buffer."
+                                    x-kubernetes-preserve-unknown-fields: true
+                                    nullable: true
+                                nullable: true
+                            nullable: true
                           postgres:
                             description: "A PostgreSQL table, view or query, loaded whole or queried by key."
                             type: object
@@ -17814,6 +18493,335 @@ spec:
                       type: boolean
                       nullable: true
                   nullable: true
+                kafka:
+                  description: "Keeps the last record of each key of Kafka topics in memory, and follows new records. A tombstone deletes its key."
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    brokers:
+                      description: "Bootstrap brokers, as `host:port`."
+                      type: array
+                      items:
+                        type: string
+                      nullable: true
+                    topics:
+                      description: "The topics, or patterns with `*`."
+                      type: array
+                      items:
+                        type: string
+                      nullable: true
+                    format:
+                      description: "Format of the record values. `avro` and `protobuf` require `registry`. Default: json."
+                      type: string
+                      enum:
+                        - json
+                        - avro
+                        - protobuf
+                      nullable: true
+                    registry:
+                      description: "A schema registry with Confluent's API and wire format."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        url:
+                          description: "Base URL of the API."
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        subject:
+                          description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
+                          type: string
+                          nullable: true
+                        keySubject:
+                          description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
+                          type: string
+                          nullable: true
+                        username:
+                          description: "User name or API key."
+                          type: string
+                          nullable: true
+                        password:
+                          description: "The password or API secret. Without `username`, a bearer token."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        tls:
+                          description: "Certificates for an `https` URL."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            caCert:
+                              description: "PEM file of the CA certificates to trust. They replace the system's."
+                              type: string
+                              nullable: true
+                            cert:
+                              description: "PEM file of the certificate and chain that Conveyor presents."
+                              type: string
+                              nullable: true
+                            key:
+                              description: "The private key of `cert`, in PEM format and not encrypted."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                secret:
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    env:
+                                      type: string
+                                      nullable: true
+                                    file:
+                                      type: string
+                                      nullable: true
+                                    name:
+                                      type: string
+                                      nullable: true
+                                    key:
+                                      type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    message:
+                      description: "Protobuf: the message whose fields become the columns. By default the first one in the schema."
+                      type: string
+                      nullable: true
+                    keyColumn:
+                      description: "Adds a column with the record key: of the type that the registry has for keys, or else a string. `schema` can declare another type."
+                      type: string
+                      nullable: true
+                    sasl:
+                      description: "SASL authentication."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        mechanism:
+                          description: "The mechanism that the broker's listener uses."
+                          type: string
+                          enum:
+                            - PLAIN
+                            - SCRAM-SHA-256
+                            - SCRAM-SHA-512
+                            - OAUTHBEARER
+                            - AWS_MSK_IAM
+                          nullable: true
+                        username:
+                          description: "User name, or an AWS access key. Not used with `OAUTHBEARER`."
+                          type: string
+                          nullable: true
+                        password:
+                          description: "The password, or the token for `OAUTHBEARER`. It is read again for each connection."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                        oauth:
+                          description: "`OAUTHBEARER`: fetches and renews tokens."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            tokenUrl:
+                              description: "The token endpoint."
+                              type: string
+                              nullable: true
+                            clientId:
+                              description: "The client's id."
+                              type: string
+                              nullable: true
+                            clientSecret:
+                              description: "The client's secret."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                secret:
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                  properties:
+                                    env:
+                                      type: string
+                                      nullable: true
+                                    file:
+                                      type: string
+                                      nullable: true
+                                    name:
+                                      type: string
+                                      nullable: true
+                                    key:
+                                      type: string
+                                      nullable: true
+                                  nullable: true
+                              nullable: true
+                            clientAuth:
+                              description: "Sends them as basic authentication, or in the body. Default: basic."
+                              type: string
+                              enum:
+                                - basic
+                                - body
+                              nullable: true
+                            scopes:
+                              description: "Scopes to request."
+                              type: array
+                              items:
+                                type: string
+                              nullable: true
+                            audience:
+                              description: "The API that the token is for."
+                              type: string
+                              nullable: true
+                            form:
+                              description: "Other form fields, such as `resource`."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
+                            secretForm:
+                              description: "Form fields whose values are secrets, such as `refresh_token`."
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              nullable: true
+                            caCert:
+                              description: "PEM file of the endpoint's CA."
+                              type: string
+                              nullable: true
+                          nullable: true
+                        extensions:
+                          description: "`OAUTHBEARER`: SASL extensions, such as `logicalCluster`."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
+                        region:
+                          description: "`AWS_MSK_IAM`: the region, if the brokers' names lack it."
+                          type: string
+                          nullable: true
+                        roleArn:
+                          description: "`AWS_MSK_IAM`: a role to assume with the process's credentials."
+                          type: string
+                          nullable: true
+                      nullable: true
+                    tls:
+                      description: "Encrypts the connections to the brokers. `{}` trusts the system's CAs."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        caCert:
+                          description: "PEM file of the CA certificates to trust. They replace the system's."
+                          type: string
+                          nullable: true
+                        cert:
+                          description: "PEM file of the certificate and chain that Conveyor presents."
+                          type: string
+                          nullable: true
+                        key:
+                          description: "The private key of `cert`, in PEM format and not encrypted."
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                          properties:
+                            secret:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              properties:
+                                env:
+                                  type: string
+                                  nullable: true
+                                file:
+                                  type: string
+                                  nullable: true
+                                name:
+                                  type: string
+                                  nullable: true
+                                key:
+                                  type: string
+                                  nullable: true
+                              nullable: true
+                          nullable: true
+                      nullable: true
+                    retryTimeout:
+                      description: "How long a running pipeline retries unreachable brokers or an unreachable registry before it fails. Default: 15m."
+                      type: string
+                      nullable: true
+                    properties:
+                      description: "Client properties, with Kafka's names. Only these are supported."
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        client.id:
+                          description: "The client's name in the brokers' logs and quotas. Default: conveyor."
+                          type: string
+                          nullable: true
+                        request.timeout.ms:
+                          description: "Timeout of one request. Default: 30000."
+                          type: integer
+                          nullable: true
+                        socket.connection.setup.timeout.ms:
+                          description: "Timeout for connecting and authenticating. Default: 10000."
+                          type: integer
+                          nullable: true
+                        metadata.max.age.ms:
+                          description: "How often to check for new partitions and topics. Default: 5000."
+                          type: integer
+                          nullable: true
+                        send.buffer.bytes:
+                          description: "Size of a socket's send buffer."
+                          x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
+                        receive.buffer.bytes:
+                          description: "Size of a socket's receive buffer."
+                          x-kubernetes-preserve-unknown-fields: true
+                          nullable: true
+                      nullable: true
+                  nullable: true
                 postgres:
                   description: "A PostgreSQL table, view or query, loaded whole or queried by key."
                   type: object
@@ -19491,6 +20499,16 @@ spec:
                     timestampColumn:
                       description: "The column with each record's timestamp."
                       type: string
+                      nullable: true
+                    inherit:
+                      description: "What each record takes from the record of a source with `otherFields: keep`. After a `mask` or a `drop`, it has no default. Default: [key, headers]."
+                      type: array
+                      items:
+                        type: string
+                        enum:
+                          - key
+                          - headers
+                          - timestamp
                       nullable: true
                     topicColumn:
                       description: "The column with each row's topic. The topic must exist."

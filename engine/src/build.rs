@@ -238,7 +238,7 @@ impl Builder<'_> {
                     info: named(&source.name),
                     meter,
                     events: source.event_time.clone().map(|settings| self.event_times(settings, node, id)),
-                    time_reader: TimeReader::new(self.plan(), node)?,
+                    time_reader: TimeReader::with_clock(self.plan(), node, Some(&self.shared.clock))?,
                     dropped: DroppedValues::new(self.plan(), source, &self.components.registry),
                     corrector: self.record_corrector(node, source, id),
                     retry: source.retry,
@@ -247,6 +247,8 @@ impl Builder<'_> {
                     extended_us: 0,
                     quiet: false,
                     split: None,
+                    holding: None,
+                    has_logged_holding: false,
                 })))
             }
         }

@@ -39,6 +39,9 @@ pub(crate) fn micros(ms: u64) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX).saturating_mul(1000)
 }
 
+/// A split is reported as holding windows once it has had no rows for so long, and other splits are as far ahead of it.
+const HOLDS_AFTER_US: u64 = 5_000_000;
+
 /// The steps downstream of a source whose results depend on its watermark.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Downstream {
@@ -295,6 +298,33 @@ impl EventTimes {
         let is_spare = self.has_split_elsewhere && self.newest_us.is_none();
         let at_once = self.endless && (is_spare || !self.downstream.other_input || idle_after.is_none());
         (self.watermark, quiet && !holds && (open || at_once || idle(self.last_rows_us)))
+    }
+
+    /// The greatest event time of this run.
+    pub(crate) fn newest_us(&self) -> Option<i64> {
+        self.newest_us
+    }
+
+    /// The quiet split that keeps windows from closing, although the source has rows up to `newest_us`. There is none if a setting
+    /// will let the watermark pass it.
+    pub(crate) fn holding_split(
+        &self,
+        newest_us: i64,
+        is_behind: impl Fn(&str) -> bool,
+        now_us: u64,
+    ) -> Option<&str> {
+        if !self.endless || !self.downstream.windows || self.settings.idle_timeout_ms.is_some() {
+            return None;
+        }
+        let is_holding = |(id, split): &(&Arc<str>, &Split)| {
+            let own_us =
+                split.max_us.unwrap_or(i64::MIN).max(self.watermark.0.saturating_add(self.lateness_us()));
+            !split.done
+                && now_us.saturating_sub(split.last_rows_us) >= HOLDS_AFTER_US
+                && newest_us > own_us.saturating_add_unsigned(HOLDS_AFTER_US)
+                && !is_behind(id)
+        };
+        self.splits.iter().filter(is_holding).min_by_key(|(_, split)| split.max_us).map(|(id, _)| &**id)
     }
 
     /// Open splits that were idle at the last check.

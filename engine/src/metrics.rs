@@ -237,6 +237,8 @@ pub(crate) struct NodeMetrics {
     subtasks: Vec<SubtaskMetrics>,
     stages: Vec<StageMetrics>,
     waits: Waits,
+    /// The greatest event time that a source's subtasks in this process have read.
+    newest_event_us: AtomicI64,
 }
 
 #[derive(Debug)]
@@ -280,6 +282,7 @@ impl NodeMetrics {
             subtasks: subtasks.collect(),
             stages: stages.collect(),
             waits: Waits::default(),
+            newest_event_us: AtomicI64::new(i64::MIN),
         }
     }
 
@@ -299,6 +302,12 @@ impl NodeMetrics {
 
     pub(crate) fn waits(&self) -> &Waits {
         &self.waits
+    }
+
+    /// Records the greatest event time of one subtask, and returns that of all in this process.
+    pub(crate) fn newest_event_us(&self, own_us: Option<i64>) -> i64 {
+        let own_us = own_us.unwrap_or(i64::MIN);
+        self.newest_event_us.fetch_max(own_us, Relaxed).max(own_us)
     }
 
     pub(crate) fn kind(&self) -> &'static str {

@@ -23,13 +23,19 @@
 //! round-trips, timestamps as RFC 3339 in UTC, binary as base64, maps and structs as objects. Rows with NaN
 //! or infinity, which JSON lacks, are rejected (`json-nan`), as are dates outside the years 0 to 9999
 //! (`text-year`).
+//!
+//! # Messages
+//! A source with `otherFields: keep` also gets each line as a column, and then the whole line must be valid JSON. [`patch`] changes
+//! such a message, and the encoder writes a [complete](conveyor_model::message::complete_field) one in place of its row.
 
 mod cell;
 mod decoder;
 mod encoder;
 mod keys;
 mod members;
+mod message;
 mod nested;
+pub mod patch;
 mod resolve;
 mod split;
 #[cfg(test)]

@@ -13,5 +13,5 @@ pub(crate) mod simd;
 #[cfg(test)]
 pub(crate) mod testing;
 pub(crate) mod time;
-mod views;
+pub(crate) mod views;
 pub(crate) mod write;

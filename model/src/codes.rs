@@ -108,6 +108,8 @@ pub const NAME_INVALID: &str = "name-invalid";
 pub const NEVER_TRUE: &str = "never-true";
 /// The server is `conveyorctl run`, which cannot do this. Edit its manifests and restart it, or use a cluster. (conflict)
 pub const NOT_A_CLUSTER: &str = "not-a-cluster";
+/// The function would give another result when the row is read again. (input)
+pub const NOT_DETERMINISTIC: &str = "not-deterministic";
 /// No answer came in time. Check the address. (unavailable)
 pub const NO_ANSWER: &str = "no-answer";
 /// The server's certificate is not trusted. Give the cluster's CA with `--ca` or `CONVEYOR_CA`. (input)

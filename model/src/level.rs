@@ -22,5 +22,8 @@ pub const FOURTH: u32 = 4;
 /// Plans may use format 5, which has [facts](crate::facts::PlanFacts) such as being a rebuild.
 pub const FIFTH: u32 = 5;
 
+/// Plans may use format 6, which has the [hidden columns](crate::message) of messages.
+pub const SIXTH: u32 = 6;
+
 /// The newest formats that this build reads and writes.
-pub const NEWEST: u32 = FIFTH;
+pub const NEWEST: u32 = SIXTH;

@@ -46,6 +46,7 @@ pub mod lookup;
 pub mod manifest;
 pub mod mask;
 pub mod memory;
+pub mod message;
 pub mod nested;
 pub mod origin;
 pub mod plan;

@@ -44,6 +44,11 @@ pub trait KeyedTable: Send + Sync {
         self.find(keys).await.map_err(CallError::Failed)
     }
 
+    /// Whether it is in this process's memory and follows its source. The engine then caches no result.
+    fn is_live(&self) -> bool {
+        false
+    }
+
     /// How many keys take hardly longer than one. The engine keeps batches large enough to ask for that many.
     fn concurrency(&self) -> usize {
         1

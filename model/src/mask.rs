@@ -6,6 +6,7 @@ use std::sync::Arc;
 use arrow_schema::{DataType, Field, FieldRef};
 use serde::{Deserialize, Serialize};
 
+use crate::message::Edits;
 use crate::plan::{Node, NodeInput, Plan};
 use crate::secret::SecretRef;
 use crate::step::{MaskColumn, MaskMethod, Op};
@@ -43,12 +44,12 @@ impl Masks {
         Self { targets: columns.iter().map(whole).collect(), key: key.cloned() }
     }
 
-    /// The settings of a `mask` step in either stored form.
+    /// The settings of a `mask` step in any stored form.
     pub fn of(op: &Op) -> Option<Self> {
         match op {
             Op::Mask { columns, key } => Some(Self::of_columns(columns, key.as_ref())),
             Op::Extension(extension) if extension.keyword == "mask" => extension.settings().ok(),
-            _ => None,
+            _ => Edits::of(op)?.masks(),
         }
     }
 }
@@ -95,7 +96,7 @@ pub fn masked_type(method: &MaskMethod, from: &DataType) -> DataType {
 
 /// Whether one of a node's steps is a `mask`.
 pub fn has_mask(node: &Node) -> bool {
-    node.steps.iter().any(|step| step.op.keyword() == "mask")
+    node.steps.iter().any(|step| step.op.keyword() == "mask" || Masks::of(&step.op).is_some())
 }
 
 /// The names of the edges that may carry values which a `mask` hides: those that lead to one, and branches that bypass it.

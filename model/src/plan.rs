@@ -124,7 +124,7 @@ impl Forget {
 impl Plan {
     /// Whether a step masks values.
     pub fn has_mask(&self) -> bool {
-        self.nodes.iter().flat_map(|node| &node.steps).any(|step| step.op.keyword() == "mask")
+        self.nodes.iter().any(crate::mask::has_mask)
     }
 
     /// The sources with their nodes.

@@ -57,12 +57,15 @@ pub struct Ordered {
     pub order_by: Vec<String>,
     /// SQL with window functions; none for `sort`.
     pub compute: Vec<NamedExpr>,
+    /// In a stream, only the first row of each partition is used. So no row is late: a repeat is dropped whenever it arrives.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub first_only: bool,
 }
 
 impl Ordered {
     /// These settings.
     pub fn new(grouping: Grouping, order_by: Vec<String>, compute: Vec<NamedExpr>) -> Self {
-        Self { grouping, order_by, compute }
+        Self { grouping, order_by, compute, first_only: false }
     }
 }
 

@@ -25,6 +25,7 @@ pub use self::reread::{Reread, Rereader};
 pub use self::set_aside::SetAside;
 use crate::connector::Probe;
 use crate::dead_letter::Rejected;
+use crate::facts::{ConfigFact, SchemaFact};
 pub use crate::markers::RECORDS_POSITION;
 use crate::plan::Mode;
 use crate::predicate::Predicate;
@@ -279,6 +280,15 @@ impl Examined {
         let discovered = Discovered { schema, projection: true, predicate: Pushdown::No, notes };
         Self { discovered, config: request.config.clone(), warnings: Vec::new() }
     }
+
+    /// Says that the records are JSON objects, if the request asks. `outside` has the columns that are not among their fields.
+    #[must_use]
+    pub fn of_messages(mut self, request: &DiscoverRequest, outside: Vec<String>) -> Self {
+        if request.keeps_other_fields() {
+            SchemaFact::HAS_MESSAGES.set(Arc::make_mut(&mut self.discovered.schema), &outside);
+        }
+        self
+    }
 }
 
 impl From<Discovered> for Probe {
@@ -299,6 +309,13 @@ pub struct DiscoverRequest {
     pub declared: Vec<arrow_schema::FieldRef>,
     /// Job or streaming.
     pub mode: Mode,
+}
+
+impl DiscoverRequest {
+    /// See [`ConfigFact::KEEPS_OTHER_FIELDS`].
+    pub fn keeps_other_fields(&self) -> bool {
+        ConfigFact::KEEPS_OTHER_FIELDS.get(&self.config) == Some(true)
+    }
 }
 
 /// What a subtask needs to open.

@@ -12,12 +12,14 @@ pub(crate) mod needs;
 mod omitted;
 pub(crate) mod optimize;
 pub(crate) mod order;
+mod read_time;
 mod results;
 pub(crate) mod services;
 mod shared_scans;
 mod source_tables;
 mod table_keys;
 mod text_columns;
+mod tombstones;
 pub(crate) mod typing;
 pub(crate) mod union;
 mod unique_key;
@@ -156,6 +158,7 @@ fn passes(
     order::warn_of_overruled(&flow, &mut diags);
     let omitted = omitted::omitted(&flow, graph, catalog);
     changes::guard(&mut flow, graph, catalog);
+    let flow = tombstones::pass_to_tables(flow, graph, catalog, &mut diags);
     let flow = optimize::optimize(flow, graph, catalog);
     match emit::emit(flow, omitted, known, options, &mut notes) {
         Ok(mut plan) => {

@@ -270,6 +270,11 @@ impl Diagnostics {
         self.errors
     }
 
+    /// Whether something was reported with this code.
+    pub(crate) fn has(&self, code: &str) -> bool {
+        self.list.iter().any(|diagnostic| diagnostic.code == code)
+    }
+
     pub(crate) fn error(&mut self, code: &'static str, at: &At, message: impl Into<String>) {
         self.push(Severity::Error, code, at, message.into(), None);
     }

@@ -188,6 +188,9 @@ impl Objects {
             if !s.queried.is_empty() {
                 ConfigFact::QUERIED_TABLES.set(&mut config, &s.queried);
             }
+            if s.keeps_other_fields.is_some() {
+                ConfigFact::KEEPS_OTHER_FIELDS.set(&mut config, &true);
+            }
             let request = DiscoverRequest {
                 name: Arc::from(s.name.value.as_str()),
                 config,

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, FieldRef, Fields, Schema};
 use conveyor_model::columns::Columns;
+use conveyor_model::facts::ConfigFact;
+use conveyor_model::message::is_hidden;
 use conveyor_model::plan::{Mode, Plan, SourcePlan};
 use conveyor_model::source::{DiscoverRequest, Examined, SourceConnector};
 use serde_json::{Map, Value};
@@ -54,7 +56,10 @@ pub fn without_input(
     request: &DiscoverRequest,
 ) -> Option<DiscoverRequest> {
     let before = same_source(plan, connector, request)?;
-    let (config, declared) = (before.config.clone(), discovered(before).cloned().collect());
+    let (mut config, declared) = (before.config.clone(), discovered(before).cloned().collect());
+    if request.keeps_other_fields() {
+        ConfigFact::KEEPS_OTHER_FIELDS.set(&mut config, &true);
+    }
     Some(DiscoverRequest { name: request.name.clone(), config, declared, mode: Mode::Streaming })
 }
 
@@ -88,10 +93,10 @@ fn same_source<'a>(
     sources.next().filter(|before| is_same(before, request, connector.inferred_settings()))
 }
 
-/// A source's columns, without the one that the planner adds.
+/// A source's columns, without those that the planner adds.
 fn discovered(source: &SourcePlan) -> impl Iterator<Item = &FieldRef> {
     let added = conveyor_model::replica::unchanged_columns();
-    source.full_schema.fields().iter().filter(move |field| ***field != added)
+    source.full_schema.fields().iter().filter(move |field| ***field != added && !is_hidden(field.name()))
 }
 
 fn pin_types(before: &SourcePlan, found: &mut Examined) {
@@ -129,7 +134,9 @@ fn pin_types(before: &SourcePlan, found: &mut Examined) {
 
 /// Whether the source had these settings and declared columns.
 fn is_same(before: &SourcePlan, request: &DiscoverRequest, finds: &[&str]) -> bool {
-    let (Value::Object(had), Value::Object(asked)) = (&before.config, &request.config) else { return false };
+    let mut config = request.config.clone();
+    ConfigFact::KEEPS_OTHER_FIELDS.take(&mut config);
+    let (Value::Object(had), Value::Object(asked)) = (&before.config, &config) else { return false };
     let columns = Columns::of(&before.full_schema);
     let declared = request
         .declared

@@ -10,7 +10,9 @@ use std::fmt;
 use arrow_schema::Schema;
 use conveyor_expr::{has_added_function, uses_json};
 use conveyor_model::connector::{Descriptor, Registry};
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::level;
+use conveyor_model::message::TOMBSTONE;
 use conveyor_model::plan::{Node, NodeOutput, Plan, SinkPlan, SourcePlan};
 use conveyor_model::replica::unchanged_columns;
 use conveyor_model::results::{self, SourceTable};
@@ -124,6 +126,12 @@ fn of_source(source: &SourcePlan, output: &Schema, registry: &Registry) -> Added
         if !has_time(&source.full_schema, &time.column) {
             added.push(level::FOURTH, "a computed eventTime");
         }
+    }
+    if SchemaFact::KEEPS_MESSAGE.is_set(&source.full_schema) {
+        added.push(level::SIXTH, "otherFields");
+    }
+    if source.projection.iter().any(|column| column == TOMBSTONE) {
+        added.push(level::SIXTH, "deleting the keys of tombstones");
     }
     let unchanged = unchanged_columns();
     if output.fields().last().is_some_and(|field| **field == unchanged) {

@@ -14,6 +14,7 @@ pub(crate) mod join;
 pub(crate) mod lookup;
 mod mask;
 pub(crate) mod merge;
+pub(crate) mod message;
 pub(crate) mod ordered;
 mod parse;
 mod prelude;
@@ -34,6 +35,7 @@ pub(crate) mod windowed;
 use std::fmt::Debug;
 
 use conveyor_model::mask::Masks;
+use conveyor_model::message::{Edits, READ_TIME_STEP};
 use conveyor_model::relational::CONSOLIDATE;
 use conveyor_model::step::Extension;
 use conveyor_model::transform::RemoteStep;
@@ -160,9 +162,11 @@ pub(crate) trait Operation {
         if after.is_some_and(|after| after.op == before.op && after.input == before.input) {
             return (StateVerdict::Keep, String::new());
         }
-        (StateVerdict::Drop, "the step is changed or removed, so its state would be lost".into())
+        (StateVerdict::Drop, STEP_CHANGED.into())
     }
 }
+
+const STEP_CHANGED: &str = "the step is changed or removed, so its state would be lost";
 
 type Read = fn(&mut Checker<'_>, &Node) -> Option<Arc<dyn Definition>>;
 type Load = fn(&Extension) -> Option<Box<dyn Operation>>;
@@ -211,6 +215,12 @@ pub(crate) fn operation(op: &Op) -> Box<dyn Operation + '_> {
         Op::Extension(extension) => {
             if let Ok(Some(remote)) = RemoteStep::of(op) {
                 return Box::new(remote);
+            }
+            if let Some(edits) = Edits::of(op) {
+                return Box::new(edits);
+            }
+            if extension.keyword == READ_TIME_STEP {
+                return Box::new(message::ReadTime);
             }
             if let Some(only) = op.only()
                 && let Ok(settings) = extension.settings()

@@ -1,29 +1,14 @@
-"""Streams over Kafka: relative starts, JSON in record values, stalled connections and independent sinks."""
+"""Streams over Kafka: starts, messages of any shape, topics as tables, time, and independent sinks."""
 
 import contextlib
 import json
 import re
 import subprocess
 import time
-import uuid
 
 import pytest
-from confluent_kafka import Producer
 from rigs import PROGRAM, ROOT, Proxy, Server, reserved_port, serve
-
-
-class Topic:
-    def __init__(self, port):
-        self.name = f"t{uuid.uuid4().hex}"
-        self.brokers = [f"127.0.0.1:{port}"]
-        self.producer = Producer({"bootstrap.servers": self.brokers[0]})
-
-    def send(self, value, **more):
-        self.producer.produce(self.name, value if isinstance(value, bytes) else json.dumps(value), **more)
-        assert self.producer.flush(60) == 0
-
-    def source(self, **more):
-        return {"kafka": {"brokers": self.brokers, "topics": [self.name], **more}}
+from kafka_topics import Topic
 
 
 @pytest.fixture(scope="module")
@@ -124,3 +109,157 @@ def test_the_spellings_of_flink_get_ours_as_advice(query, advice, job):
     job.add([{"n": 1, "ts": "2026-03-01T09:00:00Z"}])
     job.define(steps=[{"sql": query}], edition=2).fails(advice, "plan")
     assert advice in subprocess.run([PROGRAM, "sql", query], cwd=job.folder, capture_output=True, text=True, check=False).stderr
+
+
+def drain(job, *flags):
+    return job.run("run", "--drain-when-idle", "1s", *flags)
+
+
+def stream(job, source, sink=None, **spec):
+    return job.define(source, sink, **{"mode": "streaming", "edition": 2, "parallelism": 2, "checkpoint": {"interval": "200ms"}} | spec)
+
+
+def test_a_message_keeps_its_key_and_headers_unless_a_step_hides_values(broker, topic, job):
+    out, source = Topic(broker[0]), topic.source(tombstoneColumn="gone") | {"otherFields": "keep"}
+    topic.send(b'{"n": 1.0, "to": "x"}', key=b"\xff", headers=[("h", b"1"), ("h", None)], timestamp=1_700_000_000_000)
+    topic.send(None, key="k")
+    assert "tombstones pass" in job.define(source, out.sink(tombstoneColumn="gone"), edition=2).run("plan")
+    job.run()
+    job.name = "masked"
+    job.define(source, out.sink(), steps=[{"filter": "NOT gone"}, {"drop": ["to", "gone"]}], edition=2).fails("`inherit: []`")
+    job.spec["sink"] |= out.sink(inherit=["timestamp"])
+    job.run()
+    records = out.records()
+    assert [(record.key(), record.value(), record.headers()) for record in records] == [
+        (b"\xff", b'{"n": 1.0, "to": "x"}', [("h", b"1"), ("h", None)]),
+        (b"k", None, None),
+        (None, b'{"n": 1.0}', None),
+    ]
+    assert [record.timestamp()[1] == 1_700_000_000_000 for record in records] == [False, False, True]
+
+
+def test_the_advice_for_a_new_field_keeps_all_fields(topic, job):
+    topic.send_all([{"n": n, "note": "x" * 300} for n in range(1000)])
+    drain(stream(job, topic.source()))
+    topic.send({"n": 1000, "coupon": "A"})
+    drain(job)
+    assert re.search("`(otherFields|schema)", job.dead_letters()[0]["message"])[1] == "otherFields"
+    topic.send({"n": 1001, "coupon": "B"})
+    drain(stream(job, topic.source() | {"otherFields": "keep"}))
+    job.run("dlq", "replay")
+    assert sorted((row for row in job.rows() if row["n"] >= 1000), key=str) == [{"n": 1000, "coupon": "A"}, {"n": 1001, "coupon": "B"}]
+
+
+def test_columns_are_inferred_where_the_source_starts(topic, job):
+    topic.send_all([{"n": n, "note": "x" * 300} for n in range(1000)] + [{"n": 1000, "region": "eu"}])
+    job.define(topic.source(start={"0": 1000}), edition=2).run()
+    assert job.rows() == [{"n": 1000, "note": None, "region": "eu"}]
+
+
+def test_a_lookup_follows_its_topic(broker, topic, job):
+    tiers = Topic(broker[0], partitions=2)
+    for customer, value in (1, "free"), (2, "free"), (3, "free"), (1, "gold"), (2, None):
+        tiers.send(value and {"customer": customer, "tier": value}, key=str(customer))
+    topic.send_all([{"n": n, "customer": n} for n in (1, 2, 3)])
+    stream(job, topic.source(), steps=[{"lookup": tiers.source() | {"on": ["customer"]}}]).start()
+    job.until(lambda: len(job.rows()) == 3)
+    assert {row["n"]: row["tier"] for row in job.rows()} == {1: "gold", 2: None, 3: "free"}
+
+    def tier_of(customer):
+        n = time.time_ns()
+        topic.send({"n": n, "customer": customer})
+        job.until(lambda: n in job.numbers())
+        return next(row["tier"] for row in job.rows() if row["n"] == n)
+
+    for key, value, customer, tier in ("2", {"customer": 2, "tier": "new"}, 2, "new"), ("1", None, 1, None), ("3", b"broken", 3, None):
+        tiers.send(value, key=key)
+        job.until(lambda customer=customer, tier=tier: tier_of(customer) == tier)
+    assert "its key has no row until a valid record follows" in job.log()
+
+
+@pytest.mark.parametrize(("settings", "key"), [({}, "id"), ({"keyColumn": "k"}, "k"), ({"keyColumn": "k", "tombstoneColumn": "gone"}, "k")])
+def test_a_tombstone_deletes_its_key_from_a_table(settings, key, broker, topic, job):
+    out = Topic(broker[0])
+    steps = [{"filter": "balance > 0"}, {"table": {"key": [key]}}, {"sql": "SELECT 'all' AS bank, sum(balance) AS total FROM input GROUP BY 1"}]
+    stream(job, topic.source(**settings), out.sink(key="bank"), steps=steps)
+    job.spec["sinks"] = [job.spec.pop("sink"), {"name": "all", "from": "in", "file": {"path": "out/"}}]
+    job.spec["sinks"][0]["kafka"]["tombstoneColumn"] = "deleted"
+    for n in 1, 2, 4:
+        topic.send({"id": n, "balance": n}, key=str(n))
+    topic.send(None, key="2")
+    drain(job)
+    topic.send(None, key="4")
+    topic.send(None, key="other")
+    drain(job)
+    assert json.loads(out.records()[-1].value())["total"] == 1
+    assert len(job.rows()) == (6 if "tombstoneColumn" in settings else 3)
+
+
+def test_a_tombstone_with_another_key_stops_a_table(broker, topic, job):
+    out = Topic(broker[0])
+    for value, key in ({"id": 1}, "user-1"), ({"id": 2}, "user-2"), (None, "user-1"):
+        topic.send(value, key=key)
+    sink = out.sink(key="id", tombstoneColumn="gone")
+    stream(job, topic.source(), sink, steps=[{"table": {"key": ["id"]}}]).fails("`keyColumn: record_key`", "run", "--drain-when-idle", "1s")
+    sink["kafka"]["key"] = "record_key"
+    drain(stream(job, topic.source(keyColumn="record_key"), sink, steps=[{"table": {"key": ["record_key"]}}]), "--reset")
+    assert [json.loads(record.value())["id"] for record in out.records()] == [2]
+
+
+def test_now_is_the_time_of_reading_also_in_a_replay(topic, job):
+    steps = [{"select": ["n"]}, {"validate": {"rules": [{"name": "positive", "rule": "n > 0"}]}}, {"sql": "SELECT *, epoch(now()) AS seen FROM input"}]
+    times = [time.time()]
+    for n in 0, 2:
+        topic.send({"n": n})
+        drain(stream(job, topic.source(), steps=steps))
+        times.append(time.time())
+    job.run("dlq", "replay", "--correct", "n = 1")
+    seen = {row["n"]: row["seen"] for row in job.rows()}
+    assert times[0] < seen[1] < times[1] < seen[2] < times[2] and set(job.rows()[0]) == {"n", "seen"}
+    job.name = "late"
+    late = [{"aggregate": {"emit": "updates", "compute": {"n": "count(*)"}}}, {"compute": {"at": "now()"}}]
+    stream(job, topic.source(), steps=late).fails("`compute: {read_at: now()}`", "plan")
+
+
+def test_windows_can_follow_the_time_of_reading(topic, job):
+    topic.send_all([{"n": n} for n in range(5)])
+    steps = [{"aggregate": {"window": {"size": "1s"}, "compute": {"n": "count(*)"}}}]
+    stream(job, topic.source() | {"eventTime": {"column": "now()", "maxLag": "1s"}}, steps=steps).start()
+    job.until(lambda: sum(job.numbers()) == 5)
+
+
+def test_row_number_drops_late_repeats(topic, job):
+    topic.send_all([{"n": n, "ts": f"2026-03-01T09:{n:02}:00Z"} for n in (1, 2, 1, 30, 2, 31)])
+    steps = [{"sql": "SELECT n FROM input QUALIFY row_number() OVER (PARTITION BY n ORDER BY ts) = 1"}]
+    drain(stream(job, topic.source() | {"eventTime": {"column": "ts"}}, steps=steps))
+    topic.send({"n": 1, "ts": "2026-03-01T09:01:00Z"})
+    drain(job, "--final")
+    assert (job.numbers(), job.dead_letters()) == ([1, 2, 30, 31], [])
+
+
+def test_a_sink_keeps_the_order_of_live_events(broker, job):
+    topic, out = Topic(broker[0], partitions=2), Topic(broker[0])
+    source = topic.source() | {"schema": {"n": "int64", "ts": "timestamp"}, "eventTime": {"column": "ts"}}
+    stream(job, source, out.sink(key="n"), checkpoint={"interval": "3s"}).start()
+    for partition in 0, 1:
+        topic.send({"n": partition, "ts": "2026-03-01T09:00:00Z"}, partition=partition)
+    job.until(lambda: len(out.records()) == 2)
+    for n in range(2, 12):
+        topic.send({"n": n, "ts": f"2026-03-01T09:00:{n:02}Z"}, partition=n % 2)
+        time.sleep(0.2)
+    job.until(lambda: len(out.records()) == 12)
+    assert "has one subtask" in job.run("plan")
+    # A busy machine may delay one reader, but no record goes back by half of a checkpoint.
+    assert all(abs(place - json.loads(record.value())["n"]) < 4 for place, record in enumerate(out.records()))
+
+
+def test_the_partition_that_holds_windows_is_named(broker, job):
+    topic = Topic(broker[0], partitions=2)
+    topic.send_all([{"ts": f"2026-03-01T09:0{n}:00Z"} for n in range(3)], partition=0)
+    steps = [{"aggregate": {"window": {"size": "1m"}, "compute": {"n": "count(*)"}}}]
+    stream(job, topic.source() | {"eventTime": {"column": "ts"}}, steps=steps).start()
+    job.until(lambda: f"windows wait for `{topic.name}/1`" in job.log())
+    job.stop()
+    job.spec["source"]["eventTime"]["idleTimeout"] = "1s"
+    job.start()
+    job.until(lambda: job.numbers() == [1, 1])

@@ -6,10 +6,12 @@ use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::{Abilities, Probe};
+use conveyor_model::message::MessageSink;
 use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::rebuild::{Rebuild, Support};
 use conveyor_model::runs::WriteMode;
 use conveyor_model::secret::Secrets;
+use conveyor_model::settings::ConnectorSettings as _;
 use conveyor_model::sink::{Committer, Held, Product, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::{PipelineId, Result};
 use conveyor_objects::EnvSecrets;
@@ -70,6 +72,12 @@ impl TypedSink for FileSinkConnector {
         abilities.files = Some(&crate::by_path::ByPath);
         abilities.needs_check_before_start = true;
         abilities.trash = Some(crate::commit::trash::open);
+        abilities.writes_messages = |config| {
+            let config = SinkConfig::from_config(config).ok()?;
+            let format = config.format.or(by_output_name(&config.path).0).unwrap_or(Format::Ndjson);
+            (format == Format::Ndjson && split_tables(&config.path).1.is_none())
+                .then(|| MessageSink::new(config.partition_by.clone(), config.partition_by))
+        };
     }
 
     fn routes_by(&self) -> Option<&'static str> {

@@ -80,13 +80,18 @@ impl FileSourceConnector {
         if *mode == Mode::Job && has_parquet {
             OptionalConditions::LocalTimes.declare(Arc::make_mut(&mut found.schema));
         }
+        let outside = if request.keeps_other_fields() { found.outside_of_messages()? } else { None };
         let discovered = Discovered {
             schema: found.schema,
             projection: true,
             predicate: Pushdown::Exact,
             notes: [found.notes, config.framing.notes(config.follow)].concat(),
         };
-        Ok(Examined { discovered, config: found.settings, warnings: found.warnings })
+        let examined = Examined { discovered, config: found.settings, warnings: found.warnings };
+        Ok(match outside {
+            Some(outside) => examined.of_messages(request, outside),
+            None => examined,
+        })
     }
 }
 

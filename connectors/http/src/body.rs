@@ -15,6 +15,7 @@ use conveyor_model::batch::BATCH_ROWS;
 use conveyor_model::credit::cost;
 use conveyor_model::dead_letter::Rejected;
 use conveyor_model::dropped::Unplanned;
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::origin::RowIds;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::source::{Reread, Rereader, SourceContext, SourceRows};
@@ -165,6 +166,11 @@ impl Columns {
         Ok(Self { full: full.clone(), wanted: Arc::new(Schema::new(fields.collect::<Result<Vec<_>>>()?)) })
     }
 
+    /// Whether the source has `otherFields: keep`.
+    pub(super) fn keeps_messages(&self) -> bool {
+        SchemaFact::KEEPS_MESSAGE.is_set(&self.full)
+    }
+
     pub(super) fn all(&self) -> &[FieldRef] {
         self.full.fields()
     }
@@ -198,7 +204,15 @@ impl Records {
     /// Decodes all records into rows.
     /// Fails with `BadInput` for a problem with the whole body: its header, an Arrow column, or its size.
     pub(super) fn decode(&self, columns: &Columns) -> Result<Rows> {
-        self.refuse_envelope(columns.full.fields())?;
+        if !columns.keeps_messages() {
+            self.refuse_envelope(columns.full.fields())?;
+        } else if matches!(self.format, Format::Csv | Format::Arrow) {
+            return Err(Error::bad_input(
+                codes::HTTP_MEDIA_TYPE,
+                "the body is not JSON, and the source has `otherFields: keep`",
+            )
+            .help("use application/json or application/x-ndjson"));
+        }
         let mut rows = Rows {
             rows: RecordBatch::new_empty(columns.wanted.clone()),
             rejected: Vec::new(),

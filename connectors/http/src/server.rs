@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arrow::datatypes::SchemaRef;
+use arrow::datatypes::{Schema, SchemaRef};
 use async_trait::async_trait;
 use auth::BasicAuth;
 use conveyor_connector_sdk::settings::Settings;
@@ -163,7 +163,15 @@ impl Config {
             let (id, keys) = (DeliveryId::of(self).describe(), self.idempotency_keys);
             note += &format!("; requests with the same {id} are stored once, among the latest {keys}");
         }
-        Ok((declared_schema(&self.with_request_columns(&request.declared))?, note))
+        let columns = self.with_request_columns(&request.declared);
+        Ok((
+            if request.keeps_other_fields() {
+                Arc::new(Schema::new(columns))
+            } else {
+                declared_schema(&columns)?
+            },
+            note,
+        ))
     }
 
     /// Checks the token, certificates and address.

@@ -18,7 +18,9 @@ use conveyor_connector_sdk::typed::{TargetInfo, TypedSink};
 use conveyor_formats::{Encoder, TextFormat};
 use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::manifest::StagedRef;
+use conveyor_model::message::MessageSink;
 use conveyor_model::plan::Mode;
+use conveyor_model::settings::ConnectorSettings as _;
 use conveyor_model::sink::{Committer, Held, Refused, Sink, SinkContext, SinkRequest, Staging};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Batch, Epoch, Error, Result};
@@ -219,6 +221,8 @@ impl TypedSink for HttpSink {
 
     fn declare_abilities(&self, abilities: &mut Abilities) {
         abilities.sends_identities = |_| true;
+        abilities.writes_messages =
+            |config| Some(MessageSink::new(Config::from_config(config).ok()?.key, Vec::new()));
     }
 
     fn templates(&self) -> &'static [&'static str] {
@@ -365,7 +369,6 @@ impl Sink for Writer {
 #[cfg(test)]
 mod tests {
     use arrow::datatypes::{DataType, Field, Schema};
-    use conveyor_connector_sdk::settings::ConnectorSettings as _;
 
     use super::*;
 

@@ -106,7 +106,10 @@ impl TypedSource for HttpSource {
                 config.poll.as_ref().ok_or_else(no_mode)?.discover(&request.declared, &mut warnings).await?
             }
         };
-        Ok(Examined { warnings, ..Examined::new(request, schema, vec![note]) })
+        Ok(Examined {
+            warnings,
+            ..Examined::new(request, schema, vec![note]).of_messages(request, Vec::new())
+        })
     }
 
     async fn test_connection(&self, config: &Config, request: &DiscoverRequest) -> Result<Probe> {

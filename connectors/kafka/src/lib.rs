@@ -23,4 +23,5 @@ pub use source::KafkaSource;
 pub fn register(registry: &mut Registry) {
     registry.add_source(KafkaSource::default());
     registry.add_sink(KafkaSink);
+    registry.add_lookup(source::KafkaLookup);
 }

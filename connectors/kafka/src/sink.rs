@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
+use conveyor_connector_sdk::settings::ConnectorSettings as _;
 use conveyor_connector_sdk::tables;
 use conveyor_connector_sdk::typed::{OutputInfo, SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_model::connector::{Abilities, Probe};
@@ -42,6 +43,8 @@ impl TypedSink for KafkaSink {
 
     fn declare_abilities(&self, abilities: &mut Abilities) {
         abilities.sends_identities = |_| true;
+        abilities.writes_messages = |config| SinkConfig::from_config(config).ok()?.message_sink();
+        abilities.is_read_in_order = true;
     }
 
     fn replica_support(&self) -> Option<&dyn conveyor_model::replica::ReplicaSink> {

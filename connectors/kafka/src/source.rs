@@ -8,6 +8,7 @@ mod group;
 mod keys;
 mod lag;
 mod letter;
+mod lookup;
 mod missing;
 mod partitions;
 mod position;
@@ -19,9 +20,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use conveyor_connector_sdk::settings::Setting as _;
+use conveyor_connector_sdk::settings::{ConnectorSettings as _, Setting as _};
 use conveyor_connector_sdk::typed::{InputInfo, TypedSource};
 use conveyor_model::connector::{Abilities, Probe};
+use conveyor_model::message::Tombstones;
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{
     DiscoverRequest, EarlierInput, Examined, Rereader, Source, SourceCheckpoint, SourceContext, Survival,
@@ -31,6 +33,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 pub(crate) use self::config::SourceConfig;
+pub(crate) use self::lookup::KafkaLookup;
 use self::rows::Rows;
 use super::config::topic_missing;
 use super::retry::retry_until_ready;
@@ -59,6 +62,10 @@ impl TypedSource for KafkaSource {
 
     fn declare_abilities(&self, abilities: &mut Abilities) {
         abilities.finds_all_missing_input = |_| true;
+        abilities.reads_records = |config| {
+            let config = SourceConfig::from_config(config).ok().filter(|config| config.envelope.is_none())?;
+            Some(if config.keeps_tombstones() { Tombstones::Kept } else { Tombstones::Filtered })
+        };
     }
 
     fn replica_support(&self) -> Option<&dyn conveyor_model::replica::ReplicaSource> {

@@ -90,9 +90,10 @@ impl TypedSource for Stdin {
 
     async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
         let format = config.format()?;
+        let has_messages = request.keeps_other_fields() && format == TextFormat::Ndjson;
         let schema = match format {
             TextFormat::Lines => format.infer(&[], true, &request.declared)?.schema,
-            _ if request.declared.is_empty() => {
+            _ if request.declared.is_empty() && !has_messages => {
                 return Err(Error::bad_input(
                     codes::SCHEMA_NEEDED,
                     "standard input cannot be sampled in advance",
@@ -102,8 +103,12 @@ impl TypedSource for Stdin {
             }
             _ => Arc::new(arrow::datatypes::Schema::new(request.declared.clone())),
         };
-        let notes = vec!["standard input: only the declared columns are read".to_owned()];
-        let mut examined = Examined::new(request, schema, notes);
+        let mut examined = Examined::new(request, schema, Vec::new());
+        if has_messages {
+            examined = examined.of_messages(request, Vec::new());
+        } else {
+            examined.discovered.notes.push("standard input: only the declared columns are read".to_owned());
+        }
         examined.discovered.predicate = Pushdown::Exact;
         Ok(examined)
     }

@@ -12,8 +12,10 @@ use conveyor_connector_sdk::typed::{SinkCapabilities, TargetInfo, TypedSink};
 use conveyor_formats::{CsvOptions, Encoder, TextFormat};
 use conveyor_model::connector::Abilities;
 use conveyor_model::manifest::StagedRef;
+use conveyor_model::message::MessageSink;
 use conveyor_model::plan::Mode;
 use conveyor_model::rebuild::Support;
+use conveyor_model::settings::ConnectorSettings as _;
 use conveyor_model::sink::{Committer, Refused, Sink, SinkContext, Staging};
 use conveyor_model::{Batch, Epoch, Result};
 use serde_json::Value;
@@ -114,6 +116,10 @@ impl TypedSink for Stdout {
 
     fn declare_abilities(&self, abilities: &mut Abilities) {
         abilities.prints = Some(serde_json::json!({"format": "csv"}));
+        abilities.writes_messages = |config| {
+            let format = Config::from_config(config).and_then(|config| config.format()).ok()?;
+            (format == TextFormat::Ndjson).then(MessageSink::default)
+        };
     }
 
     fn rebuilds(&self, _: Self::Settings) -> Support {

@@ -10,6 +10,7 @@ use arrow::datatypes::{DataType, SchemaRef};
 use conveyor_expr::{Expr, Select};
 use conveyor_model::Result;
 use conveyor_model::advice::identifier;
+use conveyor_model::message::{Edits, READ_TIME_STEP};
 use conveyor_model::plan::{Node, Plan, Port};
 use conveyor_model::step::{Op, Step};
 use conveyor_model::transform::RemoteStep;
@@ -259,6 +260,14 @@ fn made(step: &Step, name: &String) -> Made {
                 .map_or_else(|_| Made::From(inputs().collect()), Made::Computed);
         }
         Op::Cast { columns } if columns.iter().any(|column| column.name == *name) => vec![name.clone()],
+        op if let Some(edits) = Edits::of(op) => {
+            let old = inputs().find(|old| edits.new_name(old) == Some(name));
+            match old {
+                Some(old) if !edits.decoded.contains(name) => return Made::Copy(old),
+                old => Vec::from_iter(old),
+            }
+        }
+        _ if keyword == READ_TIME_STEP && !existed => Vec::new(),
         Op::Mask { columns, .. } if columns.iter().any(|column| column.name == *name) => vec![name.clone()],
         Op::Extension(_) if existed && ["mask", RemoteStep::KEYWORD].contains(&keyword) => vec![name.clone()],
         Op::Parse(parse) if parse.fields.iter().any(|field| field.name() == name) => {

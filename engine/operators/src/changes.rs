@@ -7,6 +7,7 @@ pub(crate) mod consolidate;
 pub(crate) mod pages;
 pub(crate) mod store;
 pub(crate) mod table;
+mod tombstones;
 pub(crate) mod top;
 
 use std::collections::BTreeSet;

@@ -9,6 +9,7 @@ pub mod codes;
 mod compute;
 mod dedupe;
 mod digit_sort;
+mod edit_message;
 mod event_time;
 mod explode;
 mod failed;
@@ -31,6 +32,7 @@ mod parse;
 pub mod partition;
 mod project;
 mod rate_limit;
+mod read_time;
 mod row_codec;
 mod selected;
 pub mod service_call;
@@ -50,6 +52,7 @@ mod window;
 use arrow::datatypes::SchemaRef;
 use conveyor_expr::{ExprError, Select, with_released_zones};
 use conveyor_model::mask::Masks;
+use conveyor_model::message::{Edits, READ_TIME_STEP};
 use conveyor_model::relational::{CONSOLIDATE, HEAD, TABLE};
 use conveyor_model::step::{Extension, Flatten, Op, Step};
 use conveyor_model::transform::RemoteStep;
@@ -70,6 +73,7 @@ type Build = fn(&Step, &Extension, &BuildContext<'_>) -> Result<Box<dyn Operator
 const EXTENSIONS: &[(&str, Build)] = &[
     ("aggregate", aggregate::build),
     ("dedupe", dedupe::Dedupe::by_key),
+    (Edits::KEYWORD, edit_message::build),
     (HEAD, head::build),
     ("join", join::build),
     ("lookup", |step, all, context| {
@@ -77,6 +81,9 @@ const EXTENSIONS: &[(&str, Build)] = &[
     }),
     ("mask", |step, masks, context| Ok(Box::new(mask::Mask::new(step, masks.settings()?, context)?))),
     ("over", ordered::build),
+    (READ_TIME_STEP, |step, _, context| {
+        Ok(Box::new(read_time::ReadTime::new(step, Some(context.clock.clone()))?))
+    }),
     ("sort", ordered::build),
     ("top", top::build),
     #[cfg(any(test, feature = "testing"))]

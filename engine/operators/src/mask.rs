@@ -148,13 +148,25 @@ impl Operator for Mask {
 }
 
 /// SHA-256, keyed where the step has a key.
-enum Keyed {
+pub(super) enum Keyed {
     Plain,
     Hmac(Box<Hmac<Sha256>>),
 }
 
 impl Keyed {
-    fn new(key: Option<&[u8]>) -> Self {
+    /// Masks one text with `partial`, `hash` or `tokenize`. The other methods give `None`.
+    pub(super) fn hide_text(&self, text: &str, method: &MaskMethod) -> Option<String> {
+        let mut hidden = String::new();
+        match method {
+            MaskMethod::Partial { keep } => partial(text, *keep, &mut hidden),
+            MaskMethod::Hash => hex(&self.of(text.as_bytes()), &mut hidden),
+            MaskMethod::Tokenize => token(&self.of(text.as_bytes()), &mut hidden),
+            MaskMethod::Redact { .. } | MaskMethod::Nullify => return None,
+        }
+        Some(hidden)
+    }
+
+    pub(super) fn new(key: Option<&[u8]>) -> Self {
         match key {
             None => Keyed::Plain,
             Some(key) => {

@@ -53,6 +53,8 @@ struct InOrder {
     sorter: Sorter,
     /// `None` for `sort`.
     partitions: Option<Partitions>,
+    /// See [`Ordered::first_only`].
+    first_only: bool,
     is_passing: bool,
     /// All rows before it are emitted.
     released: Watermark,
@@ -98,6 +100,7 @@ pub(crate) fn build(
         partitions: (!compute.is_empty())
             .then(|| Partitions::new(step, &settings, typed.clone()))
             .transpose()?,
+        first_only: settings.first_only,
         is_passing: false,
         released: Watermark::MIN,
         typed,
@@ -152,7 +155,7 @@ impl InOrder {
 impl Operator for InOrder {
     fn on_batch(&mut self, mut batch: Batch, out: &mut Emitter) -> Result<()> {
         if let Some(times) = &self.times {
-            batch = times.admit(batch, self.state.watermark(), |_, _| true, out)?.0;
+            batch = times.admit(batch, self.state.watermark(), |_, _| !self.first_only, out)?.0;
         }
         let mut failed = Failed::default();
         self.typed.operands().for_each(|operand| failed.add(operand.evaluate(batch.rows()).failures));

@@ -10,6 +10,8 @@ use arrow::array::{Array, ArrayRef, AsArray as _, RecordBatch, TimestampMicrosec
 use arrow::datatypes::{
     DataType, Schema, SchemaRef, TimeUnit, TimestampMicrosecondType, TimestampNanosecondType,
 };
+use conveyor_model::Clock;
+use conveyor_model::message::{Edits, READ_TIME_STEP};
 use conveyor_model::origin::RowIds;
 use conveyor_model::plan::{Node, NodeInput, Plan};
 use conveyor_model::step::{Flatten, OnFail, Op, Step};
@@ -19,7 +21,9 @@ use parking_lot::Mutex;
 use super::layout::{conform, kernel};
 use super::{cast, compute, expands, filter, flatten, parse, project, sql, validate};
 use crate::codes;
+use crate::edit_message::EditMessage;
 use crate::operator::{Emitter, Operator};
+use crate::read_time::ReadTime;
 
 /// The steps from a source to its event time, each with its input. There are none if the source has the column.
 #[derive(Default)]
@@ -32,6 +36,14 @@ impl TimeReader {
     /// # Errors
     /// If no step makes the column.
     pub fn new(plan: &Plan, node: &Node) -> Result<Self> {
+        Self::with_clock(plan, node, None)
+    }
+
+    /// The same with the clock of `now()`, which is null without one.
+    ///
+    /// # Errors
+    /// If no step makes the column.
+    pub fn with_clock(plan: &Plan, node: &Node, clock: Option<&Arc<dyn Clock>>) -> Result<Self> {
         let NodeInput::Source(source) = &node.input else { return Ok(Self::default()) };
         let Some(time) =
             source.event_time.as_ref().filter(|time| !has_time(&source.full_schema, &time.column))
@@ -46,7 +58,7 @@ impl TimeReader {
         })?;
         let steps = path
             .into_iter()
-            .filter_map(|step| Some(build(step)?.map(|operator| (step.input.clone(), operator))));
+            .filter_map(|step| Some(build(step, clock)?.map(|operator| (step.input.clone(), operator))));
         Ok(Self { column, steps: Mutex::new(steps.collect::<Result<_>>()?) })
     }
 
@@ -99,7 +111,7 @@ fn path<'p>(plan: &'p Plan, source: &'p Node, column: &str) -> Option<Vec<&'p St
     let (mut open, mut seen) = (vec![(source, Vec::new())], BTreeSet::new());
     'nodes: while let Some((node, mut path)) = open.pop() {
         for step in &node.steps {
-            if build(step).is_none() {
+            if build(step, None).is_none() {
                 continue 'nodes;
             }
             path.push(step);
@@ -114,7 +126,7 @@ fn path<'p>(plan: &'p Plan, source: &'p Node, column: &str) -> Option<Vec<&'p St
 }
 
 /// The operator of a step that makes at most one row of each row, from that row alone.
-fn build(step: &Step) -> Option<Result<Box<dyn Operator>>> {
+fn build(step: &Step, clock: Option<&Arc<dyn Clock>>) -> Option<Result<Box<dyn Operator>>> {
     fn boxed(operator: impl Operator + 'static) -> Box<dyn Operator> {
         Box::new(operator)
     }
@@ -129,7 +141,10 @@ fn build(step: &Step) -> Option<Result<Box<dyn Operator>>> {
         }
         Op::Validate { rules, .. } => validate::Validate::new(step, rules, OnFail::Drop).map(boxed),
         Op::Sql { query } if !expands(step) => sql::Sql::new(step, query).map(boxed),
-        _ => return None,
+        op if op.keyword() == READ_TIME_STEP => ReadTime::new(step, clock.cloned()).map(boxed),
+        op => {
+            EditMessage::new(step, &Edits::of(op).filter(|edits| edits.masks().is_none())?, None).map(boxed)
+        }
     })
 }
 

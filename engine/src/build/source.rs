@@ -94,7 +94,8 @@ impl Builder<'_> {
                         opened.allow_repeats();
                     }
                     if let Some(event_time) = &source.event_time {
-                        let reader = Arc::new(TimeReader::new(self.plan(), node)?);
+                        let reader =
+                            Arc::new(TimeReader::with_clock(self.plan(), node, Some(&self.shared.clock))?);
                         opened.set_first_event_time(first_time(
                             event_time,
                             reader,

@@ -10,6 +10,7 @@ use conveyor_epoch::Backoff;
 use conveyor_model::plan::{Port, Retry};
 use conveyor_model::progress::{Progress, Report};
 use conveyor_model::source::{Read, Source, SourceRows};
+use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Positions, Result, RowCounters, planted};
 use tokio_util::sync::CancellationToken;
 
@@ -61,6 +62,9 @@ pub(crate) struct SourceTask {
     pub(crate) last: (usize, u64),
     /// The split of the last rows; another one means that splits were opened or finished.
     pub(crate) split: Option<std::sync::Arc<str>>,
+    /// The split for which windows wait, and the report of that wait.
+    pub(crate) holding: Option<(String, Waiting)>,
+    pub(crate) has_logged_holding: bool,
 }
 
 impl SourceTask {

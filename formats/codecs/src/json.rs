@@ -5,6 +5,7 @@ use bytes::{BufMut, BytesMut};
 use conveyor_formats::{DecodeOptions, TextDecoder, TextFormat};
 use conveyor_model::Result;
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::facts::SchemaFact;
 
 use super::{Decoded, framed};
 use crate::Message;
@@ -22,7 +23,8 @@ impl JsonReader {
     /// A reader of the planned columns.
     pub fn new(options: DecodeOptions) -> Result<Self> {
         Ok(Self {
-            planned: Some(options.full_schema.clone()),
+            planned: Some(options.full_schema.clone())
+                .filter(|schema| !SchemaFact::KEEPS_MESSAGE.is_set(schema)),
             decoder: TextFormat::Ndjson.decoder(options)?,
             lines: BytesMut::new(),
         })
@@ -82,7 +84,7 @@ fn warn_of_unread(planned: &SchemaRef, lines: &[u8]) {
     let unread: Vec<String> = names.filter(|name| planned.fields().find(name).is_none()).collect();
     if !unread.is_empty() {
         tracing::warn!(
-            "fields of the messages are not read, as `schema` does not list them: {:.300}",
+            "fields of the messages are not read, as `schema` does not list them: {:.300}. With `otherFields: keep`, the source passes them to sinks of JSON",
             unread.join(", ")
         );
     }

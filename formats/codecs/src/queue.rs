@@ -11,6 +11,7 @@ use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use async_trait::async_trait;
 use conveyor_connector_sdk::queue::{Attribute, Decoder, Encoder, MessageFormat};
 use conveyor_connector_sdk::settings::invalid;
+use conveyor_model::message::MessageSink;
 use conveyor_model::source::{DiscoverRequest, SourceContext};
 use conveyor_model::{Error, Result};
 
@@ -63,7 +64,7 @@ impl MessageFormat for Messages {
                 None => fields.push(declared.clone()),
             }
         }
-        if fields.is_empty() {
+        if fields.is_empty() && !(request.keeps_other_fields() && self.format() == Format::Json) {
             return Err(Error::bad_input(
                 codes::SCHEMA_NEEDED,
                 "the columns are not known, and are inferred only from the messages of a stream that keeps them",
@@ -94,6 +95,16 @@ impl MessageFormat for Messages {
         (!lines.is_empty())
             .then(|| Ok(conveyor_formats::TextFormat::Ndjson.infer(&lines, true, &[])?.schema))
             .transpose()
+    }
+
+    fn outside_of_messages(&self) -> Option<Vec<String>> {
+        (self.format() == Format::Json)
+            .then(|| self.attribute_columns().into_iter().map(|(name, _)| name).collect())
+    }
+
+    fn message_sink(&self) -> Option<MessageSink> {
+        let uses = self.outside_of_messages().filter(|_| self.value_columns.is_none())?;
+        Some(MessageSink::new(uses, self.header_columns.values().cloned().collect()))
     }
 
     fn decoder(&self, queue: &str, context: &SourceContext) -> Result<Box<dyn Decoder>> {

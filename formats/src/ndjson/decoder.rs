@@ -10,6 +10,7 @@ use conveyor_model::dropped::Required;
 
 use super::cell::read_value;
 use super::keys::{Keys, UNPLANNED, UNWANTED};
+use super::message::MessageColumn;
 use super::nested;
 use super::resolve::resolve;
 use crate::text::column::{Cell, Column, Span};
@@ -28,6 +29,7 @@ pub struct Decoder {
     line: Line,
     blocks: block::Blocks,
     comment: Option<Box<[u8]>>,
+    message: Option<MessageColumn>,
 }
 
 /// State for reading one line.
@@ -101,7 +103,8 @@ impl Decoder {
     ///
     /// # Errors
     /// As for [`TextFormat::decoder`](crate::TextFormat::decoder).
-    pub fn new(options: DecodeOptions) -> Result<Self> {
+    pub fn new(mut options: DecodeOptions) -> Result<Self> {
+        let message = MessageColumn::take(&mut options);
         let records = Records::new(&options)?;
         crate::check_types("NDJSON", &records.schema(), nested::readable)?;
         let keys = Keys::new(records.slots.iter().map(|s| &*s.name), &options.full_schema);
@@ -111,7 +114,7 @@ impl Decoder {
         let cells = vec![Cell::Missing; records.slots.len()];
         let tested = records.slots.iter().filter(|slot| !slot.tests.is_empty()).count();
         let line = Line { keys, cells, wants_most, rejects_unplanned, tested, undecided: 0, unplanned: 0 };
-        Ok(Self { records, line, blocks: block::Blocks::default(), comment: None })
+        Ok(Self { records, line, blocks: block::Blocks::default(), comment: None, message })
     }
 
     /// Skips the lines that begin with `prefix`.
@@ -123,7 +126,8 @@ impl Decoder {
 
 impl TextDecoder for Decoder {
     fn schema(&self) -> SchemaRef {
-        self.records.schema()
+        let schema = self.records.schema();
+        self.message.as_ref().map_or_else(|| schema.clone(), |message| message.schema(&schema))
     }
 
     fn set_batch_rows(&mut self, rows: usize) {
@@ -158,7 +162,11 @@ impl TextDecoder for Decoder {
             self.record(text, at, end, offset);
             at = next;
         }
-        self.records.finish(at, overlong)
+        let mut decoded = self.records.finish(at, overlong)?;
+        if let Some(message) = &mut self.message {
+            message.add(&mut decoded, text, offset)?;
+        }
+        Ok(decoded)
     }
 }
 

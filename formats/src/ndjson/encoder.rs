@@ -1,9 +1,10 @@
 //! Encodes rows as lines of JSON.
 
-use arrow::array::RecordBatch;
+use arrow::array::{AsArray as _, RecordBatch, StringViewArray};
 use arrow::datatypes::SchemaRef;
 use conveyor_model::Result;
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::message::complete_column;
 use conveyor_model::sink::Refused;
 use fearless_simd::Simd;
 
@@ -19,6 +20,8 @@ pub struct Encoder {
     /// The prefix of each value: the preceding separator and the key.
     keys: Vec<Fixed>,
     pen: TextWriter,
+    /// The column whose text is written in place of the row.
+    message: Option<usize>,
 }
 
 impl Encoder {
@@ -28,9 +31,12 @@ impl Encoder {
     /// As for [`TextFormat::encoder`](crate::TextFormat::encoder).
     pub fn new(schema: &SchemaRef) -> Result<Self> {
         let names: Vec<String> = schema.fields().iter().map(|f| f.name().clone()).collect();
-        crate::check_types("NDJSON", schema, writable)?;
+        let message = complete_column(schema);
+        if message.is_none() {
+            crate::check_types("NDJSON", schema, writable)?;
+        }
         let keys = names.iter().enumerate().map(|(i, name)| key(name, i == 0)).collect();
-        Ok(Self { names, keys, pen: TextWriter::default() })
+        Ok(Self { names, keys, pen: TextWriter::default(), message })
     }
 }
 
@@ -78,6 +84,9 @@ impl Syntax for Objects<'_> {
 
 impl crate::Encoder for Encoder {
     fn encode(&mut self, rows: &RecordBatch, out: &mut Vec<u8>) -> Result<Refused> {
+        if let Some(column) = self.message {
+            return Ok(write_messages(rows.column(column).as_string_view(), out));
+        }
         let columns: Vec<Value> = rows.columns().iter().map(Value::new).collect::<Result<_>>()?;
         let outputs: Vec<_> =
             columns.iter().zip(&self.keys).map(|(column, key)| column.output(key.as_bytes())).collect();
@@ -88,6 +97,20 @@ impl crate::Encoder for Encoder {
     fn finish(&mut self, _out: &mut Vec<u8>) -> Result<()> {
         Ok(())
     }
+}
+
+fn write_messages(messages: &StringViewArray, out: &mut Vec<u8>) -> Refused {
+    let mut refused = Refused::new();
+    for (row, message) in messages.iter().enumerate() {
+        match message {
+            Some(message) => {
+                out.extend_from_slice(message.as_bytes());
+                out.push(b'\n');
+            }
+            None => refused.push((row, super::patch::malformed())),
+        }
+    }
+    refused
 }
 
 /// Encodes one row as an object that our decoder accepts, even if others do not; `None` if impossible.
@@ -105,7 +128,7 @@ pub(crate) fn record(row: &RecordBatch) -> Option<Vec<u8>> {
 ///
 /// # Errors
 /// If JSON cannot represent the type.
-pub fn texts(array: &arrow::array::ArrayRef) -> Result<arrow::array::StringViewArray> {
+pub fn texts(array: &arrow::array::ArrayRef) -> Result<StringViewArray> {
     use crate::Encoder as _;
     let rows = RecordBatch::try_from_iter([("v", array.clone())]).expect("one column has one length");
     let mut bytes = Vec::new();

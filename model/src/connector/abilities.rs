@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::files::Files;
 use super::{Descriptor, Registry, released};
+use crate::message::{MessageSink, Tombstones};
 use crate::service::ServiceRef;
 use crate::trash::OpenTrash;
 
@@ -38,6 +39,13 @@ pub struct Abilities {
     pub consumes_position: fn(&Value) -> bool,
     /// Whether a source reads the result of a query once, and cannot tell which rows of a later result are new.
     pub is_plain_query: fn(&Value) -> bool,
+    /// Whether a source reads keyed records, and so can deliver the [hidden columns](crate::message) of their key, headers,
+    /// timestamp and tombstones. By default it does not.
+    pub reads_records: fn(&Value) -> Option<Tombstones>,
+    /// How a sink writes messages that keep their other fields. By default it takes only columns.
+    pub writes_messages: fn(&Value) -> Option<MessageSink>,
+    /// Readers of a sink's target take its rows in the order in which they are written, and may group them by event time.
+    pub is_read_in_order: bool,
     /// A sink moves the output that it removes to a trash in its target.
     pub trash: Option<OpenTrash>,
     /// The kind of process that it starts, whatever its settings.
@@ -95,6 +103,9 @@ impl Default for Abilities {
             finds_all_missing_input: |_| false,
             consumes_position: |_| false,
             is_plain_query: |_| false,
+            reads_records: |_| None,
+            writes_messages: |_| None,
+            is_read_in_order: false,
             trash: None,
             process: None,
         }

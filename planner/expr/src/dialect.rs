@@ -4,7 +4,7 @@
 //!
 //! | module | applies |
 //! |---|---|
-//! | `clock` | in jobs |
+//! | `clock` | in jobs, and to rows that have their time of reading |
 //! | `zone` | with a time zone other than UTC |
 //! | `duckdb`, `money` | under `dialect: duckdb` |
 //! | `postgres` | under `dialect: postgres`, ahead of those two |
@@ -24,6 +24,7 @@ use std::collections::BTreeSet;
 use arrow_schema::{DataType, SchemaRef};
 use conveyor_model::advice::literal;
 use conveyor_model::facts::SqlDialect;
+use conveyor_model::message::READ_TIME;
 use conveyor_model::plan::Plan;
 use conveyor_model::step::NamedExpr;
 use conveyor_sql::ast::{Expr, GroupByExpr, Ident, SelectItem, SetExpr, Value};
@@ -189,6 +190,9 @@ impl<'a> Translator<'a> {
         synonyms::expand(tree, sql, |node| {
             if self.dialect.has_clock {
                 clock::rewrite(node)?;
+            } else {
+                let column = || Expr::Identifier(Ident::new(READ_TIME));
+                clock::replace(node, || Ok(self.schema.column_with_name(READ_TIME).map(|_| column())))?;
             }
             if self.dialect.sql().has_duckdb_rules() {
                 self.resolve_as_duckdb(node)?;

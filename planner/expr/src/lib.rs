@@ -76,6 +76,8 @@ pub use bounded::TooMuch;
 pub use cast::{can_cast, cast};
 pub use codes::{MEMORY_EXHAUSTED, OVERFLOW, QUERY_FAILED, VALUE_TOO_LARGE};
 pub use conveyor_sql::assignments::{assignments, is_same_expression};
+pub use conveyor_sql::error::declare_field;
+pub use conveyor_sql::parse::defaulted_column;
 pub use error::{ExprError, nearest};
 pub use expr::{Evaluated, Expr};
 pub use functions::{function_list, has_added_function};

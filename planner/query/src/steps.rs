@@ -82,6 +82,9 @@ pub trait Steps {
     /// Says which input of a join to read first.
     fn set_first_input(&mut self, _step: usize, _port: Port) {}
 
+    /// Says that only the first row of each partition of an `over` step is used.
+    fn set_first_only(&mut self, _step: usize) {}
+
     /// The columns that identify its rows, if it is a table.
     fn key(&self, _step: usize) -> Vec<String> {
         Vec::new()

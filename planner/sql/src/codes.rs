@@ -16,8 +16,6 @@ pub(crate) const INVALID_EXPRESSION: &str = "invalid-expression";
 pub const MEMORY_EXHAUSTED: &str = "memory-exhausted";
 /// The SQL must be exactly one `SELECT`. (input)
 pub const NOT_A_SELECT: &str = "not-a-select";
-/// The function would give another result when the row is read again. (input)
-pub(crate) const NOT_DETERMINISTIC: &str = "not-deterministic";
 /// The server does not run this SQL. Simplify it, or use `conveyorctl dlq`. (input)
 pub(crate) const SQL_RESTRICTED: &str = "sql-restricted";
 /// An expression cannot contain a query. Use a lookup. (input)

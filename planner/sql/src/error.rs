@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use arrow_schema::Schema;
+use conveyor_model::message::{MESSAGE, is_hidden};
 use datafusion_common::{DataFusionError, SchemaError};
 use regex::{Captures, Regex};
 
@@ -207,13 +208,25 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
         .map(|(_, candidate)| candidate)
 }
 
+/// The help for a field that no sampled message has.
+pub fn declare_field(name: &str) -> String {
+    let of = match name.split_once('.') {
+        Some((parent, member)) => format!("{parent}: 'struct<{member}: string>'"),
+        None => format!("{name}: string"),
+    };
+    format!("give the field's type in the source, as in `schema: {{{of}}}`")
+}
+
 /// The error for a name that `input` lacks.
 pub fn unknown_column(name: &str, sql: &str, input: &Schema) -> ExprError {
-    let names = || input.fields().iter().map(|f| f.name().as_str());
+    let names = || input.fields().iter().map(|f| f.name().as_str()).filter(|name| !is_hidden(name));
     let quotes =
         if is_quoted(sql, name) { format!("text needs single quotes: '{name}'; ") } else { String::new() };
     let help = match nearest(name, names()) {
         Some(near) => format!("did you mean `{near}`?"),
+        None if input.index_of(MESSAGE).is_ok() => {
+            format!("no sampled message has it: {}", declare_field(name))
+        }
         None if input.fields().is_empty() => "there are no columns here".to_owned(),
         None => {
             let shown: Vec<_> = names().take(12).collect();

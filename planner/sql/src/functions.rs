@@ -162,6 +162,10 @@ pub fn check_stable(function: &ScalarUDF, sql: &str) -> Result<(), ExprError> {
             "use a hash of a unique column; with the column `id`, `ORDER BY md5(concat(id, 'seed'))` shuffles the rows, \
              and another seed gives another order"
         }
+        _ if CLOCKS.contains(&name) => {
+            "in a stream, it is the time at which the source has read the row. That is not known after an aggregate, a join, `table`, \
+             a query or a function: keep it before that step, with `compute: {read_at: now()}`"
+        }
         _ => "results must be the same after a restart and in a replay: take the value from the data",
     }))
 }

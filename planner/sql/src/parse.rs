@@ -89,6 +89,25 @@ pub fn expression(sql: &str) -> Result<ast::Expr, ExprError> {
     }
 }
 
+/// The column `c` of an expression `coalesce(c, …)` or `ifnull(c, …)`.
+///
+/// ```
+/// use conveyor_sql::parse::defaulted_column;
+/// assert_eq!(defaulted_column("COALESCE(\"a b\", 1)").as_deref(), Some("a b"));
+/// assert_eq!(defaulted_column("coalesce(a, 0) + coalesce(b, 0)"), None);
+/// ```
+pub fn defaulted_column(sql: &str) -> Option<String> {
+    let ast::Expr::Function(call) = expression(sql).ok()? else { return None };
+    let ast::FunctionArguments::List(list) = call.args else { return None };
+    let name = call.name.to_string().to_lowercase();
+    match list.args.into_iter().next()? {
+        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(ast::Expr::Identifier(column))) => {
+            ["coalesce", "ifnull", "nvl"].contains(&name.as_str()).then_some(column.value)
+        }
+        _ => None,
+    }
+}
+
 /// Parses one SELECT (or another query) and nothing after it.
 pub fn select(sql: &str) -> Result<Box<ast::Query>, ExprError> {
     let built = DFParserBuilder::new(tokens(sql)?).with_recursion_limit(PARSER_LEVELS).build();

@@ -1,4 +1,4 @@
-//! Reports the warnings of source connectors, except those about a text column that a step converts.
+//! Reports the warnings of source connectors, except those about a text column that a step converts, or a field that is only passed on.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,7 @@ use conveyor_model::step::Op;
 
 use super::Catalog;
 use super::flow::{Kind, Vertex};
+use super::needs::needed;
 use crate::codes;
 use crate::diagnostic::Diagnostics;
 use crate::graph::Graph;
@@ -19,13 +20,27 @@ pub(super) fn report(graph: &Graph, catalog: &Catalog, flow: &[Vertex], diags: &
         let name = &def.name.value;
         let Some(warnings) = catalog.warnings.get(name).filter(|all| !all.is_empty()) else { continue };
         let converted = converted(flow, source);
-        let is_settled =
-            |warning: &str| converted.iter().any(|column| TextColumn::new(column).is_in(warning));
+        let unused =
+            if def.keeps_other_fields.is_some() { unused(flow, graph, source) } else { BTreeSet::new() };
+        let is_settled = |warning: &str| {
+            converted.iter().any(|column| TextColumn::new(column).is_in(warning))
+                || warning.split('`').nth(1).is_some_and(|column| unused.contains(column))
+        };
         let at = def.connector.as_ref().map_or(&def.name.at, |c| &c.at);
         for warning in warnings.iter().filter(|warning| !is_settled(warning)) {
             diags.warning(codes::DATA_UNCLEAR, at, format!("{name}: {warning}"), None);
         }
     }
+}
+
+/// The columns of a source that are never decoded.
+fn unused(flow: &[Vertex], graph: &Graph, source: usize) -> BTreeSet<String> {
+    let needed = needed(flow, |source| Some(graph.sources[source].event_time.as_ref()?.value.column.clone()));
+    let own = flow.iter().zip(&needed).filter(|(vertex, _)| vertex.kind == Kind::Source(source));
+    let names = own.flat_map(|(vertex, needed)| {
+        vertex.schema.fields().iter().map(|field| field.name()).filter(|name| !needed.contains(*name))
+    });
+    names.cloned().collect()
 }
 
 /// The columns that steps after a source convert.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_model::dropped::Omitted;
-use conveyor_model::facts::{EdgeName, EdgeRole};
+use conveyor_model::facts::{ConfigFact, EdgeName, EdgeRole, SchemaFact};
 use conveyor_model::plan::{
     Edge, FORMAT, Forget, LookupPlan, Node, NodeInput, NodeOutput, Partition, Plan, SinkPlan, SourcePlan,
 };
@@ -219,13 +219,19 @@ impl Emitter<'_> {
 
     fn source(&mut self, v: usize, source: usize) -> SchemaRef {
         let def = &self.graph.sources[source];
-        let full = self.flow[v].schema.clone();
+        let mut full = self.flow[v].schema.clone();
+        if def.keeps_other_fields.is_some() {
+            SchemaFact::KEEPS_MESSAGE.declare(Arc::make_mut(&mut full));
+        }
         let projection: Vec<String> =
             names(&full).into_iter().filter(|c| self.needed[v].contains(c)).collect();
         let schema = picked(&full, &projection);
         let (connector, config) =
             def.connector.as_ref().map(|c| (c.name.clone(), c.config.clone())).unwrap_or_default();
-        let config = self.catalog.settings.get(&def.name.value).cloned().unwrap_or(config);
+        let mut config = self.catalog.settings.get(&def.name.value).cloned().unwrap_or(config);
+        if def.keeps_other_fields.is_some() {
+            ConfigFact::KEEPS_OTHER_FIELDS.take(&mut config);
+        }
         let plan = SourcePlan {
             omitted: self.omitted[source].clone(),
             name: self.flow[v].id.clone(),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, FieldRef, Schema, SchemaRef};
 use conveyor_model::dropped::Omitted;
+use conveyor_model::message::Edits;
 use conveyor_model::plan::Mode;
 use conveyor_model::step::Op;
 use conveyor_model::transform::RemoteStep;
@@ -38,8 +39,9 @@ pub(super) fn omitted(flow: &[Vertex], graph: &Graph, catalog: &Catalog) -> Vec<
         let added = settings.flat_map(|settings| settings.values()).filter_map(|value| value.as_str());
         let declared: HashSet<&str> = def.declared.iter().map(|field| field.name().as_str()).collect();
         let named: HashSet<&str> = declared.iter().copied().chain(added).chain(ADDED).collect();
-        let is_inferred =
-            declared.is_empty() || fields.iter().any(|field| !named.contains(field.name().as_str()));
+        let is_inferred = def.keeps_other_fields.is_some()
+            || declared.is_empty()
+            || fields.iter().any(|field| !named.contains(field.name().as_str()));
         let needed =
             if is_inferred { Probing { flow, graph, catalog }.needed(start) } else { BTreeSet::new() };
         let closed =
@@ -151,6 +153,8 @@ impl Probing<'_> {
                 .flat_map(|of| columns_of(&of.expr, input))
                 .collect(),
             _ if op.keyword() == "dedupe" => read(),
+            // A column that is written into its message replaces all members of that field.
+            _ if Edits::of(op).is_some() => read(),
             Op::Sql { query } if encodes(query) => read(),
             _ if is_distinct() || matches!(RemoteStep::of(op), Ok(Some(_))) => {
                 let (read, names) = (read(), input.fields().iter().map(|field| field.name().clone()));

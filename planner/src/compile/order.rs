@@ -1,5 +1,6 @@
 //! Preserves per-key source order for sinks whose target identifies rows by key.
 
+use conveyor_model::message::{KEY, complete_column};
 use conveyor_model::plan::Mode;
 use conveyor_model::relational::TABLE;
 use conveyor_model::step::Partitioning;
@@ -34,6 +35,10 @@ pub(crate) fn partitioning(
 fn is_serial(graph: &Graph, catalog: &Catalog, sink: usize) -> bool {
     let Some(def) = &graph.sinks[sink].def.connector else { return false };
     catalog.registry.sinks.get(def.name.as_str()).is_some_and(|connector| connector.is_serial(&def.config))
+}
+
+fn inherits_keys(sink: &Vertex) -> bool {
+    complete_column(&sink.schema).is_some() && sink.schema.index_of(KEY).is_ok()
 }
 
 /// Whether the source needs a single subtask to preserve order.
@@ -82,7 +87,7 @@ pub(crate) fn preserve(flow: &mut [Vertex], graph: &Graph, catalog: &Catalog) {
     for v in (0..flow.len()).rev() {
         if let Kind::Sink(sink) = flow[v].kind {
             let serial = is_serial(graph, catalog, sink);
-            ordered[v] = serial || !keys(graph, catalog, sink).is_empty();
+            ordered[v] = serial || inherits_keys(&flow[v]) || !keys(graph, catalog, sink).is_empty();
             if serial {
                 flow[v].parallelism = 1;
             }
@@ -102,6 +107,8 @@ pub(crate) fn preserve(flow: &mut [Vertex], graph: &Graph, catalog: &Catalog) {
         let mut before = flow[v].inputs.iter().map(|port| flow[port.from].parallelism);
         let Some(first) = before.next() else { continue };
         flow[v].parallelism = match &flow[v].kind {
+            // The records of a key come from one subtask, and must stay there.
+            Kind::Sink(_) if inherits_keys(&flow[v]) && flow[v].parallelism > 1 => first,
             Kind::Sink(_) => continue,
             // It repartitions by its own keys.
             Kind::Op(op) if op.properties().partitioning != Partitioning::Any => 1,

@@ -5,33 +5,33 @@ mod changes;
 mod database;
 mod event_time;
 mod functions;
+mod hidden;
 mod query;
 mod services;
+mod sink;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::time::Duration;
 
 use arrow_schema::SchemaRef;
 use conveyor_expr::dialect::Dialect;
 use conveyor_model::facts::message::Remark;
-use conveyor_model::plan::{Delivery, Mode};
-use conveyor_model::sink::Product;
+use conveyor_model::message::READ_TIME;
+use conveyor_model::plan::Mode;
 use conveyor_model::{Error, PipelineId, nested};
 
-use super::flow::{Kind, OnEvents, Port, Vertex, both};
+use super::flow::{Kind, OnEvents, Port, Vertex};
 use super::union::{Origin, unite};
-use super::{Catalog, Options, data_warnings, dlq_sink, results};
+use super::{Catalog, Options, data_warnings, results};
 use crate::codes;
 use crate::compile::services::{Answers, Question};
 use crate::diagnostic::{At, Diagnostics};
 use crate::graph::schemas::references;
-use crate::graph::{From, Graph, GraphSink, Input};
-use crate::literals::check_placeholders;
-use crate::manifest::defs::{ConnectorDef, SourceDef};
+use crate::graph::{From, Graph, Input};
 use crate::steps::context::output::{normal, output};
 use crate::steps::context::rows::Rows;
 use crate::steps::context::timeline::Timeline;
+use crate::steps::message::MessageState;
 
 /// A pipeline, and what is known about the systems that it uses.
 #[derive(Clone, Copy)]
@@ -46,6 +46,26 @@ pub(crate) struct Known<'a> {
 pub(crate) fn build(
     known: Known<'_>,
     options: &Options,
+    diags: &mut Diagnostics,
+    notes: &mut Vec<String>,
+) -> (Vec<Vertex>, Vec<Question>) {
+    if known.graph.mode == Mode::Job {
+        return type_all(known, options, BTreeSet::new(), diags, notes);
+    }
+    // Only a stream that calls `now()` gets the time of reading, so the plans of others stay as they were.
+    let (mut found, mut own_notes) = (diags.clone(), notes.clone());
+    let typed = type_all(known, options, BTreeSet::new(), &mut found, &mut own_notes);
+    if found.has(codes::NOT_DETERMINISTIC) {
+        return type_all(known, options, [READ_TIME.to_owned()].into(), diags, notes);
+    }
+    (*diags, *notes) = (found, own_notes);
+    typed
+}
+
+fn type_all(
+    known: Known<'_>,
+    options: &Options,
+    hidden: BTreeSet<String>,
     diags: &mut Diagnostics,
     notes: &mut Vec<String>,
 ) -> (Vec<Vertex>, Vec<Question>) {
@@ -65,7 +85,9 @@ pub(crate) fn build(
         at: HashMap::new(),
         ids: BTreeSet::new(),
         made: BTreeMap::new(),
-        hidden: BTreeSet::new(),
+        hidden,
+        messages: BTreeMap::new(),
+        queries_keep_message: false,
     };
     references(graph).for_each(|reference| graph.schemas.report(reference, t.diags));
     for i in 0..graph.sources.len() {
@@ -93,6 +115,7 @@ pub(crate) fn build(
     data_warnings::report(graph, catalog, &t.flow, t.diags);
     results::check(&t.flow, graph, catalog, t.diags, t.notes);
     super::incremental::check(&t.flow, graph, catalog, t.diags);
+    super::read_time::check(&t.flow, graph, catalog, t.diags);
     super::dialect::check(&t.flow, graph, catalog, t.diags);
     super::table_keys::check(&t.flow, catalog, t.diags);
     super::text_columns::check(&t.flow, catalog, t.diags);
@@ -126,8 +149,12 @@ struct Typing<'a> {
     ids: BTreeSet<String>,
     /// Exclusive sink outputs, with the sink that creates each.
     made: BTreeMap<String, String>,
-    /// Columns that hold the expression of an `eventTime`. Sinks do not get them.
+    /// Columns that hold the expression of an `eventTime`, a message or the time of reading. Sinks do not get them.
     hidden: BTreeSet<String>,
+    /// By vertex, for those whose rows may carry a message.
+    messages: BTreeMap<usize, MessageState>,
+    /// The tables of the current query have their message as a column.
+    queries_keep_message: bool,
 }
 
 /// The union of all inputs.
@@ -168,6 +195,9 @@ impl Typing<'_> {
         schema: SchemaRef,
         parallelism: u32,
     ) -> usize {
+        if inputs.iter().any(|port| self.messages.contains_key(&port.from)) {
+            self.messages.insert(self.flow.len(), self.message_state(&inputs));
+        }
         self.flow.push(Vertex {
             has_changes: inputs.iter().any(|port| self.flow[port.from].has_changes),
             on_events: OnEvents::Guard,
@@ -216,11 +246,13 @@ impl Typing<'_> {
             self.check_depth(&rows.schema, def.connector.as_ref().map_or(&def.name.at, |c| &c.at));
         }
         self.ids.insert(name.clone());
+        let rows = self.with_message(def, rows);
         let parallelism =
             if def.queried.is_empty() { def.parallelism.unwrap_or(self.parallelism) } else { 1 };
         let vertex =
             self.push(name, &def.name.at, Kind::Source(i), Vec::new(), rows.schema.clone(), parallelism);
         let event_times = vec![def.event_time.as_ref().map(|e| e.value.column.clone())];
+        let (vertex, rows) = self.after_source(def, vertex, rows);
         let (vertex, rows, time) = self.event_time(def, vertex, rows);
         self.at.insert(From::Source(i), Typed { vertex, rows, event_times, time, ordered: false });
     }
@@ -268,8 +300,10 @@ impl Typing<'_> {
         let mut ports = Vec::new();
         let mut event_times = Vec::new();
         let mut ordered = !inputs.is_empty();
-        for input in inputs {
-            let Some(typed) = self.at.get(&input.from) else { continue };
+        let typed_inputs = inputs.iter().filter_map(|input| Some((input, self.at.get(&input.from)?.clone())));
+        let (known, mut all): (Vec<_>, Vec<_>) = typed_inputs.unzip();
+        self.align(&mut all, at);
+        for (input, typed) in known.into_iter().zip(&all) {
             let name = self.flow[typed.vertex].id.clone();
             origins.push(Origin { name, rows: typed.rows.clone() });
             // Mistakes are reported where the condition is written.
@@ -306,137 +340,5 @@ impl Typing<'_> {
         // Several inputs that are each in order are not in order together.
         ordered &= inputs.len() == 1;
         Union { ports, rows, event_times, time, ordered }
-    }
-
-    fn warn_of_settings(&mut self, warnings: Vec<String>, sink: &str, at: &At) {
-        for warning in warnings {
-            self.diags.warning(codes::DATA_UNCLEAR, at, format!("{sink}: {warning}"), None);
-        }
-    }
-
-    fn warn_of_interval(&mut self, least: Option<Duration>, sink: &str, at: &At) {
-        let interval = Duration::from_millis(self.graph.checkpoint_ms);
-        if let Some(least) = least.filter(|least| self.graph.mode == Mode::Streaming && interval < *least) {
-            let message = format!("{sink}: a commit every {interval:?} makes many small files and snapshots");
-            let help = format!(
-                "set `checkpoint: {{interval: {least:?}}}` or more, unless readers need the rows sooner"
-            );
-            self.diags.warning(codes::SHORT_INTERVAL, at, message, help);
-        }
-    }
-
-    fn sink(&mut self, i: usize, sink: &GraphSink) {
-        let def = &sink.def;
-        self.otherwise(sink);
-        let Union { mut ports, rows, ordered, .. } = self.unite(&sink.inputs, &def.name.at, &def.name.value);
-        let rows = self.without_hidden(rows, &mut ports, &def.name);
-        let rows = if self.graph.dlq_sink == Some(i) { Rows::of(dlq_sink::schema()) } else { rows };
-        let reference = def.schema_ref.as_ref().filter(|_| rows.is_complete());
-        self.graph.schemas.check(reference, "sink", &def.name.value, &rows.schema, self.diags);
-        if let Some(when) = &def.when {
-            let when = &rows.translated(when, &self.dialect, self.diags);
-            rows.condition(when, self.diags);
-            for port in &mut ports {
-                port.when = both(port.when.as_deref(), Some(&when.value));
-            }
-        }
-        let rows = self.consolidate(i, rows, &mut ports);
-        if let Some(connector) = &def.connector
-            && let Some(found) = self.catalog.registry.sinks.get(connector.name.as_str())
-        {
-            let mut accepted = true;
-            if rows.is_complete() {
-                match found.check(&connector.config, &rows.schema, self.graph.mode) {
-                    Ok(()) => {
-                        let product = found.product(&connector.config, &rows.schema, self.graph.mode);
-                        self.check_targets(product, &def.name.value, connector);
-                        self.warn_of_settings(
-                            found.likely_mistakes(&connector.config, &rows.schema),
-                            &def.name.value,
-                            &connector.at,
-                        );
-                        self.warn_of_interval(found.least_interval(), &def.name.value, &connector.at);
-                        check_placeholders(connector, found.as_ref(), &rows.schema, self.diags);
-                    }
-                    Err(error) => {
-                        accepted = false;
-                        let help = error.help_text().map(str::to_owned);
-                        self.diags.error_help(error.code(), &connector.at, error.message().to_owned(), help);
-                    }
-                }
-            }
-            if accepted
-                && let Some(config) = self.sink_settings(&def.name.value, connector, &rows)
-                && self.graph.delivery == Delivery::ExactlyOnce
-                && found.delivery_with(&config) == Delivery::AtLeastOnce
-            {
-                let why = if self.catalog.is_service_sink(connector) {
-                    ", since its service keeps no ledger"
-                } else {
-                    ""
-                };
-                self.notes.push(format!(
-                    "the sink `{}` ({}) delivers at least once{why}: rows after the last commit may be written twice \
-                     after a crash, or an edit or a move that cannot commit first",
-                    def.name.value, connector.name
-                ));
-            }
-        }
-        let taken = self.ids.contains(&def.name.value);
-        let id = if taken { format!("{}.sink", def.name.value) } else { def.name.value.clone() };
-        let id = self.unique(id);
-        let parallelism = if ordered { 1 } else { def.parallelism.unwrap_or(self.parallelism) };
-        let vertex = self.push(id, &def.name.at, Kind::Sink(i), ports, rows.schema.clone(), parallelism);
-        self.flow[vertex].capacity = def.capacity;
-    }
-
-    /// Type-checks the generated conditions of an `otherwise` sink against each input. Errors are reported at
-    /// the conditions they came from.
-    fn otherwise(&mut self, sink: &GraphSink) {
-        if sink.def.otherwise.is_none() || self.diags.errors() > 0 {
-            return;
-        }
-        for input in &sink.inputs {
-            if let (Some(when), Some(typed)) = (&input.when, self.at.get(&input.from)) {
-                typed.rows.condition(
-                    &typed.rows.translated(when, &self.dialect, &mut Diagnostics::default()),
-                    self.diags,
-                );
-            }
-        }
-    }
-
-    /// Checks whether another sink writes this sink's output, or a source reads it.
-    fn check_targets(&mut self, product: Option<Product>, sink: &str, connector: &ConnectorDef) {
-        let Some(Product { name, only }) = product else { return };
-        let kind = connector.name.as_str();
-        let reads = |source: &&SourceDef| {
-            let Some(own) = source.connector.as_ref().filter(|own| own.name == kind) else { return false };
-            // Only the tables that queries name are read.
-            let config = self.catalog.settings.get(&source.name.value).filter(|_| !source.queried.is_empty());
-            self.catalog
-                .registry
-                .sources
-                .get(kind)
-                .is_some_and(|s| s.reads(config.unwrap_or(&own.config), &name))
-        };
-        if let Some(source) = self.graph.sources.iter().find(reads) {
-            let source = &source.name.value;
-            let again = match self.graph.mode {
-                Mode::Streaming => "its rows would be read again and again",
-                Mode::Job => "the next run would read its rows again",
-            };
-            let message = format!("the source `{source}` reads what the sink `{sink}` writes: {again}");
-            let help = format!(
-                "make `{sink}` write to a place that `{source}` does not read, or narrow what `{source}` reads: \
-                 for files, with a glob such as `in/*.csv`. To update a file, write a new one and rename it afterwards"
-            );
-            self.diags.error_help(codes::READS_OWN_OUTPUT, &connector.at, message, help);
-        }
-        if only && let Some(other) = self.made.insert(name, sink.to_owned()) {
-            let message = format!("the sinks `{other}` and `{sink}` write the same file");
-            let help = "give one of them another path, or let one sink take the rows of both with `from`";
-            self.diags.error_help(codes::TARGET_TWICE, &connector.at, message, help.to_owned());
-        }
     }
 }

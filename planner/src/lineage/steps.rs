@@ -6,6 +6,7 @@ use arrow_schema::{DataType, SchemaRef};
 use conveyor_expr::{Expr, Select};
 use conveyor_model::Result;
 use conveyor_model::mask::Masks;
+use conveyor_model::message::{Edit, Edits, MESSAGE, READ_TIME, READ_TIME_STEP};
 use conveyor_model::plan::{Edge, Plan};
 use conveyor_model::step::{DedupeByKey, Flatten, LookupResult, LookupStep, OnFail, OnMiss, Op, Step};
 use conveyor_model::transform::RemoteStep;
@@ -58,6 +59,12 @@ pub(super) fn step(step: &Step, plan: &Plan, before: &Rows, right: &Rows) -> Res
             change.mask_members(&extension.settings()?)
         }
         Op::Extension(extension) if extension.keyword == conveyor_model::relational::HEAD => Ok(()),
+        Op::Extension(extension) if extension.keyword == Edits::KEYWORD => {
+            change.edit(&extension.settings()?)
+        }
+        Op::Extension(extension) if extension.keyword == READ_TIME_STEP => {
+            change.used(Transformation, [""; 0]).map(|none| change.after.set(READ_TIME, none))
+        }
         Op::Extension(_) => match Windowed::of(&step.op) {
             Some(Windowed::Aggregate(aggregate)) => change.aggregate(&aggregate),
             Some(Windowed::Top(top)) => change.top(&top),
@@ -128,6 +135,27 @@ impl Change<'_> {
                 self.after.set(&target.column, origins);
             }
         }
+        Ok(())
+    }
+
+    /// The message gets the columns that are written into it, and those that are decoded again come from the message.
+    fn edit(&mut self, edits: &Edits) -> Result<()> {
+        for old in names(self.schema) {
+            edits.new_name(old).map_or(Ok(()), |new| self.copy(new, old))?;
+        }
+        let written = edits.edits.iter().filter_map(|edit| match edit {
+            Edit::Set { column, .. } => Some(column),
+            _ => None,
+        });
+        let mut message = self.before.of([MESSAGE])?;
+        message.add(self.used(Transformation, written)?);
+        let is_masked = edits.masks().is_some();
+        for column in &edits.decoded {
+            let origins = self.used(Transformation, [column]).unwrap_or_else(|_| message.clone());
+            let is_masked = is_masked && edits.outdates(column);
+            self.after.set(column, origins.changed(|origin| origin.masked |= is_masked));
+        }
+        self.after.set(MESSAGE, message);
         Ok(())
     }
 

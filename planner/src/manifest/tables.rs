@@ -89,6 +89,7 @@ macro_rules! source_keys {
             $($first,)*
             key("schema", TYPES, "Column types; those not listed are inferred."),
             SCHEMA_REF,
+            key("otherFields", Shape::OneOf(&["keep"]), "For JSON objects: sinks of JSON write each message with all its fields, and only those that a step uses are decoded."),
             key("eventTime", Shape::Object(&EVENT_TIME), "The event-time column and its watermark settings."),
             key("parallelism", PARALLELISM, "Number of reading subtasks; the pipeline's parallelism by default."),
             key("retry", Shape::Object(&RETRY), "Retry policy for when the source is unavailable."),

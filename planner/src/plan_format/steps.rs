@@ -3,6 +3,7 @@
 use conveyor_expr::{Expr, Select, has_added_function, has_new_aggregate, uses_json, with_released_zones};
 use conveyor_model::connector::Registry;
 use conveyor_model::level;
+use conveyor_model::message::READ_TIME_STEP;
 use conveyor_model::relational::HEAD;
 use conveyor_model::step::{Op, Step};
 use conveyor_model::transform::RemoteStep;
@@ -18,6 +19,12 @@ pub(super) fn of_step(step: &Step, registry: &Registry) -> Added {
     let mut added = Added::default();
     if matches!(op, Op::Extension(_)) {
         added.push(level::THIRD, new_form(op));
+    }
+    if op.keyword() == READ_TIME_STEP {
+        added.push(level::SIXTH, "now() in a stream");
+    }
+    if op.setting("firstOnly") == Some(true) {
+        added.push(level::SIXTH, "row_number() = 1 in a stream");
     }
     if makes_local_time(step) {
         added.push(level::THIRD, "AT TIME ZONE");

@@ -19,6 +19,9 @@ impl Definition for Written {
     }
 
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
+        if let Some(state) = cx.message {
+            return Some(super::message::drop(cx, state, &self.0));
+        }
         for name in &self.0 {
             cx.column(name);
             cx.after.untyped.remove(&name.value);

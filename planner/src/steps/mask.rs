@@ -106,6 +106,10 @@ impl Definition for Written {
     }
 
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
+        if let Some(state) = cx.message {
+            warn_of_dead_letters(cx, self.0.iter().map(|(name, _)| name.value.clone()).collect());
+            return Some(super::message::mask(cx, state, &self.0, self.1.clone()));
+        }
         let mut columns: Vec<MaskTarget> = Vec::new();
         for (name, method) in &self.0 {
             let Some(new) = target(cx, name, method) else { continue };
@@ -124,17 +128,21 @@ impl Definition for Written {
                 columns.push(new);
             }
         }
-        // Even if this is the first step: a record that its source cannot decode is kept whole.
-        if cx.keeps_dead_letters && !columns.is_empty() && cx.diags.errors() == 0 {
-            let names = list(columns.iter().map(|column| format!("`{}`", column.name())));
-            let message = format!(
-                "dead letters can hold {names} unmasked: a row that fails in its source or before this step is kept as it was"
-            );
-            let help = "protect the dead letters (`dlq.path`) as you protect the source; or set `dlq: {enabled: false}`, and the \
-                        first failing row stops the pipeline";
-            cx.diags.warning(codes::UNMASKED_DEAD_LETTERS, cx.at, message, help.to_owned());
-        }
+        warn_of_dead_letters(cx, columns.iter().map(MaskTarget::name).collect());
         Some(stored(columns, self.1.clone()))
+    }
+}
+
+/// It warns even if this is the first step: a record that its source cannot decode is kept whole.
+fn warn_of_dead_letters(cx: &mut Context<'_>, names: Vec<String>) {
+    if cx.keeps_dead_letters && !names.is_empty() && cx.diags.errors() == 0 {
+        let names = list(names.iter().map(|name| format!("`{name}`")));
+        let message = format!(
+            "dead letters can hold {names} unmasked: a row that fails in its source or before this step is kept as it was"
+        );
+        let help = "protect the dead letters (`dlq.path`) as you protect the source; or set `dlq: {enabled: false}`, and the \
+                        first failing row stops the pipeline";
+        cx.diags.warning(codes::UNMASKED_DEAD_LETTERS, cx.at, message, help.to_owned());
     }
 }
 
@@ -171,7 +179,7 @@ fn target(cx: &mut Context<'_>, name: &Located<String>, method: &MaskMethod) -> 
 }
 
 /// The field with the longest name that begins a path, and the rest of the path.
-fn longest<'a>(fields: &'a [FieldRef], path: &'a str) -> Option<(&'a FieldRef, Option<&'a str>)> {
+pub(super) fn longest<'a>(fields: &'a [FieldRef], path: &'a str) -> Option<(&'a FieldRef, Option<&'a str>)> {
     let begins = |field: &'a FieldRef| match path.strip_prefix(field.name().as_str())? {
         "" => Some((field, None)),
         rest => Some((field, Some(rest.strip_prefix('.')?))),
@@ -179,7 +187,7 @@ fn longest<'a>(fields: &'a [FieldRef], path: &'a str) -> Option<(&'a FieldRef, O
     fields.iter().filter_map(begins).max_by_key(|(field, _)| field.name().len())
 }
 
-fn members(of: &DataType) -> &[FieldRef] {
+pub(super) fn members(of: &DataType) -> &[FieldRef] {
     match of {
         DataType::Struct(fields) => fields,
         DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) => {
@@ -256,7 +264,7 @@ impl Operation for Masks {
     }
 }
 
-fn method(method: &MaskMethod) -> &'static str {
+pub(super) fn method(method: &MaskMethod) -> &'static str {
     match method {
         MaskMethod::Redact { .. } => "redact",
         MaskMethod::Hash => "hash",

@@ -21,6 +21,9 @@ impl Definition for Written {
     }
 
     fn check(&self, cx: &mut Context<'_>) -> Option<Op> {
+        if let Some(state) = cx.message {
+            return Some(super::message::rename(cx, state, &self.0));
+        }
         for (old, new) in &self.0 {
             if cx.column(old).is_none() {
                 cx.after.untyped.remove(&old.value);

@@ -1,5 +1,7 @@
 //! `select`: picks, orders and renames columns. `drop` and `rename` are planned as the same operation.
 
+use conveyor_model::message::READ_TIME;
+
 use super::prelude::*;
 use crate::codes;
 
@@ -36,6 +38,9 @@ impl Definition for Written {
                     cx.after.untyped.insert(new.value.clone());
                 }
             }
+        }
+        if !cx.is_query && cx.rows.schema.index_of(READ_TIME).is_ok() {
+            columns.push((READ_TIME.to_owned(), READ_TIME.to_owned()));
         }
         Some(Op::Project { columns })
     }

@@ -2,6 +2,7 @@
 
 use conveyor_model::changes::{self, CHANGE, LSN, MISSING, SEQ, TIME};
 use conveyor_model::facts::ResultKind;
+use conveyor_model::message::{KEY, TOMBSTONE, is_hidden};
 use conveyor_model::relational::{CONSOLIDATE, Incremental, TABLE};
 use conveyor_model::windows::{Emit, Grouping, Retention};
 use serde::{Deserialize, Serialize};
@@ -87,14 +88,18 @@ impl Operation for Newest {
     fn output(&self, input: &Input<'_>) -> Result<SchemaRef, TypeError> {
         let is_kept = |name: &String| {
             self.grouping.key.contains(name)
-                || ![CHANGE, changes::TABLE, SEQ, LSN, TIME, MISSING].contains(&name.as_str())
+                || ![CHANGE, changes::TABLE, SEQ, LSN, TIME, MISSING, KEY, TOMBSTONE].contains(&name.as_str())
         };
         schema_of(input.schema.fields().iter().filter(|field| is_kept(field.name())).cloned())
     }
 
     fn needs(&self, columns: &mut BTreeSet<String>, _: &SchemaRef) {
         columns.extend(
-            self.grouping.key.iter().cloned().chain([CHANGE, changes::TABLE, MISSING].map(str::to_owned)),
+            self.grouping
+                .key
+                .iter()
+                .cloned()
+                .chain([CHANGE, changes::TABLE, MISSING, KEY, TOMBSTONE].map(str::to_owned)),
         );
     }
 
@@ -104,6 +109,17 @@ impl Operation for Newest {
 
     fn state_name(&self) -> &'static str {
         "rows"
+    }
+
+    /// The columns for tombstones are no part of the state, and the plans of earlier releases lack them.
+    fn state_after_edit(&self, before: &Step, after: Option<&Step>) -> (StateVerdict, String) {
+        let columns = |step: &Step| {
+            Vec::from_iter(step.input.fields().iter().filter(|of| !is_hidden(of.name())).cloned())
+        };
+        if after.is_some_and(|after| after.op == before.op && columns(after) == columns(before)) {
+            return (StateVerdict::Keep, String::new());
+        }
+        (StateVerdict::Drop, super::STEP_CHANGED.into())
     }
 }
 

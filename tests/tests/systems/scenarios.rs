@@ -81,6 +81,11 @@ fn rolling_files() {
 }
 
 #[test]
+fn messages() {
+    pytest(&["test_messages.py", "test_message_sequences.py"]);
+}
+
+#[test]
 fn streams() {
     pytest(&["test_streams.py"]);
 }

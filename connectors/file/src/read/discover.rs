@@ -5,7 +5,7 @@
 
 mod later;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
@@ -14,6 +14,7 @@ use conveyor_formats::infer::JsonTypes;
 use conveyor_formats::sniff::Sniffed;
 use conveyor_formats::{TextFormat, columnar, infer};
 use conveyor_model::cold_sort::ColdSort as _;
+use conveyor_model::facts::ConfigFact;
 use conveyor_model::facts::message::TextColumn;
 use conveyor_model::plan::Mode;
 use conveyor_model::secret::Secrets;
@@ -143,7 +144,8 @@ pub(crate) async fn look(
 
 fn nothing_yet(settings: &Value, config: SourceConfig, declared: &[FieldRef], mode: Mode) -> Result<Found> {
     let patterns = config.patterns()?.join(", ");
-    if mode == Mode::Streaming && !declared.is_empty() {
+    let needs_no_column = ConfigFact::KEEPS_OTHER_FIELDS.get(settings) == Some(true);
+    if mode == Mode::Streaming && (needs_no_column || !declared.is_empty()) {
         let mut added = config.file_columns.fields(&Schema::empty())?;
         added.retain(|field| declared.iter().all(|other| other.name() != field.name()));
         let fields: Vec<_> = declared.iter().cloned().chain(added.into_iter().map(Arc::new)).collect();
@@ -161,6 +163,25 @@ fn nothing_yet(settings: &Value, config: SourceConfig, declared: &[FieldRef], mo
 }
 
 impl Found {
+    /// The columns that come from the names of files and folders; `None` unless all files are JSON.
+    pub(crate) fn outside_of_messages(&self) -> Result<Option<Vec<String>>> {
+        let is_json =
+            |url: &str| matches!(self.config.format_of(url), Ok(FileFormat::Text(TextFormat::Ndjson, _)));
+        if !self.files.iter().all(|file| is_json(&file.url)) {
+            return Ok(None);
+        }
+        let patterns = self.config.patterns()?;
+        let of_folders = self
+            .files
+            .iter()
+            .filter(|_| self.config.folder_columns)
+            .flat_map(|file| hive::held(&patterns, &file.url));
+        let of_files =
+            self.config.file_columns.fields(&Schema::empty())?.into_iter().map(|field| field.name().clone());
+        let names = BTreeSet::from_iter(of_folders.map(|(name, _)| name).chain(of_files));
+        Ok(Some(names.into_iter().collect()))
+    }
+
     /// Adds the first file's dialect to the settings, with number and date formats from the other files.
     fn take(&mut self, first: &Sniffed, looks: &[Look]) -> Result<()> {
         let given = self.config.given();

@@ -130,7 +130,7 @@ impl Config {
         // Each kind of event has other members, and GitHub does not repeat one that is refused.
         records.may_be_envelope &= self.scheme() != Some(Scheme::Github);
         if !added.is_empty() {
-            if self.body_column.is_none() {
+            if self.body_column.is_none() && !columns.keeps_messages() {
                 records.refuse_envelope(columns.all())?;
             }
             records.bytes = with_members(&records.bytes, &added, self.bodies.max_decompressed_bytes)?.into();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use conveyor_connector_sdk::settings::Settings;
+use conveyor_model::message::{self, MessageSink};
 use conveyor_model::{PipelineId, Result};
 use serde_json::Value;
 
@@ -57,6 +58,9 @@ pub struct SinkConfig {
     /// The column with each record's timestamp.
     #[setting(since = 3)]
     pub(super) timestamp_column: Option<String>,
+    /// What each record takes from the record of a source with `otherFields: keep`. After a `mask` or a `drop`, it has no default.
+    #[setting(shown_default = "[key, headers]", since = 6)]
+    inherit: Option<Vec<Inherited>>,
     /// The column with each row's topic. The topic must exist.
     pub(super) topic_column: Option<String>,
     /// The column with each row's partition.
@@ -84,7 +88,42 @@ pub struct SinkConfig {
     pub(super) connection: Connection,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
+enum Inherited {
+    Key,
+    Headers,
+    Timestamp,
+}
+
 impl SinkConfig {
+    /// How it writes messages that keep their other fields; `None` unless its values are plain JSON of all columns.
+    pub(super) fn message_sink(&self) -> Option<MessageSink> {
+        if self.format != Format::Json || self.writes_changes() || self.value_columns.is_some() {
+            return None;
+        }
+        let routing =
+            [&self.topic_column, &self.partition_column, &self.tombstone_column, &self.headers_column];
+        let routing = routing.into_iter().flatten().chain(self.header_columns.values());
+        let omits = Vec::from_iter(routing.chain(self.template.iter().map(|of| &of.column)).cloned());
+        let others = self.key.iter().chain(&self.key_columns).chain(&self.timestamp_column);
+        let mut sink = MessageSink::new(omits.iter().chain(others).cloned().collect(), omits);
+        sink.has_chosen_key = self.key.is_some() || !self.key_columns.is_empty();
+        sink.writes_tombstones = self.tombstone_column.is_some();
+        let column = |part: &Inherited| match part {
+            Inherited::Key => (!sink.has_chosen_key).then_some(message::KEY),
+            Inherited::Headers => self.headers_column.is_none().then_some(message::HEADERS),
+            Inherited::Timestamp => self.timestamp_column.is_none().then_some(message::TIMESTAMP),
+        };
+        match &self.inherit {
+            Some(parts) => sink.inherits = parts.iter().filter_map(column).collect(),
+            None => {
+                sink.inherits_by_default =
+                    [Inherited::Key, Inherited::Headers].iter().filter_map(column).collect()
+            }
+        }
+        Some(sink)
+    }
+
     fn validate(&mut self, written: &Value) -> Result<()> {
         self.source = written[super::copies::SOURCE].clone();
         self.connection.check()?;

@@ -10,7 +10,7 @@ use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::sink::Refused;
 use conveyor_model::types::type_name;
-use conveyor_model::{Error, Result};
+use conveyor_model::{Error, Result, message};
 
 use super::config::SinkConfig;
 use super::packer::SchemaIds;
@@ -47,15 +47,18 @@ impl Layout {
         let optional = |setting, name: &Option<String>, fits| {
             name.as_ref().map(|name| find(schema, setting, name, fits)).transpose()
         };
-        let key = optional("key", &config.key, flat as fn(&DataType) -> bool)?;
+        let inherited = |name| message::complete_column(schema).and(schema.index_of(name).ok());
+        let key = optional("key", &config.key, flat as fn(&DataType) -> bool)?.or(inherited(message::KEY));
         let topic = match &config.template {
             Some(template) if !template.is_by_table() => Some(find(schema, "topic", &template.column, flat)?),
             _ => optional("topicColumn", &config.topic_column, DataType::is_string)?,
         };
-        let header_lists = optional("headersColumn", &config.headers_column, is_header_list)?;
+        let header_lists = optional("headersColumn", &config.headers_column, is_header_list)?
+            .or(inherited(message::HEADERS));
         let time = optional("timestampColumn", &config.timestamp_column, |kind| {
             matches!(kind, DataType::Timestamp(_, Some(_)))
-        })?;
+        })?
+        .or(inherited(message::TIMESTAMP));
         let change = config
             .writes_changes()
             .then(|| find(schema, "envelope", CHANGE, DataType::is_string))

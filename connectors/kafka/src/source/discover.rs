@@ -30,6 +30,8 @@ const SAMPLE_FETCHES: usize = 32;
 const ALL_SAMPLE_BYTES: usize = 32 << 20;
 /// The last offsets of a partition that are sampled for the newest schema of change events.
 const NEWEST: i64 = 8;
+/// The last offsets of a partition that are sampled if the source does not start at a fixed place.
+const NEWEST_OF_MOVING_START: i64 = 200;
 
 pub(super) async fn examine(config: &SourceConfig, request: &DiscoverRequest) -> Result<Examined> {
     let extras = config.extras();
@@ -37,11 +39,16 @@ pub(super) async fn examine(config: &SourceConfig, request: &DiscoverRequest) ->
     let declared: Vec<FieldRef> = request.declared.iter().filter(|field| !is_extra(field)).cloned().collect();
     let (mut notes, mut warnings, mut config) =
         (guarantees(config), Vec::from_iter(config.connection.warning()), config.clone());
-    if config.format.has_schemas() || (config.format == Format::Json && declared.is_empty()) {
-        add_matched(&mut config, declared.is_empty()).await?;
+    let has_messages =
+        request.keeps_other_fields() && config.format == Format::Json && config.envelope.is_none();
+    if config.format.has_schemas() || has_messages || (config.format == Format::Json && declared.is_empty()) {
+        add_matched(&mut config, declared.is_empty() && !has_messages).await?;
     }
     let config = &config;
-    let mut fields = value_columns(config, &declared, &mut notes, &mut warnings).await?;
+    let mut fields = match has_messages {
+        true => message_columns(config, &declared, &mut notes, &mut warnings).await?,
+        false => value_columns(config, &declared, &mut notes, &mut warnings).await?,
+    };
     if let Some(both) = fields.iter().find(|field| is_extra(field)) {
         return Err(invalid(format!("the values have a column `{}`, and a setting adds one", both.name()))
             .help("give the added one another name"));
@@ -66,7 +73,7 @@ pub(super) async fn examine(config: &SourceConfig, request: &DiscoverRequest) ->
     let schema = Arc::new(Schema::new(fields.iter().map(typed).collect::<Vec<_>>()));
     EventReader::check(schema.fields(), &config.encodings)?;
     if !config.keeps_tombstones() {
-        notes.push("tombstones count as filtered".to_owned());
+        notes.push("tombstones count as filtered, except before `table`".to_owned());
     }
     let is_plain = config.format == Format::Json && extras.is_empty() && config.envelope.is_none();
     let (predicate, mut planned) =
@@ -75,11 +82,28 @@ pub(super) async fn examine(config: &SourceConfig, request: &DiscoverRequest) ->
         // The setting also gives the plan a format that releases without patterns refuse.
         planned["exclude"] = vec![format!("{LEDGER}*")].into();
     }
-    Ok(Examined {
-        discovered: Discovered { schema, projection: true, predicate, notes },
-        config: planned,
-        warnings,
-    })
+    let discovered = Discovered { schema, projection: true, predicate, notes };
+    let examined = Examined { discovered, config: planned, warnings };
+    let outside = extras.into_iter().map(|(name, _)| name).collect();
+    Ok(if has_messages { examined.of_messages(request, outside) } else { examined })
+}
+
+/// With `otherFields: keep`: the fields of a sample, which may be empty.
+async fn message_columns(
+    config: &SourceConfig,
+    declared: &[FieldRef],
+    notes: &mut Vec<String>,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<FieldRef>> {
+    let client = Client::new(&config.connection);
+    let lines = retry_over_failover(&client, || sample(&client, config)).await?;
+    // Records that are no objects are reported when the source reads them.
+    let Ok(inferred) = TextFormat::Ndjson.infer(&lines, false, declared) else { return Ok(Vec::new()) };
+    notes.extend(inferred.notes);
+    warnings.extend(inferred.warnings.into_iter().map(|(_, warning)| warning));
+    let extras = config.extras();
+    let is_own = |field: &&FieldRef| extras.iter().all(|(name, _)| name != field.name());
+    Ok(inferred.schema.fields().iter().filter(is_own).cloned().collect())
 }
 
 fn guarantees(config: &SourceConfig) -> Vec<String> {
@@ -241,7 +265,8 @@ fn add_new(fields: &mut Vec<FieldRef>, more: &[FieldRef]) {
     }
 }
 
-/// The oldest values, as lines.
+/// The values at which the source starts, as lines. The oldest ones come first, so that the columns which they have given a
+/// released pipeline stay.
 async fn sample(client: &Client, config: &SourceConfig) -> Result<Vec<u8>> {
     let mut lines = Vec::new();
     for name in &config.topics {
@@ -253,6 +278,10 @@ async fn sample(client: &Client, config: &SourceConfig) -> Result<Vec<u8>> {
         ranges.retain(|(_, first, end)| first < end);
         for range @ (number, first, end) in ranges.into_iter().take(SAMPLED) {
             lines.extend(sample_partition(client, &topic, range, config).await?);
+            let start = start_of(client, &topic, range, config).await?;
+            if start > first {
+                lines.extend(sample_partition(client, &topic, (number, start, end), config).await?);
+            }
             if config.envelope.is_some() {
                 lines.extend(
                     sample_partition(client, &topic, (number, first.max(end - NEWEST), end), config).await?,
@@ -261,6 +290,26 @@ async fn sample(client: &Client, config: &SourceConfig) -> Result<Vec<u8>> {
         }
     }
     Ok(lines)
+}
+
+/// The offset from which a partition is sampled for `start`. If that depends on the moment of the start, its newest records stand
+/// for those that will be read.
+async fn start_of(
+    client: &Client,
+    topic: &Topic,
+    (number, first, end): (i32, i64, i64),
+    config: &SourceConfig,
+) -> Result<i64> {
+    let newest = first.max(end - NEWEST_OF_MOVING_START);
+    let start = match config.start_offsets(&topic.name)?.get(&number) {
+        Some(given) => *given,
+        None if config.start_moves() => newest,
+        None => match config.start_spec(0)? {
+            OffsetSpec::Earliest => first,
+            time => client.offsets(topic, &[number], time).await?.first().copied().unwrap_or(end),
+        },
+    };
+    Ok(if (first..end).contains(&start) { start } else { newest })
 }
 
 async fn sample_partition(

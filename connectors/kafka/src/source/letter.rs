@@ -42,7 +42,7 @@ pub(super) fn write(record: &Record, whole: bool) -> Vec<u8> {
     [MARK, &serde_json::to_vec(&head).expect("numbers and text are JSON"), b"\n", value].concat()
 }
 
-fn read(letter: &Bytes) -> Record {
+pub(super) fn read(letter: &Bytes) -> Record {
     let whole = || {
         let end = memchr::memchr(b'\n', letter)?;
         let head: Head = serde_json::from_slice(letter[..end].strip_prefix(MARK)?).ok()?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow::array::{BooleanArray, RecordBatch, new_null_array};
+use arrow::array::{BooleanArray, RecordBatch, StringViewArray, new_null_array};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Schema, SchemaRef};
 use conveyor_formats::RejectedRecord;
@@ -11,6 +11,8 @@ use conveyor_formats::read::Piece;
 use conveyor_model::Result;
 use conveyor_model::batch::record_batch;
 use conveyor_model::cold_sort::ColdSort as _;
+use conveyor_model::facts::SchemaFact;
+use conveyor_model::message::{HEADERS, KEY, MESSAGE, TIMESTAMP, TOMBSTONE};
 use conveyor_model::origin::RowIds;
 use conveyor_model::source::SourceContext;
 
@@ -49,7 +51,18 @@ pub(super) struct Rows {
 impl Rows {
     pub(super) fn new(config: &SourceConfig, context: &SourceContext) -> Result<Self> {
         let mut named: BTreeMap<String, Extra> = config.extras().into_iter().collect();
-        let whole_letters = !named.is_empty();
+        let is_read = |name: &str| context.projection.iter().any(|column| column == name);
+        let keeps_messages = SchemaFact::KEEPS_MESSAGE.is_set(&context.full_schema);
+        let whole_letters = !named.is_empty() || keeps_messages;
+        if keeps_messages || is_read(TOMBSTONE) {
+            let hidden = [
+                (KEY, Extra::Key),
+                (HEADERS, Extra::Headers),
+                (TIMESTAMP, Extra::Timestamp),
+                (TOMBSTONE, Extra::Tombstone),
+            ];
+            named.extend(hidden.map(|(name, extra)| (name.to_owned(), extra)));
+        }
         named.extend(config.format.is_raw().then(|| (VALUE.to_owned(), Extra::Value)));
         let project = |names: &[String]| {
             let fields = names.iter().map(|name| context.full_schema.field_with_name(name).cloned());
@@ -82,7 +95,8 @@ impl Rows {
         let key = config.key_column.iter().filter(|name| context.projection.contains(name));
         let keys = keys(config, context, project(&key.cloned().collect::<Vec<_>>())?)?;
         let extras = context.projection.iter().map(|name| named.get(name).cloned()).collect();
-        let (schema, keeps_tombstones) = (project(&context.projection)?, config.keeps_tombstones());
+        let schema = project(&context.projection)?;
+        let keeps_tombstones = config.keeps_tombstones() || is_read(TOMBSTONE);
         Ok(Self { schema, extras, of_values, values, keys, keeps_tombstones, whole_letters })
     }
 
@@ -125,7 +139,7 @@ impl Rows {
                 continue;
             };
             let (column, lost) = match (extra, &mut self.keys) {
-                (Extra::Key, Some(keys)) => keys.column(parts(split), &kept)?,
+                (Extra::Key, Some(keys)) if field.name() != KEY => keys.column(parts(split), &kept)?,
                 _ => extra.column(field, parts(split), &kept)?,
             };
             let lost = lost.into_iter().filter(|(row, _)| std::mem::take(&mut keep[*row]));
@@ -175,8 +189,12 @@ impl Rows {
         Ok(decoded)
     }
 
+    /// The value columns of tombstones. Their message is an empty object.
     fn nulls(&self, rows: usize) -> Result<RecordBatch> {
-        let columns = self.of_values.fields().iter().map(|field| new_null_array(field.data_type(), rows));
+        let columns = self.of_values.fields().iter().map(|field| match field.name() == MESSAGE {
+            true => Arc::new(StringViewArray::from_iter_values(std::iter::repeat_n("{}", rows))),
+            false => new_null_array(field.data_type(), rows),
+        });
         record_batch(self.of_values.clone(), columns.collect(), rows).map_err(internal)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
-use conveyor_model::connector::Probe;
+use conveyor_model::connector::{Abilities, Probe};
 use conveyor_model::dataset::Dataset;
 use conveyor_model::plan::Mode;
 use conveyor_model::sink::{Committer, Product, Sink, SinkContext, SinkRequest, Staging};
@@ -54,6 +54,15 @@ async fn with_inferred(
     Ok(DiscoverRequest { declared: [&schema.fields()[..], &request.declared].concat(), ..request.clone() })
 }
 
+/// Declares the columns of a sample too, unless sampling would count as a delivery.
+async fn with_sampled(settings: &impl Subscription, request: &DiscoverRequest) -> Result<DiscoverRequest> {
+    let sample =
+        if settings.guarantee() == Guarantee::Position { settings.sample().await? } else { Vec::new() };
+    let inferred = settings.parts().1.infer(&sample).ok().flatten();
+    let inferred = inferred.iter().flat_map(|schema| schema.fields().iter().cloned());
+    Ok(DiscoverRequest { declared: inferred.chain(request.declared.clone()).collect(), ..request.clone() })
+}
+
 /// The source with the settings `S`.
 pub struct QueueSource<S>(PhantomData<S>);
 
@@ -87,6 +96,13 @@ impl<S: Subscription> TypedSource for QueueSource<S> {
             ));
         }
         notes.extend(settings.notes());
+        if let Some(outside) = format.outside_of_messages().filter(|_| request.keeps_other_fields()) {
+            let schema = format.columns(queue, &with_sampled(settings, request).await?).await?;
+            return Ok(Examined {
+                warnings,
+                ..Examined::new(request, schema, notes).of_messages(request, outside)
+            });
+        }
         let schema = match format.columns(queue, request).await {
             Err(error) if error.code() == codes::SCHEMA_NEEDED => {
                 let request = with_inferred(settings, request, error).await?;
@@ -170,6 +186,10 @@ impl<D> Default for QueueSink<D> {
 #[async_trait]
 impl<D: Destination> TypedSink for QueueSink<D> {
     type Settings = D;
+
+    fn declare_abilities(&self, abilities: &mut Abilities) {
+        abilities.writes_messages = |config| D::from_config(config).ok()?.parts().1.message_sink();
+    }
 
     fn routes_by(&self) -> Option<&'static str> {
         Some("keyColumn")

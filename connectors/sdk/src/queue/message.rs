@@ -9,6 +9,7 @@ use bytes::Bytes;
 use conveyor_formats::read::Piece;
 use conveyor_model::Result;
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::message::MessageSink;
 use conveyor_model::sink::Refused;
 use conveyor_model::source::{DiscoverRequest, Rereader, SourceContext};
 use sha2::{Digest as _, Sha256};
@@ -141,6 +142,16 @@ pub trait MessageFormat: Send + Sync {
     /// The columns of these bodies; `None` if the format does not infer them.
     fn infer(&self, _bodies: &[Bytes]) -> Result<Option<SchemaRef>> {
         Ok(None)
+    }
+
+    /// If the bodies of a source are JSON objects, the columns that come from attributes.
+    fn outside_of_messages(&self) -> Option<Vec<String>> {
+        None
+    }
+
+    /// How a sink writes messages that keep their other fields, if it can.
+    fn message_sink(&self) -> Option<MessageSink> {
+        None
     }
 
     /// The decoder of a source, and of its replays.

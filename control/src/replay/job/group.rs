@@ -13,6 +13,7 @@ use crate::letters::FieldDecoder;
 use crate::replay::derived::Derived;
 use crate::replay::letters_file::Writer;
 use crate::replay::masked::Masked;
+use crate::replay::messages;
 use crate::replay::recorder::{SHOWN, add_failures, add_to_sample};
 use crate::replay::sql_correction::{Refused, SqlCorrection};
 
@@ -88,6 +89,8 @@ impl Group {
         let is_assigned = |name: &str| repair.correction.as_ref().is_some_and(|sql| sql.assigns(name));
         let [before, after] =
             self.refused.take(&before, self.derived.update(&before, after, is_assigned)?)?;
+        let is_corrected = |name: &str| correction.is_some_and(|sql| sql.assigns(name));
+        let [before, after] = self.refused.take(&before, messages::update(&before, after, is_corrected)?)?;
         self.rows -= tried - after.num_rows();
         self.shown.tried += tried as u64;
         if wanted.dry_run && !self.shown.before.truncated {

@@ -9,6 +9,7 @@ use conveyor_model::step::{Extension, Step};
 use conveyor_model::{Batch, Error, Result};
 
 use super::store::{OUTPUT, Sign, Store};
+use super::tombstones::Tombstones;
 use super::{Follow, operator, settings};
 use crate::failed::Failed;
 use crate::layout::{Layout, kernel};
@@ -143,11 +144,21 @@ impl Follow for Table {
             let help = "filter by `_table` before the step, or add `_table` to its `key`; then, as after renaming a table, start again with `--reset`";
             return Err(unclear("the step gets changes of more than one table", help));
         }
-        let rows = self.layout.assemble(batch.rows(), &[])?;
+        let mut rows = self.layout.assemble(batch.rows(), &[])?;
+        let tombstones = Tombstones::of(batch.rows());
+        if let Some(tombstones) = &tombstones {
+            rows = tombstones.with_keys(rows, &self.key_names, store)?;
+        }
         let (keys, missing) = (self.key.encode_rows(&rows)?, texts(batch.rows(), MISSING)?);
         let key = self.key.columns(&rows);
         let (mut changes, mut failed) = (Vec::new(), Failed::default());
         for row in 0..rows.num_rows() {
+            if tombstones.as_ref().is_some_and(|tombstones| tombstones.has(row)) {
+                if key.iter().all(|column| column.is_valid(row)) {
+                    changes.push((keys.get(row), (row, false)));
+                }
+                continue;
+            }
             let kind = kinds.as_ref().map_or(Some("insert"), |kinds| text(kinds, row));
             let op = Op::of(kind);
             match Effect::of(op, missing.as_ref().and_then(|missing| text(missing, row)), &self.key_names) {

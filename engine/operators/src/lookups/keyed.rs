@@ -72,6 +72,7 @@ impl Keyed {
         refresh: Option<Duration>,
         is_service: bool,
     ) -> Self {
+        let refresh = if table.is_live() { Some(Duration::ZERO) } else { refresh };
         let wait = ServiceWait::new(Waiting::unseen(), None);
         let caller = Arc::new(Caller::new(Opened(table.clone()), wait, Arc::default()));
         Self { name: name.into(), table, refresh, control: Handle::current(), is_service, caller }

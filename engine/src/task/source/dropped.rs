@@ -34,7 +34,7 @@ impl DroppedValues {
         let message =
             "records have keys or columns that the inferred schema lacks, so their values would be lost";
         Err(Error::bad_input(codes::VALUES_DROPPED, message).help(
-            "the warnings in the log name them: add their columns with the whole types to the source's `schema` (for Kafka and HTTP, \
+            "for sinks of JSON, give the source `otherFields: keep`. Otherwise, the warnings in the log name them: add their columns with the whole types to the source's `schema` (for Kafka and HTTP, \
              with all other columns), and start again; or set `dropUnknown: true` in its connector to continue without them",
         ))
     }

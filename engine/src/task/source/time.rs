@@ -118,8 +118,30 @@ impl SourceTask {
             events.follow_clock(|split| self.source.is_behind(split), clock);
         }
         let (watermark, idle) = events.watermark(now_us, self.quiet);
+        self.report_holding_split(now_us);
         self.worker.advance(watermark).await?;
         self.worker.set_idle(idle).await
+    }
+
+    /// Names the split for which windows wait, in the log and as a wait of the node.
+    fn report_holding_split(&mut self, now_us: u64) {
+        let Some(events) = &self.events else { return };
+        let newest_us = self.worker.metrics.newest_event_us(events.newest_us());
+        let split = events.holding_split(newest_us, |split| self.source.is_behind(split), now_us);
+        if split == self.holding.as_ref().map(|(split, _)| split.as_str()) {
+            return;
+        }
+        self.holding = split.map(|split| {
+            let why = format!(
+                "windows wait for `{split}`, which has no new rows; with `eventTime.idleTimeout`, they close without it"
+            );
+            if !std::mem::replace(&mut self.has_logged_holding, true) {
+                tracing::warn!(source = %self.info.name, "{why}");
+            }
+            let waiting = self.worker.metrics.waits().place();
+            waiting.begin(why);
+            (split.to_owned(), waiting)
+        });
     }
 }
 

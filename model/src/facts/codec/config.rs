@@ -32,6 +32,9 @@ impl ConfigFact<Rebuild> {
 }
 
 impl ConfigFact<bool> {
+    /// For a discovery: the source has `otherFields: keep`. Declared columns then select nothing, and there may be no column at all.
+    /// A connector that reads JSON objects answers with [`SchemaFact::HAS_MESSAGES`](crate::facts::SchemaFact::HAS_MESSAGES).
+    pub const KEEPS_OTHER_FIELDS: Self = Self::new(markers::KEEPS_OTHER_FIELDS);
     /// For a sink that can replace rows: the job has `onReset: replace`.
     pub(crate) const RESET_REPLACES: Self = Self::new(markers::SINK_RESET_REPLACES);
 }

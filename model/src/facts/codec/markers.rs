@@ -90,6 +90,7 @@ pub(super) const NODE_COUNTS: &str = "#node ";
 
 /// Among the settings of a discovery: the names in `FROM` that may be tables of the source.
 pub const QUERIED: &str = "queriedTables";
+pub(super) const KEEPS_OTHER_FIELDS: &str = "#otherFields";
 pub(super) const SINK_REBUILD: &str = "#rebuild";
 pub(super) const SINK_RESET_REPLACES: &str = "#resetReplaces";
 
@@ -109,6 +110,8 @@ pub const MARKS_REJECTED: &str = "conveyor.marks-rejected";
 pub const CODE: &str = "conveyor.code";
 /// The key of [`SchemaFact::OUTSIDE_COLUMNS`](crate::facts::SchemaFact::OUTSIDE_COLUMNS), one name a line.
 pub const ELSEWHERE: &str = "conveyor.elsewhere";
+pub(super) const HAS_MESSAGES: &str = "conveyor.messages";
+pub(super) const KEEPS_MESSAGE: &str = "conveyor.keeps-message";
 pub(super) const TABLES: &str = "conveyor.tables";
 pub(super) const STATISTICS: &str = "conveyor.statistics";
 pub(super) const REQUIRED: &str = "conveyor.required";

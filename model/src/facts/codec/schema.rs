@@ -65,6 +65,8 @@ impl SchemaFact<()> {
     pub const FEEDS_ONLY_TABLES: Self = flag(markers::ONLY_TABLES);
     /// Of a planned source: a change that it rejects also stays in its batch, as [`REJECTED`](crate::relational::REJECTED).
     pub const KEEPS_REJECTED: Self = flag(markers::MARKS_REJECTED);
+    /// Of a planned source: a decoder of JSON fills the column [`MESSAGE`](crate::message::MESSAGE).
+    pub const KEEPS_MESSAGE: Self = flag(markers::KEEPS_MESSAGE);
     /// Of the input of an expression: `AT TIME ZONE` has the meaning that older stored plans rely on.
     pub const ZONE_LABELS: Self = Self { encode: |()| String::new(), ..flag(markers::ZONE_LABELS) };
 
@@ -92,6 +94,9 @@ impl SchemaFact<Vec<Vec<String>>> {
 }
 
 impl SchemaFact<Vec<String>> {
+    /// Of a discovered schema: the records are JSON objects. The value lists the columns that are not among their fields.
+    pub const HAS_MESSAGES: Self = json(markers::HAS_MESSAGES);
+
     /// Of the schema that a decoder gets: further planned columns, whose values do not come from the records.
     pub const OUTSIDE_COLUMNS: Self = Self {
         key: markers::ELSEWHERE,

@@ -1,4 +1,7 @@
-//! `now()` and `current_date` in a job. A plan has a placeholder for the start of the run, which each process fills in before it builds its steps.
+//! `now()` and `current_date`.
+//!
+//! The plan of a job has a placeholder for the start of the run, which each process fills in before it builds its steps.
+//! In a stream, the value is the column [`READ_TIME`](conveyor_model::message::READ_TIME).
 
 use conveyor_sql::ast::Expr;
 use conveyor_sql::tree::{arguments, name_of, template};
@@ -10,17 +13,30 @@ use crate::kernels::RUN_START;
 
 const PLACEHOLDER: &str = "__run_start(0)";
 
+/// Gives a call that reads the clock its value in a job.
 pub(super) fn rewrite(node: &mut Expr) -> Result<()> {
+    replace(node, || template(PLACEHOLDER, &[]).map(Some))
+}
+
+/// Gives a call that reads the clock the value of `now`, unless that is `None`.
+///
+/// # Errors
+/// That of `now`.
+pub fn replace(node: &mut Expr, now: impl FnOnce() -> Result<Option<Expr>>) -> Result<()> {
     let Expr::Function(call) = &*node else { return Ok(()) };
-    *node = match (name_of(call).as_str(), &arguments(call).unwrap_or_default()[..]) {
-        ("now" | "current_timestamp" | "get_current_timestamp" | "transaction_timestamp", []) => {
-            template(PLACEHOLDER, &[])?
-        }
-        ("current_date" | "today", []) => template("CAST(now() AS DATE)", &[])?,
-        ("localtimestamp" | "current_localtimestamp", []) => template("CAST(now() AS TIMESTAMP)", &[])?,
-        ("current_time" | "localtime", []) => template("CAST(now() AS TIME)", &[])?,
-        ("age", time @ [_]) => template("age(current_date, $1)", time)?,
+    let given = arguments(call).unwrap_or_default();
+    let form = match (name_of(call).as_str(), &given[..]) {
+        ("now" | "current_timestamp" | "get_current_timestamp" | "transaction_timestamp", []) => None,
+        ("current_date" | "today", []) => Some("CAST($1 AS DATE)"),
+        ("localtimestamp" | "current_localtimestamp", []) => Some("CAST($1 AS TIMESTAMP)"),
+        ("current_time" | "localtime", []) => Some("CAST($1 AS TIME)"),
+        ("age", [_]) => Some("age(CAST($1 AS DATE), $2)"),
         _ => return Ok(()),
+    };
+    let Some(now) = now()? else { return Ok(()) };
+    *node = match form {
+        Some(form) => template(form, &Vec::from_iter([&now].into_iter().chain(given)))?,
+        None => now,
     };
     Ok(())
 }

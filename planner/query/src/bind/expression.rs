@@ -1,5 +1,6 @@
 //! Binds one expression: names become columns, and subqueries are set aside until their input is known.
 
+use conveyor_expr::dialect::clock;
 use conveyor_expr::synonyms;
 use conveyor_sql::ast::{AccessExpr, BinaryOperator, Expr, FunctionArguments, Ident, Subscript, Value};
 use conveyor_sql::tree::{arguments, bare, enclosed, name_of, string, template};
@@ -26,6 +27,7 @@ impl Binder<'_> {
         let mut tree = tree.clone();
         try_change(&mut tree, |node| {
             postgres::rewrite(node, self.steps.dialect()).map_err(|error| error.at(self.text.place(node)))?;
+            clock::replace(node, || Ok(scope.read_time()))?;
             *node = match &mut *node {
                 bound if id_of(bound).is_some() => return Ok(()),
                 Expr::Identifier(name) => self.path(std::slice::from_ref(name), Vec::new(), scope)?,

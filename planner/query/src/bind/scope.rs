@@ -1,6 +1,7 @@
 //! The columns that an expression can name.
 
 use conveyor_expr::{ExprError, nearest};
+use conveyor_model::message::READ_TIME;
 use conveyor_sql::ast::{Expr, Ident};
 use conveyor_sql::codes;
 
@@ -12,7 +13,7 @@ pub(super) struct Column {
     pub(super) table: Option<String>,
     pub(super) name: String,
     pub(super) value: Expr,
-    /// USING has merged it with another, so it needs its table's name.
+    /// USING has merged it with another, so it needs its table's name. Or it is [`READ_TIME`], which no name means.
     pub(super) is_hidden: bool,
 }
 
@@ -22,7 +23,7 @@ impl Column {
             table: table.map(str::to_owned),
             name: name.clone(),
             value: column(*id),
-            is_hidden: false,
+            is_hidden: name == READ_TIME,
         };
         of.columns.iter().map(one).collect()
     }
@@ -30,7 +31,8 @@ impl Column {
     /// Whether a name with this table, or with none, can mean it.
     pub(super) fn is_in(&self, table: Option<&Ident>) -> bool {
         table.map_or(!self.is_hidden, |table| {
-            self.table.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(&table.value))
+            self.name != READ_TIME
+                && self.table.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(&table.value))
         })
     }
 }
@@ -94,6 +96,12 @@ pub(super) fn unknown(columns: &[Column], path: &[Ident], text: Text<'_>) -> Exp
 impl<'a> Scope<'a> {
     pub(super) fn new(columns: Vec<Column>, outer: &'a Self) -> Self {
         Self { columns, aliases: Vec::new(), outer: Some(outer) }
+    }
+
+    /// The value of `now()` in a stream, if exactly one table has a time of reading.
+    pub(super) fn read_time(&self) -> Option<Expr> {
+        let mut all = self.columns.iter().filter(|column| column.name == READ_TIME);
+        all.next().filter(|_| all.next().is_none()).map(|column| column.value.clone())
     }
 
     pub(super) fn alias(&self, name: &str) -> Option<&Expr> {

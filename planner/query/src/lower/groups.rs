@@ -142,13 +142,13 @@ impl Lowering<'_> {
             rows.names.insert(*id, entry.name.clone());
             compute.insert(entry.name, entry.expr.into());
         }
-        self.add(
-            &mut rows,
-            "over",
-            json!({"key": BTreeSet::from_iter(key), "orderBy": order, "compute": compute}),
-            at,
-        )
-        .map(|()| rows)
+        let is_first_by_arrival = over.limit == Some((1, false)) && self.is_by_arrival(&rows, over);
+        let settings = json!({"key": BTreeSet::from_iter(key), "orderBy": order, "compute": compute});
+        self.add(&mut rows, "over", settings, at)?;
+        if is_first_by_arrival {
+            self.steps.set_first_only(rows.step);
+        }
+        Ok(rows)
     }
 
     /// Whether a rank counts the rows of a stream in the order of their event time, so that none is ever retracted.

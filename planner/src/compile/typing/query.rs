@@ -11,6 +11,7 @@ use conveyor_model::windows::TimeColumn;
 use conveyor_query::{Step, Steps, Table, TableName};
 use std::ops::ControlFlow;
 
+use super::hidden::is_of_message;
 use super::steps::Part;
 use super::{Typed, Typing, Union};
 use crate::compile::flow::{Kind, Port};
@@ -37,12 +38,14 @@ struct Planning<'t, 'a> {
 }
 
 impl Typing<'_> {
-    /// Translates a single SELECT, which stays one step and so keeps its id. One that needs more, such as ROLLUP, is planned as any query.
+    /// Translates a single SELECT, which stays one step and so keeps its id. One that needs more, such as ROLLUP or the time of reading,
+    /// is planned as any query. With `had_hidden`, `input` lacks hidden columns that such a query may use.
     pub(super) fn single_select(
         &mut self,
         step: &GraphStep,
         sql: &Located<String>,
         input: &Union,
+        had_hidden: bool,
     ) -> ControlFlow<Typed, Located<String>> {
         let (schema, errors) = (&input.rows.schema, self.diags.errors());
         let mut translator = Translator::new(&self.dialect, schema);
@@ -59,7 +62,7 @@ impl Typing<'_> {
             return ControlFlow::Continue(Located { value, at: sql.at.clone() });
         }
         let before = self.diags.clone();
-        if let Some(typed) = self.query(step, &Query::of_select(sql), Some(input)) {
+        if let Some(typed) = self.query(step, &Query::of_select(sql), Some(input).filter(|_| !had_hidden)) {
             return ControlFlow::Break(typed);
         }
         // If the text is wrong either way, the step explains it with more specific advice.
@@ -187,6 +190,9 @@ impl Steps for Planning<'_, '_> {
             return Err(offered.chain(tables.known.clone()).collect());
         };
         let mut rows = self.input.cloned().unwrap_or_else(|| self.typing.unite(found, at, &self.id));
+        if !self.typing.queries_keep_message {
+            self.typing.remove_hidden(&mut rows, at, is_of_message);
+        }
         if !matches!(rows.ports[..], [Port { when: None, .. }]) {
             let id = self.typing.unique(format!("{}.from", self.id));
             rows.ports = vec![Port::of(self.typing.push(
@@ -238,6 +244,13 @@ impl Steps for Planning<'_, '_> {
         let vertex = self.typed(step).vertex;
         if let Kind::Op(op) = &mut self.typing.flow[vertex].kind {
             op.set_first_input(port);
+        }
+    }
+
+    fn set_first_only(&mut self, step: usize) {
+        let vertex = self.typed(step).vertex;
+        if let Kind::Op(op) = &mut self.typing.flow[vertex].kind {
+            op.set("firstOnly", true);
         }
     }
 

@@ -1,10 +1,12 @@
 //! Types one step of a manifest, which may become several steps of the plan.
 
 use conveyor_expr::dialect::Dialect;
+use conveyor_model::message::MESSAGE;
 use conveyor_model::nested;
 use conveyor_model::relational::{OVER, SORT, TABLE};
 use std::ops::ControlFlow;
 
+use super::hidden::ends_rows;
 use super::{Typing, Union};
 use crate::compile::flow::{Kind, OnEvents, Port};
 use crate::diagnostic::At;
@@ -27,6 +29,9 @@ pub(super) struct Part<'a> {
 
 impl Typing<'_> {
     pub(super) fn step(&mut self, i: usize, step: &GraphStep) {
+        if self.query_with_message(step, i) {
+            return;
+        }
         if let Link::Query(query) = step.body.link()
             && let Some(typed) = self.query(step, query, None)
         {
@@ -36,12 +41,20 @@ impl Typing<'_> {
         let kind = step.kind.replace('_', "-");
         let user = step.name.as_ref().unwrap_or(&kind);
         let mut input = self.unite(&step.inputs, &step.at, user);
-        let right = (!step.right.is_empty()).then(|| self.unite(&step.right, &step.at, user));
+        let mut right = (!step.right.is_empty()).then(|| self.unite(&step.right, &step.at, user));
+        let mut had_hidden = false;
+        if ends_rows(step) || step.kind == "sql" {
+            for rows in [&mut input].into_iter().chain(&mut right) {
+                had_hidden |= self.remove_hidden(rows, &step.at, |_| true);
+            }
+        }
         let select = match step.body.link() {
-            Link::Select(sql) if input.rows.is_complete() => match self.single_select(step, sql, &input) {
-                ControlFlow::Continue(translated) => Some(sql::Written(translated)),
-                ControlFlow::Break(typed) => return drop(self.at.insert(From::Step(i), typed)),
-            },
+            Link::Select(sql) if input.rows.is_complete() => {
+                match self.single_select(step, sql, &input, had_hidden) {
+                    ControlFlow::Continue(translated) => Some(sql::Written(translated)),
+                    ControlFlow::Break(typed) => return drop(self.at.insert(From::Step(i), typed)),
+                }
+            }
             _ => None,
         };
         let body = select.as_ref().map_or(&*step.body, |select| select);
@@ -70,12 +83,16 @@ impl Typing<'_> {
         };
         for (suffix, body) in parts {
             let id = suffix.map_or(id.clone(), |suffix| self.unique(format!("{id}.{suffix}")));
+            let before = input.rows.clone();
             input = self.part(
                 id,
                 Part { step, body, at: &step.at, table: step.table.as_deref(), is_query: false },
                 input,
                 right.as_ref(),
             );
+            if self.carries(&input.rows, MESSAGE) && input.rows.is_complete() {
+                self.update_message(&before, &mut input);
+            }
         }
         self.at.insert(From::Step(i), input.typed());
     }
@@ -95,8 +112,10 @@ impl Typing<'_> {
         let follows_changes = self.has_changes(&ports);
         let may_emit_changes = step.kind == "sql" && self.has_keyed_sink();
         let described = body.remote().and_then(|remote| self.remote(&id, remote, &rows, &ports));
+        let message = self.carries(&rows, MESSAGE).then(|| self.message_state(&ports));
         let mut cx = Context {
             described,
+            message: message.as_ref(),
             dialect: if step.kind == "sql" { &Dialect::default() } else { &self.dialect },
             zone: &self.dialect.zone,
             diags: self.diags,
@@ -140,8 +159,11 @@ impl Typing<'_> {
         } else {
             wanted
         };
+        let message =
+            message.zip(op.as_ref()).map(|(state, op)| state.after(op, &rows.schema, &after.schema));
         let kind = op.map_or(Kind::Pass, Kind::Op);
         let vertex = self.push(id, &step.at, kind, ports, after.schema.clone(), parallelism);
+        self.messages.extend(message.map(|state| (vertex, state)));
         self.flow[vertex].asked = step.parallelism.clone();
         self.flow[vertex].capacity = step.capacity;
         self.flow[vertex].on_events = on_events;

@@ -12,6 +12,7 @@ use super::rows::Rows;
 use super::timeline::Timeline;
 use crate::diagnostic::{At, Diagnostics, Located};
 use crate::steps::Definition;
+use crate::steps::message::MessageState;
 
 /// What [`Definition::check`] works with.
 pub(crate) struct Context<'a> {
@@ -37,6 +38,8 @@ pub(crate) struct Context<'a> {
     pub(crate) keeps_dead_letters: bool,
     /// The input.
     pub(crate) rows: &'a Rows,
+    /// Set if the input carries its message.
+    pub(crate) message: Option<&'a MessageState>,
     /// The right input of a join.
     pub(crate) right: Option<(&'a Rows, &'a Timeline)>,
     /// The output, at first a copy of the input. After a mistake the step marks here what is unknown, so that later steps do not

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, Schema, SchemaRef};
 use conveyor_expr::dialect::{Dialect, Translator};
-use conveyor_expr::{Expr, ExprError};
+use conveyor_expr::{Expr, ExprError, declare_field};
+use conveyor_model::message::{MESSAGE, is_hidden};
 
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics, Located, did_you_mean};
@@ -43,13 +44,18 @@ impl Rows {
         Self { schema, known: self.known, untyped }
     }
 
+    fn has_message(&self) -> bool {
+        self.schema.index_of(MESSAGE).is_ok()
+    }
+
     /// The type of a column; reports it where it does not exist.
     pub(crate) fn column(&self, name: &Located<String>, diags: &mut Diagnostics) -> Option<DataType> {
         if let Ok(field) = self.schema.field_with_name(&name.value) {
             return Some(field.data_type().clone());
         }
         if self.known && !self.untyped.contains(&name.value) {
-            let names = self.schema.fields().iter().map(|f| f.name().as_str());
+            let names =
+                self.schema.fields().iter().map(|f| f.name().as_str()).filter(|name| !is_hidden(name));
             let message = format!("there is no column `{}` here", name.value);
             let parent =
                 name.value.split_once('.').and_then(|(parent, _)| self.schema.field_with_name(parent).ok());
@@ -59,7 +65,8 @@ impl Rows {
                     name.value
                 )
                 .into(),
-                _ => did_you_mean(&name.value, names),
+                _ => did_you_mean(&name.value, names)
+                    .or_else(|| self.has_message().then(|| declare_field(&name.value))),
             };
             diags.error_help(codes::UNKNOWN_COLUMN, &name.at, message, help);
         }
@@ -158,7 +165,14 @@ impl Rows {
             let message =
                 format!("`{name}` is not a plain identifier, so the column name needs double quotes here");
             let line = diags.files().rewritten(&sql.at, &sql.value, &fixed).unwrap_or(fixed);
-            diags.error_help(codes::UNQUOTED_COLUMN, &sql.at, message, format!("write `{line}`"));
+            let help = match self.has_message() && name.contains('.') {
+                true => format!(
+                    "a name under `schema` is one key, not a path. For a nested field: {}. For a key with a dot, write `{line}`",
+                    declare_field(&name)
+                ),
+                false => format!("write `{line}`"),
+            };
+            diags.error_help(codes::UNQUOTED_COLUMN, &sql.at, message, help);
             return None;
         }
         let follows = error.code != codes::SYNTAX

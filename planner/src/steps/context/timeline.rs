@@ -3,6 +3,7 @@
 use arrow_schema::{DataType, Schema, SchemaRef};
 use conveyor_expr::{Expr, Select};
 use conveyor_model::mask::Masks;
+use conveyor_model::message::{Edits, READ_TIME_STEP};
 use conveyor_model::plan::{Late, Mode};
 use conveyor_model::step::{Flatten, LookupResult, NamedExpr, Op};
 use conveyor_model::windows::TimeColumn;
@@ -138,7 +139,7 @@ pub(crate) fn maps_rows(op: &Op, input: &SchemaRef) -> bool {
         | Op::Parse(_)
         | Op::Flatten(Flatten::Structs { .. })
         | Op::Validate { .. } => true,
-        _ => false,
+        op => op.keyword() == READ_TIME_STEP || Edits::of(op).is_some_and(|edits| edits.masks().is_none()),
     }
 }
 
@@ -152,6 +153,9 @@ pub(crate) fn is_constant(op: &Op, column: &str) -> bool {
 /// The output columns that have the values of `column`, if they exist and have its type.
 pub(crate) fn copies(op: &Op, column: &str, input: &SchemaRef) -> Vec<String> {
     let unless = |overwritten: bool| Vec::from_iter((!overwritten).then(|| column.to_owned()));
+    if let Some(edits) = Edits::of(op) {
+        return Vec::from_iter(edits.new_name(column).filter(|_| !edits.outdates(column)).map(str::to_owned));
+    }
     if let Some(masks) = Masks::of(op) {
         return unless(masks.targets.iter().any(|masked| masked.column == column));
     }

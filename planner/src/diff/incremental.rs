@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conveyor_model::plan::{Node, Plan};
+use conveyor_model::message::TOMBSTONE;
+use conveyor_model::plan::{Node, Plan, Port};
 use conveyor_model::relational::{CONSOLIDATE, TABLE};
 use conveyor_model::results::{can_recompute, changing, first, reloadable, starts_with};
 use conveyor_model::step::{Op, Step};
@@ -35,6 +36,30 @@ fn history<'p>(plan: &'p Plan, node: &Node, old: &Plan) -> Vec<Path<'p>> {
         (sources, conditions, steps)
     });
     paths.collect()
+}
+
+/// The sources that deliver their tombstones to a `table`.
+fn sources_of_tombstones(plan: &Plan) -> BTreeSet<&str> {
+    let tables = plan.nodes.iter().filter(|node| {
+        first(node).is_some_and(|step| step.op.keyword() == TABLE && step.input.index_of(TOMBSTONE).is_ok())
+    });
+    tables.flat_map(|node| Upstream::of(plan, node, Port::Main).sources).collect()
+}
+
+/// Whether rows get to a step as they did before. Plans from before format level 6 dropped tombstones, and passing them on changes
+/// how filters and lists of columns are planned. So those are not compared for a source that starts to deliver tombstones.
+fn is_same_history<'p>(before: Vec<Path<'p>>, now: Vec<Path<'p>>, old: &Plan, new: &Plan) -> bool {
+    let starting = &sources_of_tombstones(new) - &sources_of_tombstones(old);
+    let comparable = |mut paths: Vec<Path<'p>>| {
+        for (_, conditions, steps) in
+            paths.iter_mut().filter(|path| path.0.iter().any(|of| starting.contains(of)))
+        {
+            conditions.clear();
+            steps.retain(|(_, op)| !matches!(op, None | Some(Op::Filter { .. } | Op::Project { .. })));
+        }
+        paths
+    };
+    comparable(before) == comparable(now)
 }
 
 /// Replaces the verdicts on steps that follow changes, before or after the edit.
@@ -76,7 +101,7 @@ pub(super) fn judge(states: &mut Vec<StateChange>, old: &Plan, new: &Plan) {
             Some(_) if recomputes && !starts_with(node, TABLE) => {
                 "the results must be computed again, but no `table` step has kept its input"
             }
-            Some(before) if history(old, before, old) != now => {
+            Some(before) if !is_same_history(history(old, before, old), now.clone(), old, new) => {
                 "the steps before it change, but it holds the rows as the previous steps made them"
             }
             Some(_) => continue,

@@ -17,4 +17,5 @@ mod schema;
 mod services;
 mod slips;
 mod support;
+mod tombstones;
 mod windows;

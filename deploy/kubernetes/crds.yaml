@@ -3438,7 +3438,7 @@ spec:
                             nullable: true
                         nullable: true
                       lookup:
-                        description: "Enriches rows from a lookup table."
+                        description: "Enriches rows from a lookup table. `kubectl explain etllookup.spec` describes the settings of connectors."
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
@@ -3455,11 +3455,9 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               name:
-                                description: "Name of the schema."
                                 type: string
                                 nullable: true
                               version:
-                                description: "Its version; the active one if omitted or 0."
                                 type: integer
                                 nullable: true
                             nullable: true
@@ -3517,15 +3515,12 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               url:
-                                description: "The HTTP interface, as `https://HOST:8443` or `http://HOST:8123`. Query parameters are passed on as settings."
                                 type: string
                                 nullable: true
                               user:
-                                description: "User name. Default: default."
                                 type: string
                                 nullable: true
                               password:
-                                description: "The user's password. Without it, `tls.cert` is the login."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -3548,24 +3543,19 @@ spec:
                                     nullable: true
                                 nullable: true
                               database:
-                                description: "The database of tables that are named without one. By default the user's."
                                 type: string
                                 nullable: true
                               tls:
-                                description: "Certificates for `https`."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   caCert:
-                                    description: "PEM file of the CA certificates to trust. They replace the system's."
                                     type: string
                                     nullable: true
                                   cert:
-                                    description: "PEM file of the certificate and chain that Conveyor presents."
                                     type: string
                                     nullable: true
                                   key:
-                                    description: "The private key of `cert`, in PEM format and not encrypted."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -3589,27 +3579,21 @@ spec:
                                     nullable: true
                                 nullable: true
                               insecure:
-                                description: "Allows sending the password to another machine without TLS. Default: false."
                                 type: boolean
                                 nullable: true
                               timeout:
-                                description: "How long the server may be silent during a request. Default: 5m."
                                 type: string
                                 nullable: true
                               retryTimeout:
-                                description: "How long a running pipeline retries while the server is unavailable. Default: 15m."
                                 type: string
                                 nullable: true
                               query:
-                                description: "A `SELECT`, without `FORMAT`."
                                 type: string
                                 nullable: true
                               table:
-                                description: "A table, instead of `query`. A `ReplacingMergeTree` is read with `FINAL`."
                                 type: string
                                 nullable: true
                               mode:
-                                description: "`bulk` loads all rows, and again after each `refresh`. `key` queries the keys that occur, and caches the results for `refresh`. Default: bulk."
                                 type: string
                                 enum:
                                   - bulk
@@ -3627,41 +3611,33 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               run:
-                                description: "The program and its arguments; no shell is involved. It must listen on 127.0.0.1, on the port in `CONVEYOR_SERVICE_PORT`."
                                 type: array
                                 items:
                                   type: string
                                 nullable: true
                               dir:
-                                description: "Its working directory; by default Conveyor's."
                                 type: string
                                 nullable: true
                               protocol:
-                                description: "What the service speaks; detected by default."
                                 type: string
                                 enum:
                                   - flight
                                   - plain
                                 nullable: true
                               config:
-                                description: "With a connector to a service: the service's own settings, each a single value or a secret."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               timeout:
-                                description: "Deadline of one call. Reading a source and running an effect have none. Default: 30s."
                                 type: string
                                 nullable: true
                               maxInFlight:
-                                description: "Calls that each subtask of a transform has in flight. Default: 8."
                                 type: integer
                                 nullable: true
                               maxBatchRows:
-                                description: "Rows in one call. Default: 8192."
                                 type: integer
                                 nullable: true
                               maxAnswerBytes:
-                                description: "The largest answer to one call, and the most that a source may send between two positions. Default: 64MiB."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                             nullable: true
@@ -3671,17 +3647,14 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               path:
-                                description: "Local path or URL (file, s3, gs, az, https). It may be a glob with `*`, `?`, `[..]` and `**`; a name such as `data [1].csv` also matches itself. A folder means all files in it and its subfolders."
                                 type: string
                                 nullable: true
                               paths:
-                                description: "More paths, in addition to `path`."
                                 type: array
                                 items:
                                   type: string
                                 nullable: true
                               format:
-                                description: "File format. By default it follows from the file extension."
                                 type: string
                                 enum:
                                   - csv
@@ -3692,7 +3665,6 @@ spec:
                                   - avro
                                 nullable: true
                               compression:
-                                description: "Compression of text files. `auto` detects it from the first bytes. Default: auto."
                                 type: string
                                 enum:
                                   - auto
@@ -3701,111 +3673,86 @@ spec:
                                   - zstd
                                 nullable: true
                               folderColumns:
-                                description: "Reads Hive partitions: a subfolder `column=value` adds that column, and overrides a column of the same name in its files. Default: true."
                                 type: boolean
                                 nullable: true
                               nameColumn:
-                                description: "Adds this column, with the file's name."
                                 type: string
                                 nullable: true
                               pathColumn:
-                                description: "Adds this column, with the file's absolute path or URL."
                                 type: string
                                 nullable: true
                               modifiedColumn:
-                                description: "Adds this column, with the file's modification time."
                                 type: string
                                 nullable: true
                               nullValues:
-                                description: "CSV: values that mean null, in addition to the empty field. Default: ['\\N']."
                                 type: array
                                 items:
                                   type: string
                                 nullable: true
                               header:
-                                description: "CSV: whether the first line has the column names. Default: true."
                                 type: boolean
                                 nullable: true
                               delimiter:
-                                description: "CSV: the character between fields; a tab for .tsv files. Semicolons, tabs and a `sep=` line are detected automatically. Default: ,."
                                 type: string
                                 nullable: true
                               quote:
-                                description: "CSV: the character around quoted fields. `''` turns quoting off. Default: \"."
                                 type: string
                                 nullable: true
                               escape:
-                                description: "CSV: the character that escapes a quote in a quoted field, in addition to doubling it: a backslash in MySQL and Hive exports."
                                 type: string
                                 nullable: true
                               skipLines:
-                                description: "CSV: number of lines to skip before the header, such as a title. Detected automatically when unambiguous. Default: 0."
                                 type: integer
                                 nullable: true
                               decimal:
-                                description: "CSV: the decimal separator. `,` is detected automatically when unambiguous. Default: .."
                                 type: string
                                 nullable: true
                               thousands:
-                                description: "CSV: the thousands separator: `,` `.` `'` or a space. Detected automatically when unambiguous."
                                 type: string
                                 nullable: true
                               trim:
-                                description: "CSV: removes spaces around values. Detected automatically when a space follows each delimiter. Default: false."
                                 type: boolean
                                 nullable: true
                               dateOrder:
-                                description: "CSV: whether the day or the month comes first in dates such as 01/02/2024. Detected automatically when unambiguous."
                                 type: string
                                 enum:
                                   - dmy
                                   - mdy
                                 nullable: true
                               encoding:
-                                description: "Encoding of text files: `windows-1252`, `utf-16le` and others. UTF-16 is detected automatically. Default: utf-8."
                                 type: string
                                 nullable: true
                               lineEnds:
-                                description: "Line breaks: `lf` accepts \\n and \\r\\n, `cr` the \\r of classic Mac OS. Detected automatically. Default: lf."
                                 type: string
                                 enum:
                                   - lf
                                   - cr
                                 nullable: true
                               multiline:
-                                description: "JSON: `true` reads an array of objects, or objects that span lines. CSV: whether quoted fields may contain line breaks; `true` reads each file in one piece, `false` takes each line as a record. Detected automatically."
                                 type: boolean
                                 nullable: true
                               comment:
-                                description: "Skips lines that begin with this text, such as `#`. One character for CSV."
                                 type: string
                                 nullable: true
                               footer:
-                                description: "Skips the last lines of each file if they match this regular expression."
                                 type: string
                                 nullable: true
                               footerLines:
-                                description: "Skips this many lines at the end of each file, not counting blank ones."
                                 type: integer
                                 nullable: true
                               decompressedLimit:
-                                description: "Maximum decompressed size of one file. Default: 1TiB."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               maxRatio:
-                                description: "Maximum ratio of decompressed to compressed size. It applies after the first 64 MiB. Default: 500."
                                 type: integer
                                 nullable: true
                               endpoint:
-                                description: "Endpoint of the object store, if it is not the provider's default."
                                 type: string
                                 nullable: true
                               region:
-                                description: "Region of the bucket."
                                 type: string
                                 nullable: true
                               accessKeyId:
-                                description: "Access key id (S3) or account name (Azure)."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -3828,7 +3775,6 @@ spec:
                                     nullable: true
                                 nullable: true
                               secretAccessKey:
-                                description: "Secret key (S3, Azure) or service account JSON (GCS)."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -3851,23 +3797,18 @@ spec:
                                     nullable: true
                                 nullable: true
                               anonymous:
-                                description: "Sends requests without credentials. Default: false."
                                 type: boolean
                                 nullable: true
                               allowHttp:
-                                description: "Allows an unencrypted endpoint on another machine. Default: false."
                                 type: boolean
                                 nullable: true
                               caCert:
-                                description: "PEM file of CA certificates to trust in addition to the system's."
                                 type: string
                                 nullable: true
                               retryTimeout:
-                                description: "How long a request is retried while the server is unreachable or answers 5xx. Default: 1m."
                                 type: string
                                 nullable: true
                               machineIdentity:
-                                description: "Whether to use the machine's cloud identity when there are no other credentials. By default only on machines that are detected to run in that cloud."
                                 type: boolean
                                 nullable: true
                             nullable: true
@@ -3877,21 +3818,17 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               endpoint:
-                                description: "`host:port` of the service. Give one of `endpoint`, `endpoints` and `service`."
                                 type: string
                                 nullable: true
                               endpoints:
-                                description: "`host:port` of each instance of the service."
                                 type: array
                                 items:
                                   type: string
                                 nullable: true
                               service:
-                                description: "The name that a service on the local machine reports. In a cluster the stage runs on the sidecar that has found it."
                                 type: string
                                 nullable: true
                               balance:
-                                description: "Which healthy instance gets a call: each in turn, the one with the fewest calls in flight, or the one that the row's `key` selects. Default: round-robin."
                                 type: string
                                 enum:
                                   - round-robin
@@ -3899,58 +3836,46 @@ spec:
                                   - key
                                 nullable: true
                               key:
-                                description: "For `balance: key`: the columns that select the instance."
                                 type: array
                                 items:
                                   type: string
                                 nullable: true
                               proto:
-                                description: "The name of a plain gRPC service, such as `etl.source.SourceService`. It implies `protocol: plain`."
                                 type: string
                                 nullable: true
                               protocol:
-                                description: "What the service speaks; detected by default."
                                 type: string
                                 enum:
                                   - flight
                                   - plain
                                 nullable: true
                               config:
-                                description: "With a connector to a service: the service's own settings, each a single value or a secret."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               timeout:
-                                description: "Deadline of one call. Reading a source and running an effect have none. Default: 30s."
                                 type: string
                                 nullable: true
                               maxInFlight:
-                                description: "Calls that each subtask of a transform has in flight. Default: 8."
                                 type: integer
                                 nullable: true
                               maxBatchRows:
-                                description: "Rows in one call. Default: 8192."
                                 type: integer
                                 nullable: true
                               maxAnswerBytes:
-                                description: "The largest answer to one call, and the most that a source may send between two positions. Default: 64MiB."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               tls:
-                                description: "Connects with TLS. `{}` trusts the system's CA certificates."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   caCert:
-                                    description: "PEM file of the CA certificates to trust. They replace the system's."
                                     type: string
                                     nullable: true
                                   cert:
-                                    description: "PEM file of the certificate and chain that Conveyor presents."
                                     type: string
                                     nullable: true
                                   key:
-                                    description: "The private key of `cert`, in PEM format and not encrypted."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -3974,7 +3899,6 @@ spec:
                                     nullable: true
                                 nullable: true
                               token:
-                                description: "Bearer token, sent with each call."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -3997,11 +3921,9 @@ spec:
                                     nullable: true
                                 nullable: true
                               insecure:
-                                description: "Allows sending secrets to another machine without TLS. Default: false."
                                 type: boolean
                                 nullable: true
                               per:
-                                description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. The default is `auto` in edition 2, and `indexed-batch` in edition 1."
                                 type: string
                                 enum:
                                   - auto
@@ -4012,13 +3934,11 @@ spec:
                                   - indexed-batch
                                 nullable: true
                               groupBy:
-                                description: "Calls a Python step once for each group of rows with the same values in these columns."
                                 type: array
                                 items:
                                   type: string
                                 nullable: true
                               takes:
-                                description: "The type of a Python step's argument. By default that of its annotation, or else an Arrow batch."
                                 type: string
                                 enum:
                                   - arrow
@@ -4026,7 +3946,6 @@ spec:
                                   - polars
                                 nullable: true
                               maxInputBytes:
-                                description: "The largest group or whole input that a Python step is called on. Default: 512MiB."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                             nullable: true
@@ -4036,7 +3955,6 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               url:
-                                description: "The URL to request, with `http://` or `https://`. A lookup, or a sink that sends one row per request, fills in each `{column}`."
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   secret:
@@ -4058,7 +3976,6 @@ spec:
                                     nullable: true
                                 nullable: true
                               format:
-                                description: "Format of the bodies. By default it follows from each `Content-Type`."
                                 type: string
                                 enum:
                                   - json
@@ -4067,34 +3984,27 @@ spec:
                                   - arrow
                                 nullable: true
                               records:
-                                description: "Where the records are in a JSON body: a field name, or a path such as `/data/items` or `/1`. By default the body is a record or an array of records."
                                 type: string
                                 nullable: true
                               maxBodyBytes:
-                                description: "Maximum size of a body as it is transferred. Default: 16MiB."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               maxDecompressedBytes:
-                                description: "Maximum size of a body after decompression, and of its rows in memory. Default: 64MiB."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               concurrency:
-                                description: "Requests in flight, when keys are requested. Default: 8."
                                 type: integer
                                 nullable: true
                               missOn:
-                                description: "Statuses that mean a key has no row. Default: [404, 410]."
                                 type: array
                                 items:
                                   type: integer
                                 nullable: true
                               paging:
-                                description: "How to find the next page, when the whole table is loaded."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   by:
-                                    description: "`link` follows the URL in `next` or in the `Link` header. `token` sends the value in `next`. `page` and `offset` count pages or records until a page is empty or not found."
                                     type: string
                                     enum:
                                       - link
@@ -4103,53 +4013,41 @@ spec:
                                       - offset
                                     nullable: true
                                   next:
-                                    description: "Where a JSON body has the next URL or token, written like `records`."
                                     type: string
                                     nullable: true
                                   nextField:
-                                    description: "Takes it from this field of the last record."
                                     type: string
                                     nullable: true
                                   nextHeader:
-                                    description: "Takes it from this header."
                                     type: string
                                     nullable: true
                                   more:
-                                    description: "Where a JSON body has a flag that is `false` on the last page, written like `records`."
                                     type: string
                                     nullable: true
                                   param:
-                                    description: "The query parameter, or `/path` in `body`, for the token, page or offset. By default the value of `by`."
                                     type: string
                                     nullable: true
                                   first:
-                                    description: "Number of the first page (1 by default) or offset of the first record (0 by default)."
                                     type: integer
                                     nullable: true
                                   id:
-                                    description: "The field that identifies a record, written like `records`. A page that begins with the same ids as the one before is a repeat, even if other fields have changed."
                                     type: string
                                     nullable: true
                                   maxSimilarPages:
-                                    description: "How many pages in a row may look like a repeat of the one before, with some fields changed, before that is an error. Default: 1000."
                                     type: integer
                                     nullable: true
                                   maxEmptyPages:
-                                    description: "How many empty pages in a row may name a next page before that is an error. Default: 1000."
                                     type: integer
                                     nullable: true
                                 nullable: true
                               allowPartial:
-                                description: "Continues if the server reports unread pages or incomplete records, and takes an unknown error with status 200 for a miss. Default: false."
                                 type: boolean
                                 nullable: true
                               secretQuery:
-                                description: "Query parameters whose values are secrets, such as an API key. They are added to each request."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               token:
-                                description: "Bearer token. Secrets are read again for each request."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -4172,20 +4070,16 @@ spec:
                                     nullable: true
                                 nullable: true
                               oauth:
-                                description: "Gets bearer tokens for `url` with OAuth 2.0 client credentials."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   tokenUrl:
-                                    description: "The token endpoint."
                                     type: string
                                     nullable: true
                                   clientId:
-                                    description: "The client's id."
                                     type: string
                                     nullable: true
                                   clientSecret:
-                                    description: "The client's secret."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -4208,43 +4102,35 @@ spec:
                                         nullable: true
                                     nullable: true
                                   clientAuth:
-                                    description: "Sends them as basic authentication, or in the body. Default: basic."
                                     type: string
                                     enum:
                                       - basic
                                       - body
                                     nullable: true
                                   scopes:
-                                    description: "Scopes to request."
                                     type: array
                                     items:
                                       type: string
                                     nullable: true
                                   audience:
-                                    description: "The API that the token is for."
                                     type: string
                                     nullable: true
                                   form:
-                                    description: "Other form fields, such as `resource`."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     nullable: true
                                   secretForm:
-                                    description: "Form fields whose values are secrets, such as `refresh_token`."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     nullable: true
                                   caCert:
-                                    description: "PEM file of the endpoint's CA."
                                     type: string
                                     nullable: true
                                 nullable: true
                               username:
-                                description: "User name for basic authentication at `url`."
                                 type: string
                                 nullable: true
                               password:
-                                description: "Password for basic authentication at `url`."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -4267,30 +4153,24 @@ spec:
                                     nullable: true
                                 nullable: true
                               headers:
-                                description: "Additional headers for each request to `url`. A sink fills in each `{column}`."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               secretHeaders:
-                                description: "Headers whose values are secrets, such as an API key."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               tls:
-                                description: "Certificates for `https`."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   caCert:
-                                    description: "PEM file of the CA certificates to trust. They replace the system's."
                                     type: string
                                     nullable: true
                                   cert:
-                                    description: "PEM file of the certificate and chain that Conveyor presents."
                                     type: string
                                     nullable: true
                                   key:
-                                    description: "The private key of `cert`, in PEM format and not encrypted."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -4314,25 +4194,20 @@ spec:
                                     nullable: true
                                 nullable: true
                               insecure:
-                                description: "Allows sending credentials to another machine without TLS. Default: false."
                                 type: boolean
                                 nullable: true
                               timeout:
-                                description: "Timeout of one request to `url`, including its response. Default: 30s."
                                 type: string
                                 nullable: true
                               retryOn:
-                                description: "Statuses from `url` that are retried. 500 includes unregistered 5xx statuses. `Retry-After` is respected. Default: [408, 425, 429, 500, 502, 503, 504]."
                                 type: array
                                 items:
                                   type: integer
                                 nullable: true
                               retryTimeout:
-                                description: "How long a request to `url` is retried before it fails. Default: 15m."
                                 type: string
                                 nullable: true
                               requestRate:
-                                description: "Most requests to `url` by one subtask, such as `5/s`, `100/m` or `1000/h`."
                                 type: string
                                 nullable: true
                             nullable: true
@@ -4342,29 +4217,23 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               catalog:
-                                description: "Where the tables are."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   path:
-                                    description: "A folder, or a URL such as `s3://BUCKET/lake`. It needs no server."
                                     type: string
                                     nullable: true
                                   url:
-                                    description: "The address of a REST catalog, without `/v1`."
                                     type: string
                                     nullable: true
                                   headers:
-                                    description: "Headers of each request, such as `Polaris-Realm` or `x-goog-user-project`."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     nullable: true
                                   warehouse:
-                                    description: "The warehouse, if the catalog has several."
                                     type: string
                                     nullable: true
                                   token:
-                                    description: "A bearer token."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -4387,20 +4256,16 @@ spec:
                                         nullable: true
                                     nullable: true
                                   oauth:
-                                    description: "Gets tokens from an OAuth server instead."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       tokenUrl:
-                                        description: "The token endpoint."
                                         type: string
                                         nullable: true
                                       clientId:
-                                        description: "The client's id."
                                         type: string
                                         nullable: true
                                       clientSecret:
-                                        description: "The client's secret."
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
@@ -4423,74 +4288,59 @@ spec:
                                             nullable: true
                                         nullable: true
                                       clientAuth:
-                                        description: "Sends them as basic authentication, or in the body. Default: basic."
                                         type: string
                                         enum:
                                           - basic
                                           - body
                                         nullable: true
                                       scopes:
-                                        description: "Scopes to request."
                                         type: array
                                         items:
                                           type: string
                                         nullable: true
                                       audience:
-                                        description: "The API that the token is for."
                                         type: string
                                         nullable: true
                                       form:
-                                        description: "Other form fields, such as `resource`."
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         nullable: true
                                       secretForm:
-                                        description: "Form fields whose values are secrets, such as `refresh_token`."
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         nullable: true
                                       caCert:
-                                        description: "PEM file of the endpoint's CA."
                                         type: string
                                         nullable: true
                                     nullable: true
                                   sigv4:
-                                    description: "Signs requests for AWS instead."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       service:
-                                        description: "The signing name: `glue`, `s3tables` or `execute-api`."
                                         type: string
                                         nullable: true
                                       region:
-                                        description: "The catalog's region."
                                         type: string
                                         nullable: true
                                       roleArn:
-                                        description: "The ARN of a role to assume."
                                         type: string
                                         nullable: true
                                     nullable: true
                                   vendedCredentials:
-                                    description: "Asks the catalog for temporary keys to a table's files on S3. Keys in the settings take precedence. Default: true."
                                     type: boolean
                                     nullable: true
                                   tls:
-                                    description: "Certificates for `https`."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       caCert:
-                                        description: "PEM file of the CA certificates to trust. They replace the system's."
                                         type: string
                                         nullable: true
                                       cert:
-                                        description: "PEM file of the certificate and chain that Conveyor presents."
                                         type: string
                                         nullable: true
                                       key:
-                                        description: "The private key of `cert`, in PEM format and not encrypted."
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
@@ -4514,32 +4364,25 @@ spec:
                                         nullable: true
                                     nullable: true
                                   insecure:
-                                    description: "Allows sending credentials to another machine without TLS. Default: false."
                                     type: boolean
                                     nullable: true
                                   timeout:
-                                    description: "How long a request may take. Default: 1m."
                                     type: string
                                     nullable: true
                                   retryTimeout:
-                                    description: "How long a running pipeline retries while the catalog is unavailable, or other writers keep committing first. Default: 15m."
                                     type: string
                                     nullable: true
                                 nullable: true
                               table:
-                                description: "The table, as `namespace.table`."
                                 type: string
                                 nullable: true
                               endpoint:
-                                description: "Endpoint of the object store, if it is not the provider's default."
                                 type: string
                                 nullable: true
                               region:
-                                description: "Region of the bucket."
                                 type: string
                                 nullable: true
                               accessKeyId:
-                                description: "Access key id (S3) or account name (Azure)."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -4562,7 +4405,6 @@ spec:
                                     nullable: true
                                 nullable: true
                               secretAccessKey:
-                                description: "Secret key (S3, Azure) or service account JSON (GCS)."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -4585,23 +4427,18 @@ spec:
                                     nullable: true
                                 nullable: true
                               anonymous:
-                                description: "Sends requests without credentials. Default: false."
                                 type: boolean
                                 nullable: true
                               allowHttp:
-                                description: "Allows an unencrypted endpoint on another machine. Default: false."
                                 type: boolean
                                 nullable: true
                               caCert:
-                                description: "PEM file of CA certificates to trust in addition to the system's."
                                 type: string
                                 nullable: true
                               retryTimeout:
-                                description: "How long a request is retried while the server is unreachable or answers 5xx. Default: 1m."
                                 type: string
                                 nullable: true
                               machineIdentity:
-                                description: "Whether to use the machine's cloud identity when there are no other credentials. By default only on machines that are detected to run in that cloud."
                                 type: boolean
                                 nullable: true
                             nullable: true
@@ -4611,19 +4448,16 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               brokers:
-                                description: "Bootstrap brokers, as `host:port`."
                                 type: array
                                 items:
                                   type: string
                                 nullable: true
                               topics:
-                                description: "The topics, or patterns with `*`."
                                 type: array
                                 items:
                                   type: string
                                 nullable: true
                               format:
-                                description: "Format of the record values. `avro` and `protobuf` require `registry`. Default: json."
                                 type: string
                                 enum:
                                   - json
@@ -4631,12 +4465,10 @@ spec:
                                   - protobuf
                                 nullable: true
                               registry:
-                                description: "A schema registry with Confluent's API and wire format."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   url:
-                                    description: "Base URL of the API."
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       secret:
@@ -4658,19 +4490,15 @@ spec:
                                         nullable: true
                                     nullable: true
                                   subject:
-                                    description: "The subject of the value schema. One in a schema context starts with its name: `:.eu:orders-value`. Default: TOPIC-value."
                                     type: string
                                     nullable: true
                                   keySubject:
-                                    description: "The subject of the key schema. By default it is in the context of `subject`. Default: TOPIC-key."
                                     type: string
                                     nullable: true
                                   username:
-                                    description: "User name or API key."
                                     type: string
                                     nullable: true
                                   password:
-                                    description: "The password or API secret. Without `username`, a bearer token."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -4693,20 +4521,16 @@ spec:
                                         nullable: true
                                     nullable: true
                                   tls:
-                                    description: "Certificates for an `https` URL."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       caCert:
-                                        description: "PEM file of the CA certificates to trust. They replace the system's."
                                         type: string
                                         nullable: true
                                       cert:
-                                        description: "PEM file of the certificate and chain that Conveyor presents."
                                         type: string
                                         nullable: true
                                       key:
-                                        description: "The private key of `cert`, in PEM format and not encrypted."
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
@@ -4731,20 +4555,16 @@ spec:
                                     nullable: true
                                 nullable: true
                               message:
-                                description: "Protobuf: the message whose fields become the columns. By default the first one in the schema."
                                 type: string
                                 nullable: true
                               keyColumn:
-                                description: "Adds a column with the record key: of the type that the registry has for keys, or else a string. `schema` can declare another type."
                                 type: string
                                 nullable: true
                               sasl:
-                                description: "SASL authentication."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   mechanism:
-                                    description: "The mechanism that the broker's listener uses."
                                     type: string
                                     enum:
                                       - PLAIN
@@ -4754,11 +4574,9 @@ spec:
                                       - AWS_MSK_IAM
                                     nullable: true
                                   username:
-                                    description: "User name, or an AWS access key. Not used with `OAUTHBEARER`."
                                     type: string
                                     nullable: true
                                   password:
-                                    description: "The password, or the token for `OAUTHBEARER`. It is read again for each connection."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -4781,20 +4599,16 @@ spec:
                                         nullable: true
                                     nullable: true
                                   oauth:
-                                    description: "`OAUTHBEARER`: fetches and renews tokens."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       tokenUrl:
-                                        description: "The token endpoint."
                                         type: string
                                         nullable: true
                                       clientId:
-                                        description: "The client's id."
                                         type: string
                                         nullable: true
                                       clientSecret:
-                                        description: "The client's secret."
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
@@ -4817,66 +4631,53 @@ spec:
                                             nullable: true
                                         nullable: true
                                       clientAuth:
-                                        description: "Sends them as basic authentication, or in the body. Default: basic."
                                         type: string
                                         enum:
                                           - basic
                                           - body
                                         nullable: true
                                       scopes:
-                                        description: "Scopes to request."
                                         type: array
                                         items:
                                           type: string
                                         nullable: true
                                       audience:
-                                        description: "The API that the token is for."
                                         type: string
                                         nullable: true
                                       form:
-                                        description: "Other form fields, such as `resource`."
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         nullable: true
                                       secretForm:
-                                        description: "Form fields whose values are secrets, such as `refresh_token`."
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         nullable: true
                                       caCert:
-                                        description: "PEM file of the endpoint's CA."
                                         type: string
                                         nullable: true
                                     nullable: true
                                   extensions:
-                                    description: "`OAUTHBEARER`: SASL extensions, such as `logicalCluster`."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     nullable: true
                                   region:
-                                    description: "`AWS_MSK_IAM`: the region, if the brokers' names lack it."
                                     type: string
                                     nullable: true
                                   roleArn:
-                                    description: "`AWS_MSK_IAM`: a role to assume with the process's credentials."
                                     type: string
                                     nullable: true
                                 nullable: true
                               tls:
-                                description: "Encrypts the connections to the brokers. `{}` trusts the system's CAs."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   caCert:
-                                    description: "PEM file of the CA certificates to trust. They replace the system's."
                                     type: string
                                     nullable: true
                                   cert:
-                                    description: "PEM file of the certificate and chain that Conveyor presents."
                                     type: string
                                     nullable: true
                                   key:
-                                    description: "The private key of `cert`, in PEM format and not encrypted."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -4900,36 +4701,28 @@ spec:
                                     nullable: true
                                 nullable: true
                               retryTimeout:
-                                description: "How long a running pipeline retries unreachable brokers or an unreachable registry before it fails. Default: 15m."
                                 type: string
                                 nullable: true
                               properties:
-                                description: "Client properties, with Kafka's names. Only these are supported."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   client.id:
-                                    description: "The client's name in the brokers' logs and quotas. Default: conveyor."
                                     type: string
                                     nullable: true
                                   request.timeout.ms:
-                                    description: "Timeout of one request. Default: 30000."
                                     type: integer
                                     nullable: true
                                   socket.connection.setup.timeout.ms:
-                                    description: "Timeout for connecting and authenticating. Default: 10000."
                                     type: integer
                                     nullable: true
                                   metadata.max.age.ms:
-                                    description: "How often to check for new partitions and topics. Default: 5000."
                                     type: integer
                                     nullable: true
                                   send.buffer.bytes:
-                                    description: "Size of a socket's send buffer."
                                     x-kubernetes-preserve-unknown-fields: true
                                     nullable: true
                                   receive.buffer.bytes:
-                                    description: "Size of a socket's receive buffer."
                                     x-kubernetes-preserve-unknown-fields: true
                                     nullable: true
                                 nullable: true
@@ -4940,7 +4733,6 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               url:
-                                description: "`postgres://USER@HOST:PORT/DATABASE`, or another connection string of libpq, without a password."
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   secret:
@@ -4962,22 +4754,18 @@ spec:
                                     nullable: true
                                 nullable: true
                               table:
-                                description: "The table or view, as `schema.table`."
                                 type: string
                                 nullable: true
                               query:
-                                description: "A `SELECT`, instead of `table`."
                                 type: string
                                 nullable: true
                               mode:
-                                description: "`bulk` loads all rows, and again after each `refresh`. `key` queries the keys that occur, and caches the results for `refresh`. Default: bulk."
                                 type: string
                                 enum:
                                   - bulk
                                   - key
                                 nullable: true
                               password:
-                                description: "The user's password. It is read again for each connection."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
@@ -5000,20 +4788,16 @@ spec:
                                     nullable: true
                                 nullable: true
                               tls:
-                                description: "Certificates. If given, connections to this machine use TLS too."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   caCert:
-                                    description: "PEM file of the CA certificates to trust. They replace the system's."
                                     type: string
                                     nullable: true
                                   cert:
-                                    description: "PEM file of the certificate and chain that Conveyor presents."
                                     type: string
                                     nullable: true
                                   key:
-                                    description: "The private key of `cert`, in PEM format and not encrypted."
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
@@ -5037,15 +4821,12 @@ spec:
                                     nullable: true
                                 nullable: true
                               alwaysVerify:
-                                description: "Requires TLS and verifies the certificate and host name if the server is on another machine or `tls` is given, even with `sslmode` `prefer` or `require`. With `false`, these modes verify as little as in libpq. Default: true."
                                 type: boolean
                                 nullable: true
                               timeout:
-                                description: "How long to wait for one response from the server. Default: 10m."
                                 type: string
                                 nullable: true
                               retryTimeout:
-                                description: "How long a running pipeline retries while the server is unreachable, is out of resources, or refuses the login. Default: 15m."
                                 type: string
                                 nullable: true
                             nullable: true
@@ -5055,19 +4836,15 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               file:
-                                description: "The Python file."
                                 type: string
                                 nullable: true
                               function:
-                                description: "The name of the function or service in that file."
                                 type: string
                                 nullable: true
                               python:
-                                description: "The interpreter. By default the variable `CONVEYOR_PYTHON`, or else `python3`."
                                 type: string
                                 nullable: true
                               per:
-                                description: "What a Python step is called on. `auto` means batches, with a check that their size does not change the result. The default is `auto` in edition 2, and `indexed-batch` in edition 1."
                                 type: string
                                 enum:
                                   - auto
@@ -5078,13 +4855,11 @@ spec:
                                   - indexed-batch
                                 nullable: true
                               groupBy:
-                                description: "Calls a Python step once for each group of rows with the same values in these columns."
                                 type: array
                                 items:
                                   type: string
                                 nullable: true
                               takes:
-                                description: "The type of a Python step's argument. By default that of its annotation, or else an Arrow batch."
                                 type: string
                                 enum:
                                   - arrow
@@ -5092,28 +4867,22 @@ spec:
                                   - polars
                                 nullable: true
                               maxInputBytes:
-                                description: "The largest group or whole input that a Python step is called on. Default: 512MiB."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               config:
-                                description: "With a connector to a service: the service's own settings, each a single value or a secret."
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                               timeout:
-                                description: "Deadline of one call. Reading a source and running an effect have none. Default: 30s."
                                 type: string
                                 nullable: true
                               maxInFlight:
-                                description: "Calls that each subtask of a transform has in flight. Default: 8."
                                 type: integer
                                 nullable: true
                               maxBatchRows:
-                                description: "Rows in one call. Default: 8192."
                                 type: integer
                                 nullable: true
                               maxAnswerBytes:
-                                description: "The largest answer to one call, and the most that a source may send between two positions. Default: 64MiB."
                                 x-kubernetes-preserve-unknown-fields: true
                                 nullable: true
                             nullable: true

@@ -482,6 +482,7 @@ class SourceStdin(TypedDict, total=False):
 class SourceKeys(TypedDict, total=False):
     schema: Sequence[Mapping[str, str]] | Mapping[str, str] | pa.Schema
     schemaRef: str | SourceSchemaRef
+    otherFields: Literal["keep"]
     eventTime: SourceEventTime
     parallelism: int
     retry: SourceRetry
@@ -662,6 +663,7 @@ class SinkKafka(TypedDict, total=False):
     headerColumns: Mapping[str, str]
     headersColumn: str
     timestampColumn: str
+    inherit: Sequence[Literal["key", "headers", "timestamp"]]
     topicColumn: str
     partitionColumn: str
     tombstoneColumn: str
@@ -1081,6 +1083,22 @@ class LookupIceberg(TypedDict, total=False):
     machineIdentity: bool
 
 
+LookupKafkaProperties = TypedDict("LookupKafkaProperties", {"client.id": str, "request.timeout.ms": int, "socket.connection.setup.timeout.ms": int, "metadata.max.age.ms": int, "send.buffer.bytes": int | str, "receive.buffer.bytes": int | str}, total=False)
+
+
+class LookupKafka(TypedDict, total=False):
+    brokers: Sequence[str]
+    topics: Sequence[str]
+    format: Literal["json", "avro", "protobuf"]
+    registry: SourceKafkaRegistry
+    message: str
+    keyColumn: str
+    sasl: SourceKafkaSasl
+    tls: SourceClickhouseTls
+    retryTimeout: str
+    properties: LookupKafkaProperties
+
+
 class LookupPostgres(TypedDict, total=False):
     url: str | Secret
     table: str
@@ -1132,6 +1150,7 @@ class LookupKeys(TypedDict, total=False):
     grpc: LookupGrpc
     http: LookupHttp
     iceberg: LookupIceberg
+    kafka: LookupKafka
     postgres: LookupPostgres
     python: LookupPython | Callable[..., Any]
 

@@ -45,6 +45,13 @@ fn definition(kind: Kind, short: &str, description: &str) -> Value {
             format!("{own} `kubectl explain etl{one}.spec` describes their settings.").into();
         fields(&mut list["items"]).flat_map(fields).for_each(remove_descriptions);
     }
+    if kind == Kind::PIPELINE {
+        let lookup = &mut spec["properties"]["steps"]["items"]["properties"]["lookup"];
+        let own = lookup["description"].as_str().unwrap_or_default();
+        lookup["description"] =
+            format!("{own} `kubectl explain etllookup.spec` describes the settings of connectors.").into();
+        fields(lookup).flat_map(fields).for_each(remove_descriptions);
+    }
     json!({
         "apiVersion": "apiextensions.k8s.io/v1",
         "kind": "CustomResourceDefinition",

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow_schema::{DataType, Field, FieldRef};
 use serde::{Deserialize, Serialize};
 
-use crate::message::Edits;
+use crate::message::{Edit, Edits};
 use crate::plan::{Node, NodeInput, Plan};
 use crate::secret::SecretRef;
 use crate::step::{MaskColumn, MaskMethod, Op};
@@ -91,6 +91,25 @@ pub fn masked_type(method: &MaskMethod, from: &DataType) -> DataType {
         MaskMethod::Nullify => from.clone(),
         MaskMethod::Redact { .. } if !from.is_string() => from.clone(),
         _ => DataType::Utf8View,
+    }
+}
+
+impl Edits {
+    /// Its masks, as those of columns; `None` if it has none.
+    pub fn masks(&self) -> Option<Masks> {
+        let targets = Vec::from_iter(self.edits.iter().filter_map(|edit| {
+            let Edit::Mask(path, method) = edit else { return None };
+            let (column, path) = path.split_first()?;
+            Some(MaskTarget { column: column.clone(), path: path.to_vec(), method: method.clone() })
+        }));
+        (!targets.is_empty()).then(|| Masks { targets, key: self.key.clone() })
+    }
+}
+
+impl Plan {
+    /// Whether a step masks values.
+    pub fn has_mask(&self) -> bool {
+        self.nodes.iter().any(has_mask)
     }
 }
 

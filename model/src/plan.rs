@@ -122,11 +122,6 @@ impl Forget {
 }
 
 impl Plan {
-    /// Whether a step masks values.
-    pub fn has_mask(&self) -> bool {
-        self.nodes.iter().any(crate::mask::has_mask)
-    }
-
     /// The sources with their nodes.
     pub fn sources(&self) -> impl Iterator<Item = (&Node, &SourcePlan)> {
         self.nodes.iter().filter_map(|node| Some((node, node.source()?)))

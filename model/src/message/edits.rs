@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::mask::{MaskTarget, Masks};
 use crate::secret::SecretRef;
 use crate::step::{MaskMethod, Op, Properties};
 
@@ -120,16 +119,6 @@ impl Edits {
             _ => Some(name),
         })
     }
-
-    /// Its masks, as those of columns; `None` if it has none.
-    pub fn masks(&self) -> Option<Masks> {
-        let targets = Vec::from_iter(self.edits.iter().filter_map(|edit| {
-            let Edit::Mask(path, method) = edit else { return None };
-            let (column, path) = path.split_first()?;
-            Some(MaskTarget { column: column.clone(), path: path.to_vec(), method: method.clone() })
-        }));
-        (!targets.is_empty()).then(|| Masks { targets, key: self.key.clone() })
-    }
 }
 
 #[cfg(test)]
@@ -142,7 +131,7 @@ mod tests {
 
     #[test]
     fn the_first_format_is_read_and_written() {
-        let golden = r#"{"edits":[{"set":{"column":"a","path":["a"],"addsNull":true}},{"remove":["b","c"]},{"mask":[["d"],"hash"]},{"rename":{"parent":[],"names":[["e","f"]]}},{"move":{"from":["g","h"],"to":["i"]}}],"key":null,"decoded":["b"],"forSink":null}"#;
+        let golden = r#"{"edits":[{"set":{"column":"a","path":["a"],"when":"always"}},{"remove":["b","c"]},{"mask":[["d"],"hash"]},{"rename":{"parent":[],"names":[["e","f"]]}},{"move":{"from":["g","h"],"to":["i"]}}],"key":null,"decoded":["b"],"forSink":null}"#;
         let stored: Edits = serde_json::from_str(golden).unwrap();
         assert_eq!(serde_json::to_string(&stored).unwrap(), golden);
     }

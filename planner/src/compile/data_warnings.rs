@@ -24,7 +24,7 @@ pub(super) fn report(graph: &Graph, catalog: &Catalog, flow: &[Vertex], diags: &
             if def.keeps_other_fields.is_some() { unused(flow, graph, source) } else { BTreeSet::new() };
         let is_settled = |warning: &str| {
             converted.iter().any(|column| TextColumn::new(column).is_in(warning))
-                || warning.split('`').nth(1).is_some_and(|column| unused.contains(column))
+                || unused.iter().any(|column| TextColumn::new(column).is_subject_of(warning))
         };
         let at = def.connector.as_ref().map_or(&def.name.at, |c| &c.at);
         for warning in warnings.iter().filter(|warning| !is_settled(warning)) {

@@ -266,6 +266,6 @@ impl Operation for ReadTime {
     }
 
     fn describe(&self) -> String {
-        "the value of now()".to_owned()
+        "the time of reading, for now()".to_owned()
     }
 }

@@ -31,6 +31,11 @@ impl<'a> ErrorText<'a> {
 }
 
 impl TextColumn<'_> {
+    /// Whether this column is the first name in any warning of a source.
+    pub fn is_subject_of(self, warning: &str) -> bool {
+        warning.split('`').nth(1) == Some(self.0)
+    }
+
     /// Whether `warning` is such a warning about this column.
     pub fn is_in(self, warning: &str) -> bool {
         warning.contains(&self.to_string())

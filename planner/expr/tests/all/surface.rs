@@ -142,7 +142,7 @@ fn planning_errors_say_what_to_do() {
         (
             "now()",
             expect![[
-                r#"ExprError { message: "`now` would give a different result when the row is read again", offset: Some(0), help: Some("results must be the same after a restart and in a replay: take the value from the data"), code: "not-deterministic" }"#
+                r#"ExprError { message: "`now` would give a different result when the row is read again", offset: Some(0), help: Some("in a stream, it is the time at which the source has read the row. That is not known after an aggregate, a join, `table`, a query or a function: keep it before that step, with `compute: {read_at: now()}`"), code: "not-deterministic" }"#
             ]],
         ),
         (

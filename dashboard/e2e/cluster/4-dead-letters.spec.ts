@@ -45,6 +45,8 @@ test("dead letters are queried, corrected, replayed and purged", async ({ page, 
   await expect(page.getByText("1 row would be deleted", { exact: true })).toBeVisible();
   await confirm(page, "Delete permanently");
   await expect(card(page, "By step and reason").getByRole("cell").nth(2)).toHaveText("10");
+  // The dialog closes after all lists are refreshed. Until then, the page behind it ignores typing.
+  await expect(page.getByRole("dialog")).toHaveCount(0);
 
   await page.getByLabel("SQL condition").fill(`row_json LIKE '%"id":11,%'`);
   await button(page, "Filter").click();

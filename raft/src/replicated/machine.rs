@@ -15,6 +15,7 @@ use conveyor_proto::{decode, encode, malformed, v1};
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
 
 use super::leadership::Watchers;
 use super::level;
@@ -27,6 +28,9 @@ use crate::sealed::{self, Form};
 use crate::{ClusterState, codes, error};
 
 type Snapshot = openraft::Snapshot<Types>;
+
+/// The last entry of the snapshot on disk. The channel closes when no more snapshots will be written.
+pub(crate) type DurableSnapshot = watch::Receiver<Option<LogId>>;
 
 pub(crate) const FILE: &str = "raft.snap";
 const FORM: Form = Form { magic: b"CNVYSNP", version: 2, what: "a snapshot" };
@@ -111,7 +115,8 @@ struct Files {
     dir: PathBuf,
     /// The snapshot file's metadata and full contents.
     current: Option<(SnapshotMeta, Arc<Vec<u8>>)>,
-    closed: bool,
+    /// Announces each snapshot that is durable. `None` once no more snapshots will be written.
+    durable: Option<watch::Sender<Option<LogId>>>,
 }
 
 impl Files {
@@ -119,12 +124,13 @@ impl Files {
         if self.current.as_ref().is_some_and(|(current, _)| current.last_log_id > meta.last_log_id) {
             return Ok(());
         }
-        if self.closed {
+        let Some(durable) = &self.durable else {
             return Err(conveyor_model::Error::runtime(codes::LOG_STOPPED, "the log's node has stopped"));
-        }
+        };
         fail::fail_point!("raft-before-raft-snapshot");
         sealed::write_bytes(self.disk.as_ref(), &self.dir, FILE, FORM.what, &bytes)?;
         fail::fail_point!("raft-after-raft-snapshot");
+        durable.send_replace(meta.last_log_id);
         self.current = Some((meta, Arc::new(bytes)));
         Ok(())
     }
@@ -136,6 +142,7 @@ pub(crate) struct Machine {
     applied: Arc<RwLock<MachineState>>,
     // Held while a snapshot is written, which is why it is not the lock of the state.
     files: Arc<Mutex<Files>>,
+    durable: DurableSnapshot,
     watchers: Watchers,
 }
 
@@ -155,9 +162,10 @@ impl Machine {
             applied = MachineState::decode(&path, &bytes)?;
             current = Some((applied.meta(), Arc::new(bytes)));
         }
-        let files = Files { disk, dir: dir.to_owned(), current, closed: false };
+        let (sender, durable) = watch::channel(applied.last);
+        let files = Files { disk, dir: dir.to_owned(), current, durable: Some(sender) };
         let applied = Arc::new(RwLock::new(applied));
-        Ok(Self { applied, files: Arc::new(Mutex::new(files)), watchers: Watchers::default() })
+        Ok(Self { applied, files: Arc::new(Mutex::new(files)), durable, watchers: Watchers::default() })
     }
 
     /// The locally applied state, which may be stale.
@@ -172,12 +180,17 @@ impl Machine {
 
     /// Last entry of the snapshot on disk.
     pub(crate) fn snapshot_last(&self) -> Option<LogId> {
-        self.files.lock().current.as_ref().and_then(|(meta, _)| meta.last_log_id)
+        *self.durable.borrow()
+    }
+
+    /// Follows the snapshot on disk.
+    pub(crate) fn durable_snapshot(&self) -> DurableSnapshot {
+        self.durable.clone()
     }
 
     /// Writes no snapshot from here on; waits for one that is being written.
     pub(crate) fn close(&self) {
-        self.files.lock().closed = true;
+        self.files.lock().durable = None;
     }
 
     fn current(&self) -> Option<Snapshot> {
@@ -254,6 +267,10 @@ impl RaftStateMachine<Types> for Machine {
         let (machine, meta) = (self.clone(), meta.clone());
         let signature = Some(meta.signature());
         let done = blocking(move || machine.install(&meta, snapshot.into_inner())).await;
+        if done.is_err() {
+            // The node stops, and a purge must not keep waiting for this snapshot.
+            self.close();
+        }
         Ok(done.map_err(|e| StorageIOError::write_snapshot(signature, &e))?)
     }
 

@@ -455,7 +455,7 @@ pub(crate) fn open_files(
         return Err(error::corrupt(dir, 0, format!("the snapshot of the entries up to {upto} is missing")));
     }
     remove(disk.as_ref(), dir, |name| name.ends_with(".tmp"))?;
-    Ok((identity, LogStore::new(wal, entries)?, machine))
+    Ok((identity, LogStore::new(wal, entries, machine.durable_snapshot())?, machine))
 }
 
 fn remove(disk: &dyn Disk, dir: &Path, which: impl Fn(&str) -> bool) -> Result<()> {

@@ -17,6 +17,7 @@ use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader, StorageIOError};
 use parking_lot::{Mutex, RwLock};
 
+use super::machine::DurableSnapshot;
 use super::recover::Entries;
 use super::types::{Entry, LogId, StorageError, Types, Vote, entry_to_wire};
 use super::wal::{Failure, Op, Reached, Wal};
@@ -67,6 +68,7 @@ enum Jobs {
 /// Log and vote of a node.
 pub(crate) struct LogStore {
     memory: Reader,
+    pub(crate) snapshot: DurableSnapshot,
     jobs: Option<Jobs>,
     writer: Option<JoinHandle<()>>,
 }
@@ -74,13 +76,13 @@ pub(crate) struct LogStore {
 impl LogStore {
     /// The store over a log as it was opened.
     /// Fails if there is no thread for it.
-    pub(crate) fn new(wal: Wal, entries: Entries) -> Result<Self> {
+    pub(crate) fn new(wal: Wal, entries: Entries, snapshot: DurableSnapshot) -> Result<Self> {
         let reached = wal.reached.clone();
         let memory = Reader(Arc::new(RwLock::new(Memory { entries, reached })));
         #[cfg(feature = "simulation")]
         if conveyor_model::simulation::on() {
             let jobs = Some(Jobs::Task(simulated::start(wal)));
-            return Ok(Self { memory, jobs, writer: None });
+            return Ok(Self { memory, snapshot, jobs, writer: None });
         }
         let dir = wal.dir.clone();
         let (jobs, receiver) = channel();
@@ -88,7 +90,7 @@ impl LogStore {
             .name("conveyor-log".to_owned())
             .spawn(move || write_all(wal, &receiver))
             .map_err(|e| crate::error::io("start its writer thread", &dir, e))?;
-        Ok(Self { memory, jobs: Some(Jobs::Thread(Mutex::new(jobs))), writer: Some(writer) })
+        Ok(Self { memory, snapshot, jobs: Some(Jobs::Thread(Mutex::new(jobs))), writer: Some(writer) })
     }
 
     pub(crate) fn reader(&self) -> Reader {
@@ -290,6 +292,13 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
+        // openraft purges while it is still installing the leader's snapshot. A crash between the two writes
+        // must leave the snapshot with the old entries, because the node cannot start with neither.
+        let covered = self.snapshot.wait_for(|last| *last >= Some(log_id)).await.is_ok();
+        if !covered {
+            let cause = io::Error::other("the snapshot that replaces the entries was not written");
+            return Err(StorageIOError::write_logs(&cause).into());
+        }
         {
             let mut memory = self.memory.0.write();
             memory.entries = memory.entries.split_off(&(log_id.index + 1));

@@ -11,9 +11,12 @@ use crate::replicated::machine::Machine;
 use crate::replicated::open_files;
 use crate::replicated::store::LogStore;
 use crate::replicated::types::{Batch, Entry, Types, log_id};
+use crate::simdisk::Fault;
 use crate::{SingleVoterLog, tests::good_life};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder, Vote};
+use rand::SeedableRng;
+use rand_chacha::ChaCha8Rng;
 
 fn golden() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/raft-v2")
@@ -98,6 +101,53 @@ async fn an_unknown_version_halts_and_so_does_what_is_missing() {
         std::fs::write(&path, before).expect("written");
     }
     assert!(real(dir.path()).is_ok());
+}
+
+/// A new node that gets the snapshot of [`live`] from its leader.
+struct Follower {
+    disk: SimDisk,
+    store: LogStore,
+    machine: Machine,
+    snapshot: openraft::Snapshot<Types>,
+}
+
+impl Follower {
+    async fn new() -> Self {
+        let leader = tempfile::tempdir().expect("a directory");
+        live(leader.path()).await;
+        let (_, _, mut machine) = real(leader.path()).expect("opens");
+        let snapshot = machine.get_current_snapshot().await.expect("read").expect("a snapshot");
+        let disk = SimDisk::default();
+        create_on(Arc::new(disk.clone()), Path::new(DIR), &identity(2, "follower")).expect("created");
+        let (_, store, machine) = open_files(Arc::new(disk.clone()), Path::new(DIR), 4096).expect("opens");
+        Self { disk, store, machine, snapshot }
+    }
+}
+
+#[tokio::test]
+async fn a_crash_while_a_snapshot_is_installed_leaves_a_node_that_starts() {
+    for operations in 0.. {
+        let Follower { disk, mut store, mut machine, snapshot } = Follower::new().await;
+        disk.plan(operations, Fault::Crash);
+        let install = async {
+            // openraft starts both at once, and the purge is usually faster.
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            machine.install_snapshot(&snapshot.meta, snapshot.snapshot).await
+        };
+        let both = async { tokio::join!(store.purge(log_id(1, 4)), install) };
+        let (purged, installed) = timeout(PATIENCE, both).await.expect("a failed install ends the purge");
+        drop(store);
+        for seed in 0..8 {
+            let after = disk.copy();
+            after.restart(&mut ChaCha8Rng::seed_from_u64(seed));
+            let opened = open_files(Arc::new(after), Path::new(DIR), 4096);
+            assert_eq!(opened.err().map(|e| e.to_string()), None, "a crash after {operations} operations");
+        }
+        if !disk.crashed() {
+            assert!(purged.is_ok() && installed.is_ok() && operations > 2);
+            break;
+        }
+    }
 }
 
 #[tokio::test]

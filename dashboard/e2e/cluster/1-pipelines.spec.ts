@@ -116,9 +116,9 @@ test("any of 200 stages can be reached, and only those in view are rendered", as
   );
   await button(page, "Plan").click();
   await button(page, "Apply").click();
+  // The totals of the finished job push most of the graph below the window.
+  await expect(card(page, "Rows by stage")).toContainText("step-197");
   await page.getByLabel("Go to stage").selectOption("step-150");
-  // A stage shows its figures while the job runs, and only its name afterwards.
-  await expect(page.locator("h1 + .badge")).toHaveText("finished");
   await expect(button(page, "step-150")).toBeInViewport();
   await expect.poll(() => page.locator(".stage").count()).toBeLessThan(20);
 });

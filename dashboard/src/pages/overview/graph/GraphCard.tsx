@@ -1,5 +1,5 @@
 import { Background, Controls, MiniMap, ReactFlow, useReactFlow, useStore } from "@xyflow/react";
-import { useEffect, useMemo } from "react";
+import { useEffect, useMemo, useRef } from "react";
 import type { Api } from "../../../api/types";
 import { Card } from "../../../components/Layout";
 import { select, useSelection } from "../selection";
@@ -20,11 +20,16 @@ export function GraphCard({ graph, activity }: { graph: Api["Graph"]; activity: 
   const placed = useMemo(() => layout(graph), [graph]);
   const selection = useSelection(graph);
   const large = graph.stages.length > LARGE_GRAPH_STAGES;
+  const canvas = useRef<HTMLDivElement>(null);
+  function goTo(stage: string) {
+    select({ stage });
+    canvas.current?.scrollIntoView({ block: "nearest" });
+  }
   const picker = (
     <select
       aria-label="Go to stage"
       value={selection.stage?.id ?? ""}
-      onChange={(event) => select({ stage: event.target.value })}
+      onChange={(event) => goTo(event.target.value)}
     >
       <option value="">Go to stage…</option>
       {graph.stages.map(({ id, name }) => (
@@ -40,7 +45,7 @@ export function GraphCard({ graph, activity }: { graph: Api["Graph"]; activity: 
       actions={picker}
       footer="Select a stage for its columns, or a link for its live rows. Drag to move the graph."
     >
-      <div className={placed.width > 3 * STAGE_SIZE.width ? "graph wide" : "graph"}>
+      <div ref={canvas} className={placed.width > 3 * STAGE_SIZE.width ? "graph wide" : "graph"}>
         <GraphContext value={{ activity, ...selection }}>
           <ReactFlow
             key={graph.version}

@@ -1,6 +1,7 @@
 //! Publishes committed epochs to the dead-letter queue and the sinks, in order and with retries.
 
 mod ended_run;
+mod last_result;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use conveyor_model::facts::NodeFact;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::{Manifest, StagedRef};
 use conveyor_model::plan::{Node, Plan, Retry, SinkPlan};
-use conveyor_model::rebuild::{self, Rebuild, is_rebuild};
+use conveyor_model::rebuild::{self, is_rebuild};
 use conveyor_model::results::target_emptied;
 use conveyor_model::sink::{Committer, SinkConnector, SinkContext};
 use conveyor_model::state::StateStore;
@@ -22,6 +23,7 @@ use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, PipelineId, Result,
 use futures::future::try_join_all;
 
 use self::ended_run::PlannedRun;
+use self::last_result::LastResult;
 use crate::codes;
 use crate::config::EngineComponents;
 use crate::failpoints::{self, pass};
@@ -61,8 +63,7 @@ struct Target {
     ledger: Option<Epoch>,
     /// The last epoch has left rows of a result in it.
     has_result: bool,
-    /// See [`Rebuild::has_lost_files`].
-    has_lost_files: bool,
+    last_result: LastResult,
     /// Epochs that have a whole result are marked, which older cluster versions do not do.
     checks_result: bool,
     /// The running plan has this target too. Otherwise nothing would write the rows again that a rollback removes.
@@ -204,14 +205,13 @@ impl Publisher {
         let EngineComponents { registry, clock, .. } = components;
         let mut targets = Vec::new();
         for (node, sink) in plan.sinks().filter(|(node, _)| share.contains(&node.name)) {
-            let has_lost_files =
-                is_rebuild(plan) && components.state.has_lost_files(&plan.pipeline, &sink.name).await?;
             let connector = connector(registry, sink)?;
+            let last_result = LastResult::read(components, plan, sink).await?;
             let waits = metrics.waits(&node.name);
             let mut backoff = Backoff::new(sink.retry).told(waits.place());
             let mut committer = loop {
                 let mut context = context(registry, plan, node, sink, part, 0, clock.clone());
-                Rebuild::set_lost_files(&mut context.config, has_lost_files);
+                last_result.add_to(&mut context.config);
                 let staging = Rows {
                     store: components.state.clone(),
                     pipeline: plan.pipeline.clone(),
@@ -245,7 +245,7 @@ impl Publisher {
                 committer,
                 ledger: None,
                 has_result: false,
-                has_lost_files,
+                last_result,
                 checks_result: part.level >= level::FIFTH,
                 is_continued: part.plan.sinks().any(|(_, now)| registry.same_target(now, sink)),
             });
@@ -391,8 +391,15 @@ impl Publisher {
         } else if manifest.finished || !is_rebuild(&self.plan) {
             // Concurrently, so that a slow or unavailable target does not delay the others.
             try_join_all(self.sinks.iter_mut().map(|target| target.publish(&self.plan, manifest))).await?;
-            for target in self.sinks.iter_mut().filter(|target| target.has_lost_files) {
-                if let Err(error) = self.state.forget_lost_files(&manifest.pipeline, &target.name).await {
+            for target in &mut self.sinks {
+                let receipt = target.committer.receipt();
+                let replaced = target.last_result.replace(
+                    self.state.as_ref(),
+                    &manifest.pipeline,
+                    &target.name,
+                    receipt,
+                );
+                if let Err(error) = replaced.await {
                     tracing::warn!(%error, sink = %target.name, "the store was not updated, so the next run will use the trash too");
                 }
             }

@@ -63,10 +63,10 @@ impl Rebuild {
         ConfigFact::REBUILD.get(config)
     }
 
-    /// Sets [`Self::has_lost_files`] in the settings of a committer, if they are those of a rebuild.
-    pub fn set_lost_files(config: &mut Value, has_lost_files: bool) {
+    /// Adds what the store knows about the last result to the settings of a committer, if they are those of a rebuild.
+    pub fn set_last_result(config: &mut Value, has_lost_files: bool, receipt: Option<Receipt>) {
         if let Some(rebuild) = Self::of(config) {
-            ConfigFact::REBUILD.set(config, &Self { has_lost_files, ..rebuild });
+            ConfigFact::REBUILD.set(config, &Self { has_lost_files, receipt, ..rebuild });
         }
     }
 
@@ -80,6 +80,23 @@ impl Rebuild {
     }
 }
 
+/// Identifies a result in a target that has no ledger, such as a single file. The store keeps it for the next run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Receipt {
+    /// A hash of the pipeline, the sink, the sources and the values of parameters.
+    pub selection: String,
+    /// Changes whenever anyone writes to the target.
+    pub version: String,
+}
+
+impl Receipt {
+    /// A receipt with these fields.
+    pub fn new(selection: String, version: String) -> Self {
+        Self { selection, version }
+    }
+}
+
 /// Why the result of a rebuild supersedes no earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -89,6 +106,8 @@ pub enum InputGap {
     Deliveries,
     /// See [`Rebuild::has_lost_files`].
     LostFiles,
+    /// The target does not match the [`Receipt`] of the last run, or there is none.
+    OtherResult,
 }
 
 impl InputGap {
@@ -102,6 +121,10 @@ impl InputGap {
             Self::LostFiles => {
                 ". Input files of the earlier result are gone or much smaller. \
                  An incremental job (`laterRuns: incremental`) with a new target keeps the rows of such files, and `trash: {keep: 0s}` deletes them at once"
+            }
+            Self::OtherResult => {
+                ". The file was edited, or this data directory does not know it as the result of the same pipeline, sources and parameter values. \
+                 Give each result its own path to keep it, or set `trash: {keep: 0s}` to overwrite it"
             }
         }
     }
@@ -156,6 +179,7 @@ pub fn sink_config(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder
             has_relative_input: any_source(plan, registry, has_relative_path),
             reads_deliveries: any_source(plan, registry, |connector, of| connector.may_repeat_rows(of)),
             has_lost_files: false,
+            receipt: None,
         };
         ConfigFact::REBUILD.set(&mut config, &rebuild);
     } else if can_replace && plan.facts().reset_replaces {

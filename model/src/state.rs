@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::rebuild::Receipt;
 use crate::reset::{ResetTargets, Superseded};
 use crate::{Epoch, Incarnation, PipelineId, Result, TaskId};
 
@@ -104,6 +105,22 @@ pub trait StateStore: Send + Sync {
     /// # Errors
     /// If the store is unavailable.
     async fn forget_lost_files(&self, _pipeline: &PipelineId, _sink: &str) -> Result<()> {
+        Ok(())
+    }
+
+    /// The receipt of the last result that a rebuild has published to a target. `target` is a hash of its location.
+    ///
+    /// # Errors
+    /// If the store is unavailable.
+    async fn receipt(&self, _pipeline: &PipelineId, _target: u64) -> Result<Option<Receipt>> {
+        Ok(None)
+    }
+
+    /// Replaces that receipt.
+    ///
+    /// # Errors
+    /// If the store is unavailable.
+    async fn put_receipt(&self, _pipeline: &PipelineId, _target: u64, _receipt: &Receipt) -> Result<()> {
         Ok(())
     }
 

@@ -19,6 +19,7 @@ mod newest;
 mod objects;
 mod paths;
 mod plan_bytes;
+mod receipts;
 mod repairs;
 mod reset_targets;
 mod run_start;

@@ -174,6 +174,10 @@ pub(crate) fn lost_files(id: &PipelineId, sink: &str) -> String {
     format!("{}/lost-files/{:016x}", pipeline(id), conveyor_model::hash::fnv1a(sink))
 }
 
+pub(crate) fn receipt(id: &PipelineId, target: u64) -> String {
+    format!("{}/receipts/{target:016x}.json", pipeline(id))
+}
+
 pub(crate) fn missing_input(id: &PipelineId) -> String {
     format!("{}/missing-input.json", pipeline(id))
 }

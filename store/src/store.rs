@@ -9,6 +9,7 @@ use bytes::Bytes;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::{Manifest, ManifestRef, Manifests};
 use conveyor_model::plan::Plan;
+use conveyor_model::rebuild::Receipt;
 use conveyor_model::reset::{ResetTargets, Superseded};
 use conveyor_model::state::{ReplayState, StateRef, StateStore};
 use conveyor_model::{Epoch, Error, Incarnation, Kind, PipelineId, Result, TaskId, nested};
@@ -329,6 +330,14 @@ impl StateStore for Store {
 
     async fn forget_lost_files(&self, pipeline: &PipelineId, sink: &str) -> Result<()> {
         self.objects.delete(&paths::lost_files(pipeline, sink)).await
+    }
+
+    async fn receipt(&self, pipeline: &PipelineId, target: u64) -> Result<Option<Receipt>> {
+        self.read_receipt(pipeline, target).await
+    }
+
+    async fn put_receipt(&self, pipeline: &PipelineId, target: u64, receipt: &Receipt) -> Result<()> {
+        self.replace_receipt(pipeline, target, receipt).await
     }
 
     async fn replay_state(&self, pipeline: &PipelineId, number: u64) -> Result<Option<ReplayState>> {

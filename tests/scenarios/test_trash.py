@@ -444,3 +444,101 @@ def test_a_renamed_sink_gets_its_old_name_as_advice(job):
     job.define(laterRuns="incremental").run()
     job.spec["sink"]["name"] = "lake"
     job.fails("If `lake` is the same sink, name it `out` again")
+    job.spec["sink"]["name"] = "out"
+    job.add(numbered(2, 3))
+    job.run()
+    assert published(job) == [0, 1, 2]
+
+
+def published(job):
+    return sorted(json.loads(line)["n"] for file in job.folder.glob("out/*.ndjson") for line in file.read_text().splitlines())
+
+
+@pytest.mark.parametrize("advice", ["name", "move"])
+def test_a_reset_does_not_double_the_rows_of_a_renamed_sink(advice, job):
+    job.add(numbered(0, 2))
+    job.define(sink=dict(FOLDER), edition=2).run()
+    job.spec["sink"]["name"] = "lake"
+    job.fails("Name the sink `out` again, or move those rows away", *RESET)
+    if advice == "name":
+        job.spec["sink"]["name"] = "out"
+    else:
+        for file in job.folder.glob("out/*.ndjson"):
+            file.rename(job.folder / file.name)
+    job.run(*RESET)
+    assert published(job) == [0, 1]
+
+
+def test_a_reset_does_not_double_the_rows_of_a_deleted_ledger(job):
+    job.define(sink=FOLDER, edition=2)
+    for n in range(3):
+        job.add([{"n": n}])
+        job.run()
+        if n == 1:
+            shutil.rmtree(job.folder / "out/_conveyor")
+    job.run(*RESET)
+    assert published(job) == [0, 1, 2]
+
+
+@pytest.mark.parametrize("later_runs", ["rebuild", "incremental"])
+@pytest.mark.parametrize("path", ["out/", "out/all.ndjson"])
+def test_output_that_someone_has_edited_goes_to_the_trash(path, later_runs, job):
+    again = ("run", "--quiet") if later_runs == "rebuild" else (*RESET, "--quiet")
+    job.add(numbered(0, 2))
+    job.define(sink={"file": {"path": path, "format": "ndjson"}}, edition=2, laterRuns=later_runs).run()
+    assert job.run(*again) == ""
+    [file] = job.folder.glob("out/*.ndjson")
+    file.write_text(file.read_text() + '{"n": 500}\n')
+
+    assert numbers(restore(job, job.run(*again))) == [0, 1, 500]
+    assert published(job) == [0, 1]
+    assert job.run(*again) == ""
+
+
+@pytest.mark.parametrize("writer", ["another pipeline", "another value", "another program"])
+def test_a_rebuild_supersedes_only_its_own_single_file(writer, job):
+    def run(name, region):
+        manifest = {
+            "apiVersion": "etl.router/v1",
+            "kind": "Pipeline",
+            "metadata": {"name": name},
+            "spec": {
+                "edition": 2,
+                "mode": "job",
+                "params": {"region": {}},
+                "source": {"name": "in", "file": {"path": "in/${params.region}.ndjson"}},
+                "sink": {"name": "out", "file": {"path": "out/all.ndjson"}},
+            },
+        }
+        (job.folder / "p.yaml").write_text(json.dumps(manifest))
+        return ctl(job, "run", "p.yaml", "--quiet", "--set", f"region={region}")
+
+    (job.folder / "in/eu.ndjson").write_text('{"n": 1}\n')
+    (job.folder / "in/us.ndjson").write_text('{"n": 2}\n')
+    if writer == "another program":
+        (job.folder / "out").mkdir(exist_ok=True)
+        shutil.copy(job.folder / "in/eu.ndjson", job.folder / "out/all.ndjson")
+    else:
+        assert run("copy" if writer == "another pipeline" else "sales", "eu") == ""
+
+    printed = run("sales", "us")
+    assert "Give each result its own path" in printed
+    assert numbers(restore(job, printed)) == [1]
+    (job.folder / "in/us.ndjson").write_text('{"n": 3}\n')
+    assert run("sales", "us") == "", "its own last result"
+    assert run("renamed", "us") == "", "the same bytes"
+    assert published(job) == [3]
+
+
+def test_a_dead_letter_whose_row_the_next_delivery_lacks_goes_to_the_trash(job):
+    job.define(sink={"file": {"path": "out/all.ndjson"}}, steps=[{"validate": {"rules": {"natural": "n >= 0"}}}], edition=2)
+    for rows in [-1, *range(20)], [-2, -1, *range(21)]:
+        overwrite_input(job, [{"n": n} for n in rows])
+        assert "trash" not in job.run("run", "--quiet")
+    job.run("dlq", "replay", "--correct", "n = 100 - n")
+    overwrite_input(job, [{"n": n} for n in [-7777, -2, -1, *range(22)]])
+    assert "trash" not in job.run("run", "--quiet"), "those rows are repaired"
+
+    overwrite_input(job, [{"n": n} for n in range(30, 60)])
+    [file] = restore(job, job.run("run", "--quiet")).rglob("*.parquet")
+    assert "-7777" in str(pyarrow.parquet.ParquetFile(file).read().to_pylist())

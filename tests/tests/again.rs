@@ -214,7 +214,12 @@ fn a_folder_is_replaced_file_by_file_and_others_stay_also_when_the_run_is_killed
     let said = folder.said(PARTS, &REPLACED.replace(", existing: replace", ""), &["--reset"]);
     assert!(said.contains("keeps 6 rows"), "{said}");
     assert_eq!(below(&all), [0, 0, 1, 1, 2, 2, 3, 3, 4, 4, 5, 5, 99]);
-    let said = folder.said(PARTS, &REPLACED.replace("name: all", "name: other"), &["--reset"]);
+    // A sink of another name would not replace them.
+    let renamed = REPLACED.replace("name: all", "name: other");
+    let refused = folder.command(PARTS, &renamed, &["--reset"]).output().expect("it starts");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("error[rows-again]"), "{refused:?}");
+    assert_eq!(below(&all).len(), 13);
+    let said = folder.said(PARTS, &renamed, &["--reset", "--accept-state-loss"]);
     assert!(said.contains("keeps 12 rows") && said.contains("was called `all`"), "{said}");
     assert!(said.contains(&format!("other writes to {}\n", all.display())), "{said}");
 }

@@ -78,6 +78,9 @@ pub struct Rebuild {
     /// Input files of the last published result are gone. Only a committer learns this.
     #[serde(default)]
     pub has_lost_files: bool,
+    /// That of the last result that this pipeline has published to the target. Only a committer learns this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub receipt: Option<crate::rebuild::Receipt>,
 }
 
 /// How the changes of a query's result apply to its target.

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 
 use crate::life::Holder;
 use crate::manifest::StagedRef;
-use crate::rebuild::{Claim, Clearable, Replacement};
+use crate::rebuild::{Claim, Clearable, Receipt, Replacement};
 use crate::trash::Retention;
 use crate::waits::Waiting;
 use crate::{Epoch, Incarnation, PipelineId, Result};
@@ -168,6 +168,11 @@ pub trait Committer: Send {
     /// In a rebuild: what its commit has done to the earlier output.
     fn replacement(&self) -> Replacement {
         Replacement::Superseded
+    }
+
+    /// In a rebuild: what its commit has written, if the target has no ledger that records this. The next run gets it in its settings.
+    fn receipt(&self) -> Option<Receipt> {
+        None
     }
 
     /// For a rollback to a savepoint: removes the rows that these replays of dead letters have written, if it can. Idempotent.

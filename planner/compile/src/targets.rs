@@ -120,6 +120,35 @@ impl Targets<'_> {
         decide_reset(ask(limit, self.ahead(plan, &after)).await)
     }
 
+    /// Rejects a reset that is meant to replace the output, but would keep what the sink wrote under an earlier name.
+    pub(crate) async fn check_renamed(
+        &self,
+        plan: &Plan,
+        old: &Plan,
+        state: &PipelineState,
+        limit: Option<Duration>,
+    ) -> Result<()> {
+        let is_new_name = |of: &Plan, sink: &SinkPlan| of.sinks().all(|(_, other)| other.name != sink.name);
+        for (node, sink) in plan.sinks().filter(|(_, sink)| is_new_name(old, sink)) {
+            let mut same = old.sinks().filter(|(_, earlier)| self.registry.same_target(earlier, sink));
+            let Some(earlier) = same.find(|(_, earlier)| is_new_name(plan, earlier)) else { continue };
+            let both = async {
+                let now = self.holdings_of(plan, (node, sink), state).await?;
+                Ok(now.zip(self.holdings_of(old, earlier, state).await?))
+            };
+            match ask(limit, both).await {
+                Answer::Given(Some((now, before)))
+                    if now.replaced && before.rows > 0 && !Path::new(&now.place).is_file() =>
+                {
+                    return Err(renamed_sink(&earlier.1.name, &before).at(&sink.name));
+                }
+                // Without an answer, no row is known to stay.
+                Answer::Given(_) | Answer::Missing(_) => {}
+            }
+        }
+        Ok(())
+    }
+
     /// Rejects targets written by another log, where these dead letters may already exist as rows.
     ///
     /// # Errors
@@ -203,6 +232,17 @@ impl Targets<'_> {
         }
         all
     }
+}
+
+fn renamed_sink(earlier_name: &str, held: &Holdings) -> Error {
+    Error::bad_input(codes::ROWS_AGAIN, "starting over would write the pipeline's rows to the target a second time")
+        .because(format!(
+            "{} has {} rows from when the sink was called `{earlier_name}`, and a reset replaces only what a sink of the same name has written",
+            held.place, held.rows
+        ))
+        .help(format!(
+            "nothing was reset. Name the sink `{earlier_name}` again, or move those rows away, and repeat this command"
+        ))
 }
 
 /// Refuses to replace the rows of a source that cannot be read again.

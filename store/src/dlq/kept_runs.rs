@@ -2,7 +2,7 @@
 //!
 //! The partition of a row that has failed is unknown. So all dead letters of a run stay until its last partition is replaced.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
@@ -18,6 +18,8 @@ use crate::{codes, paths};
 
 const FORMAT: u32 = 1;
 const WHAT: &str = "record of a run whose dead letters stay";
+/// More dead letters than this go to the trash without a comparison, which would need too much memory.
+const MOST_COMPARED: usize = 500_000;
 
 /// A run that has dead letters.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -112,6 +114,9 @@ impl DeadLetterReader {
         let (current, mut removed): (Vec<_>, Vec<_>) =
             files.into_iter().partition(|file| !file.pipeline.is_replay() && file.epoch > run.since);
         let uses_trash = run.uses_trash || earlier.values().any(|before| before.is_unrelated_to(run));
+        // The newest first, because an era also has the files of later runs.
+        let eras =
+            Vec::from_iter(earlier.keys().rev().chain([&Epoch(0)]).map(|since| Era::new(life, *since)));
         for before in earlier.into_values() {
             let is_current = before.since == run.since;
             let partitions =
@@ -131,13 +136,45 @@ impl DeadLetterReader {
             removed.retain(|file| !before.has(file) && !replays.contains(&file.pipeline.name));
         }
         self.expire_trash(pipeline, life, run).await?;
-        if let Some(record) = run.trash.as_ref().filter(|_| uses_trash) {
+        if let Some(record) = run.trash.as_ref().filter(|_| !removed.is_empty())
+            && (uses_trash || !self.have_failed_again(pipeline, &eras, &removed, &current).await?)
+        {
             self.copy_to_trash(record, &removed).await?;
         }
         for file in &removed {
             self.purge(file).await?;
         }
         self.objects.delete_all(outdated.into_iter().map(|(_, key)| key).collect()).await
+    }
+
+    /// Whether each open one of the `earlier` dead letters is also among the `current` ones. Any other may be the only copy of its row,
+    /// as when a new delivery has overwritten the input.
+    async fn have_failed_again(
+        &self,
+        pipeline: &PipelineId,
+        eras: &[Era],
+        earlier: &[DeadLetterFile],
+        current: &[DeadLetterFile],
+    ) -> Result<bool> {
+        let standing = self.standing(pipeline, earlier, eras).await?;
+        let mut missing = HashSet::new();
+        for file in earlier {
+            for batch in self.read(file).await? {
+                let open = standing.open(file, &batch)?;
+                missing.extend(digests(
+                    &filter_record_batch(&batch, &open).expect("there is a flag for each row"),
+                ));
+                if missing.len() > MOST_COMPARED {
+                    return Ok(false);
+                }
+            }
+        }
+        for file in current {
+            for batch in self.read(file).await? {
+                digests(&batch).for_each(|digest| _ = missing.remove(&digest));
+            }
+        }
+        Ok(missing.is_empty())
     }
 
     /// Removes the `earlier` dead letters whose rows have failed again, so that a replay of both does not write them twice.

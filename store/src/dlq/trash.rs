@@ -9,9 +9,6 @@ use super::reader::{DeadLetterFile, DeadLetterReader};
 impl DeadLetterReader {
     /// Copies files that are about to be purged to an entry, and tells the user.
     pub(super) async fn copy_to_trash(&self, record: &Record, files: &[DeadLetterFile]) -> Result<()> {
-        if files.is_empty() {
-            return Ok(());
-        }
         self.objects
             .create(&record_path(&record.id), nested::to_json("record of the trash", record)?.into())
             .await?;

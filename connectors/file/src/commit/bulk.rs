@@ -1,9 +1,9 @@
-//! Deletes many files, and syncs many folders, with several requests at once.
+//! Deletes or checks many files, and syncs many folders, with several requests at once.
 
 use std::collections::BTreeSet;
 
 use conveyor_model::Result;
-use futures::{TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 
 use crate::codes;
 use crate::write::target::Target;
@@ -35,4 +35,17 @@ pub(super) async fn delete(target: &Target, paths: &[String]) -> Result<()> {
             Ok(())
         })
         .await
+}
+
+/// Those of the files that exist, but lack the size that was recorded when they were published.
+pub(super) async fn edited(target: &Target, recorded: Vec<(String, Option<u64>)>) -> Result<Vec<String>> {
+    let one = |(path, bytes): (String, Option<u64>)| async move {
+        match target.size(&path).await {
+            Ok(size) => Ok((Some(size) != bytes).then_some(path)),
+            Err(error) if error.code() == codes::FILE_NOT_FOUND => Ok(None),
+            Err(error) => Err(error),
+        }
+    };
+    let found: Vec<_> = stream::iter(recorded).map(one).buffer_unordered(AT_ONCE).try_collect().await?;
+    Ok(found.into_iter().flatten().collect())
 }

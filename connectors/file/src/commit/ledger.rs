@@ -43,6 +43,9 @@ pub(crate) struct Entry {
     /// The file that all parts were merged into.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) joined: Option<String>,
+    /// Its size afterwards. Earlier versions did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) joined_bytes: Option<u64>,
     /// The output of incarnations before this one was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) replaced_before: Option<Incarnation>,
@@ -342,7 +345,11 @@ impl Ledger {
         joined: Option<String>,
         replaced_before: Option<Incarnation>,
     ) -> Result<Incarnation> {
-        let entry = Entry { last, joined, replaced_before, ..self.entry_of(epoch, staged) };
+        let joined_bytes = match &joined {
+            Some(name) if self.target.exists(name).await? => Some(self.target.size(name).await?),
+            _ => None,
+        };
+        let entry = Entry { last, joined, joined_bytes, replaced_before, ..self.entry_of(epoch, staged) };
         fail::fail_point!("file-ledger-before-write");
         let created = self.target.put_new(&self.layout.manifest(epoch), pretty(&entry)?).await?;
         fail::fail_point!("file-ledger-after-write");
@@ -375,6 +382,7 @@ impl Ledger {
             files: files.collect(),
             makes: self.makes.clone().filter(|_| !staged.is_empty()),
             joined: None,
+            joined_bytes: None,
             replaced_before: None,
             removed_after: None,
         }

@@ -1,32 +1,28 @@
-//! The file sink's committer in a rebuild. A single file is replaced by one rename, and a folder through its [`journal`].
+//! The file sink's committer in a rebuild. A [`single_file`] is replaced by one rename, and a folder through its [`journal`].
 
 mod journal;
 mod replaced;
+mod single_file;
 mod superseded;
 
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
-use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::rebuild::{Claim, Rebuild, Replacement, has_lost_many_bytes, has_lost_many_rows};
+use conveyor_model::rebuild::{Claim, Rebuild, Receipt, Replacement};
 use conveyor_model::sink::{Committer, Holdings};
 use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::{Epoch, Error, Result};
-use conveyor_objects::Pieces;
 
 use self::journal::Change;
 use super::trash::Record;
-use super::writers::Writer;
-use super::{FileCommitter, bulk, compact};
+use super::{FileCommitter, bulk};
 use crate::codes;
-use crate::read::parquet;
-use crate::write::config::{Encoding, Existing, split_file};
-use crate::write::layout::{STAGING, within};
+use crate::write::checksum;
+use crate::write::config::{Existing, split_file};
+use crate::write::layout::within;
 use crate::write::rebuild_names::{RebuildNames, by_partition};
-use crate::write::target::{self, Target, aside};
-use crate::write::{checksum, encode};
 
 /// Replaces the output of one file sink.
 pub(crate) struct Replacer {
@@ -38,6 +34,8 @@ pub(crate) struct Replacer {
     is_replaced: bool,
     tried: Option<u64>,
     replacement: Replacement,
+    /// That of the new single file.
+    receipt: Option<Receipt>,
 }
 
 impl Replacer {
@@ -49,6 +47,7 @@ impl Replacer {
             is_replaced: false,
             tried: None,
             replacement: Replacement::Superseded,
+            receipt: None,
         }
     }
 
@@ -85,77 +84,6 @@ impl Replacer {
         let mut record = self.sink.trash_record(&self.rebuild.by.life, Cause::Rebuild, removal)?;
         record.input_gap = self.rebuild.input_gap();
         Some(record)
-    }
-
-    /// Whether the single file loses many rows. Only Parquet records their number, so otherwise its size counts.
-    /// A script or a load of data frames overwrites it as DuckDB and pandas do.
-    async fn shrinks_file(&self, name: &str, staged: &[StagedRef]) -> Result<bool> {
-        let target = &self.sink.target;
-        if self.rebuild.is_script || self.rebuild.reads_frames || !target.exists(name).await? {
-            return Ok(false);
-        }
-        // The file may have any content.
-        if matches!(self.sink.plan.encoding, Encoding::Parquet(_))
-            && let Ok(earlier) = parquet::rows(&target::file(target, name).await?.into()).await
-        {
-            return Ok(has_lost_many_rows(earlier, staged.iter().map(|part| part.rows).sum()));
-        }
-        Ok(has_lost_many_bytes(target.size(name).await?, staged.iter().map(|part| part.bytes).sum()))
-    }
-
-    async fn replace_file(&mut self, name: &str, staged: &[StagedRef]) -> Result<()> {
-        let FileCommitter { target, plan, .. } = &self.sink;
-        let writers = self.replaced().await?.writers;
-        if !self.is_replaced {
-            self.verify(staged).await?;
-            // A file that an incremental job has written is not the result of a rebuild.
-            let is_collected = writers.iter().any(|writer| !writer.pipeline.is_replay());
-            let is_empty = staged.iter().all(|part| part.rows == 0);
-            let is_superseded = !is_collected
-                && !is_empty
-                && self.rebuild.input_gap().is_none()
-                && !self.shrinks_file(name, staged).await?;
-            let mut copied = None;
-            if let Some(record) = self.trash_record(&self.names.staged("whole")).filter(|_| !is_superseded) {
-                copied = record.copy(target, name).await?.map(|bytes| (record, bytes));
-            }
-            let mut ordered = staged.to_vec();
-            ordered.cold_sort_by(|a, b| a.publish.cmp(&b.publish));
-            let parts = Vec::from_iter(ordered.into_iter().map(|part| part.staged));
-            let (size, scratch) = (staged.iter().map(|part| part.bytes).sum(), self.names.staged("whole"));
-            fail::fail_point!("file-join-before");
-            match plan.encoding {
-                Encoding::Text(..) => {
-                    target
-                        .concatenate(
-                            Pieces { head: encode::head(plan)?, parts, size, ..Pieces::default() },
-                            &scratch,
-                            name,
-                        )
-                        .await?
-                }
-                _ => compact::merge_parts(target, plan, &parts, size, &scratch, name).await?,
-            }
-            fail::fail_point!("file-join-after");
-            self.is_replaced = true;
-            match copied {
-                // The earlier result was empty too.
-                Some((record, bytes)) if is_empty && !is_collected && bytes == target.size(name).await? => {
-                    record.purge(target).await?
-                }
-                Some((record, bytes)) => {
-                    record.announce(target, 1, bytes);
-                    self.replacement = Replacement::Trashed;
-                }
-                None => {}
-            }
-        }
-        bulk::delete(target, &Vec::from_iter(self.staged_paths(RebuildNames::is_superseded).await?)).await?;
-        for writer in writers {
-            bulk::delete(target, &writer.ledger.paths().await?).await?;
-            remove_empty_folders(target, &writer).await;
-        }
-        Ok(())
     }
 
     async fn replace_folder(&mut self, staged: &[StagedRef]) -> Result<()> {
@@ -215,16 +143,6 @@ impl Replacer {
     }
 }
 
-/// Removes the folders of a deleted ledger, and those above it. One that has anything else stays.
-async fn remove_empty_folders(target: &Target, writer: &Writer) {
-    let Target::Local(root) = target else { return };
-    for folder in
-        writer.ledger.folders().into_iter().chain([STAGING, split_file(STAGING).0].map(str::to_owned))
-    {
-        drop(aside(root.join(folder), |folder| std::fs::remove_dir(folder)).await);
-    }
-}
-
 #[async_trait]
 impl Committer for Replacer {
     /// There is no ledger. This only refuses output that must not be replaced.
@@ -267,6 +185,10 @@ impl Committer for Replacer {
 
     fn replacement(&self) -> Replacement {
         self.replacement.clone()
+    }
+
+    fn receipt(&self) -> Option<Receipt> {
+        self.receipt.clone()
     }
 
     async fn claims(&mut self) -> Result<Vec<Claim>> {

@@ -1,6 +1,9 @@
 //! What an incremental job does with its earlier output when it starts over: after a reset, without its data directory, or after it
 //! was a rebuild.
 
+use std::collections::BTreeMap;
+
+use conveyor_model::plan::Delivery;
 use conveyor_model::rebuild::reset_replaces;
 use conveyor_model::trash::Cause;
 use conveyor_model::{Epoch, Error, PipelineId, Result};
@@ -46,12 +49,28 @@ impl FileCommitter {
         forgotten: Epoch,
         paths: &[String],
     ) -> Result<Option<trash::Record>> {
-        // The sources have not been asked for the input of a rebuild.
-        let is_rebuilt = |path: &String| rebuild_names::publisher(split_file(path).1).is_some();
-        if self.supersedes_earlier && !paths.iter().any(is_rebuilt) {
+        if self.supersedes_earlier && self.are_as_published(forgotten, paths).await? {
             return Ok(None);
         }
         self.trash_record_in_life(Cause::Reset, &forgotten.to_string()).await
+    }
+
+    /// Whether the ledger lists these files with the sizes that they have. The sources were asked only for the rows of such files.
+    async fn are_as_published(&self, forgotten: Epoch, paths: &[String]) -> Result<bool> {
+        let mut sizes = BTreeMap::new();
+        if self.plan.single.is_some() {
+            let last = self.ledger.entries(Some(forgotten)).await?.into_iter().rev().find(|entry| entry.last);
+            match last.and_then(|entry| entry.joined.zip(entry.joined_bytes)) {
+                // A replay of dead letters appends to the file.
+                Some(file) if self.replayed().await?.is_empty() => sizes.extend([file]),
+                _ => return Ok(true),
+            }
+        } else {
+            let own = self.named(Some(forgotten)).await?.into_iter().map(|(_, file)| file);
+            sizes.extend(own.chain(self.replayed().await?).map(|file| (file.path, file.bytes)));
+        }
+        let recorded = paths.iter().map(|path| (path.clone(), sizes.get(path).copied()));
+        Ok(bulk::edited(&self.target, recorded.collect()).await?.is_empty())
     }
 
     /// Copies the single file to the trash before the run after a reset replaces it, unless its rows are superseded.
@@ -146,11 +165,18 @@ impl FileCommitter {
         }))
     }
 
-    /// Files from before a reset that the ledger lacks: those of a rebuild, and of a last epoch that was only partly published.
+    /// Files from before a reset that the ledger lacks: those of a rebuild, of a last epoch that was only partly published, and of a
+    /// ledger that someone has deleted.
     pub(super) async fn unlisted_files(&self, forgotten: Epoch) -> Result<Vec<String>> {
         let (mut files, tag) =
             (visible_files(&self.target).await?, Layout::tag(&self.context.pipeline, &self.context.name));
-        files.retain(|path| Layout::origin(split_file(path).1) == Some((&tag, forgotten)));
+        let has_ledger = self.context.delivery == Delivery::ExactlyOnce;
+        files.retain(|path| {
+            let origin = Layout::origin(split_file(path).1);
+            origin.is_some_and(|(of, epoch)| {
+                of == tag && (epoch == forgotten || has_ledger && epoch < forgotten)
+            })
+        });
         Ok([files, self.rebuilt_files().await?].concat())
     }
 

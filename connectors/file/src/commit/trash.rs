@@ -161,6 +161,25 @@ impl Record {
         target.size(&copy).await.map(Some)
     }
 
+    /// Whether the entry's copy of a file has the same bytes as that file.
+    pub(super) async fn is_copy_of(&self, target: &Target, name: &str) -> Result<bool> {
+        const READ_BYTES: usize = 4 << 20;
+        let copy = trashed_path(&self.removal.id, name);
+        let size = target.size(name).await?;
+        if target.size(&copy).await? != size {
+            return Ok(false);
+        }
+        for start in (0..size).step_by(READ_BYTES) {
+            let length = READ_BYTES.min((size - start) as usize);
+            if target.read_range(name, start, length).await?
+                != target.read_range(&copy, start, length).await?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Deletes the entry.
     pub(super) async fn purge(&self, target: &Target) -> Result<()> {
         purge(target, &self.removal.id).await

@@ -59,6 +59,9 @@ pub(super) async fn list(checks: &Checks<'_>, request: Request<'_>, orders: Orde
         if state.committed.is_some() || !all.cleared.is_empty() {
             checks.targets.check_reset(&rest, state, checks.time_limit()).await?;
         }
+        if let Some(old) = request.old.filter(|_| !accept.state_loss) {
+            checks.targets.check_renamed(&rest, old, state, checks.time_limit()).await?;
+        }
         replaced::add(checks, Request { plan: &rest, ..request }, &mut all).await?;
     } else {
         replaced::add(checks, request, &mut all).await?;

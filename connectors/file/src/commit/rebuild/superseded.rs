@@ -12,7 +12,7 @@ use serde_json::json;
 use super::Replacer;
 use super::journal::{self, Change, ToTrash};
 use super::replaced::Replaced;
-use crate::commit::FileCommitter;
+use crate::commit::{FileCommitter, bulk};
 use crate::write::checksum;
 use crate::write::config::split_file;
 use crate::write::rebuild_names::{hash, publisher};
@@ -140,6 +140,8 @@ impl Replacer {
             lacks_input |= change.selection.as_ref() == Some(&selection);
         }
         left.extend(unexplained.into_iter().filter(|_| lacks_input));
+        let sizes = earlier.iter().map(|file| (file.publish.clone(), Some(file.bytes)));
+        left.extend(bulk::edited(target, sizes.collect()).await?);
         let before = self.contents_by_partition(&earlier);
         let after = self.contents_by_partition(staged);
         let holds = |path: &String, test: fn(&Contents, &Contents) -> bool| {
@@ -182,6 +184,7 @@ impl Replacer {
         let mut unexplained = left.clone();
         unexplained.retain(|path| publisher(split_file(path).1) == Some(&own_hash));
         let mut supersedes_result = false;
+        let mut sizes = Vec::new();
         for number in journal::earlier_numbers(next) {
             if unexplained.is_empty() {
                 break;
@@ -193,10 +196,12 @@ impl Replacer {
             for file in &change.publish {
                 if unexplained.remove(&file.publish) && (supersedes || file.rows == 0) {
                     left.remove(&file.publish);
+                    sizes.push((file.publish.clone(), Some(file.bytes)));
                     supersedes_result |= supersedes;
                 }
             }
         }
+        left.extend(bulk::edited(target, sizes).await?);
         // The rows that replays have added belong to that result, and this run has applied their corrections again.
         left.retain(|path| !supersedes_result || !replaced.is_replayed(path, &context.pipeline));
         Ok(left)

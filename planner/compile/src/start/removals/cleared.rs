@@ -175,7 +175,8 @@ fn rows_again(why: String) -> Error {
         .because(why)
         .help(
             "if no other writer needs its rows, empty the table and repeat this command. Otherwise \
-             delete the job's rows yourself, and set `onReset: keep` in the spec. Rows whose input is gone \
+             delete the job's rows yourself, and set `onReset: keep` in the spec. With that setting, you must delete \
+             them before each later reset too. Rows whose input is gone \
              do not come back, so copy the table first",
         )
 }

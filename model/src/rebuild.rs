@@ -291,6 +291,8 @@ pub struct EndedRun {
     pub at_us: i64,
     /// Rows have failed in the run.
     pub has_dead_letters: bool,
+    /// Too many have failed, so the run has published nothing.
+    pub has_failed: bool,
     /// The partitions that it has replaced in targets that keep their other partitions. Each is prefixed with its target.
     pub partitions: BTreeSet<String>,
     /// See [`run_identity`]. `None` supersedes the dead letters of any run.

@@ -102,6 +102,8 @@ def test_a_single_file_has_nothing_beside_it_and_is_never_an_input_or_an_archive
     export(job, numbered(0, 2))
     job.define(sink=out.sink).run()
     shutil.rmtree(job.folder / ".conveyor")
+    # A result with the same bytes would need no trash.
+    export(job, numbered(0, 2)[::-1])
     job.define(sink=out.sink, edition=2).fails("only copy")
     entry = job.run("run", "--accept-state-loss").split("trash restore ")[1].split()[0]
     job.run("trash", "purge", entry)

@@ -530,6 +530,14 @@ def test_a_rebuild_supersedes_only_its_own_single_file(writer, job):
     assert published(job) == [3]
 
 
+def test_a_corrected_input_after_a_failed_run_needs_no_trash(job):
+    job.define(sink={"file": {"path": "out/all.ndjson"}}, edition=2, dlq={"maxRatio": 0})
+    (job.folder / "in/export.ndjson").write_text('{"n": 1}\nbroken\n')
+    job.fails("")
+    overwrite_input(job, numbered(1, 3))
+    assert job.run("run", "--quiet") == ""
+
+
 def test_a_dead_letter_whose_row_the_next_delivery_lacks_goes_to_the_trash(job):
     job.define(sink={"file": {"path": "out/all.ndjson"}}, steps=[{"validate": {"rules": {"natural": "n >= 0"}}}], edition=2)
     for rows in [-1, *range(20)], [-2, -1, *range(21)]:

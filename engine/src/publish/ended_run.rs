@@ -46,7 +46,8 @@ impl Publisher {
         let owner = (&last.pipeline, self.life.id.as_str());
         let removal = format!("dead letters {}", self.since);
         run.trash = Record::new(owner, Cause::Rebuild, &removal, run.retention, run.at_us);
-        if conveyor_epoch::rebuild::failure_at(&self.plan, last).is_some() {
+        run.has_failed = conveyor_epoch::rebuild::failure_at(&self.plan, last).is_some();
+        if run.has_failed {
             return run;
         }
         for (node, target) in &self.planned.partitioned {

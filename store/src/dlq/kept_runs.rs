@@ -32,6 +32,9 @@ struct KeptRun {
     /// See [`EndedRun::identity`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     identity: Option<u64>,
+    /// See [`EndedRun::has_failed`].
+    #[serde(default, rename = "hasFailed", skip_serializing_if = "std::ops::Not::not")]
+    has_failed: bool,
 }
 
 impl KeptRun {
@@ -101,6 +104,7 @@ impl DeadLetterReader {
                 last: run.last,
                 partitions: run.partitions.clone(),
                 identity: run.identity,
+                has_failed: run.has_failed,
             };
             self.write_kept_run(pipeline, life, &own, run.since).await?;
         }
@@ -117,6 +121,7 @@ impl DeadLetterReader {
         // The newest first, because an era also has the files of later runs.
         let eras =
             Vec::from_iter(earlier.keys().rev().chain([&Epoch(0)]).map(|since| Era::new(life, *since)));
+        let failed = Vec::from_iter(earlier.values().filter(|before| before.has_failed).cloned());
         for before in earlier.into_values() {
             let is_current = before.since == run.since;
             let partitions =
@@ -136,8 +141,11 @@ impl DeadLetterReader {
             removed.retain(|file| !before.has(file) && !replays.contains(&file.pipeline.name));
         }
         self.expire_trash(pipeline, life, run).await?;
+        // A run that has failed has taken none of its input, so its dead letters are only a report.
+        let mut missed = removed.clone();
+        missed.retain(|file| !failed.iter().any(|before| before.has(file)));
         if let Some(record) = run.trash.as_ref().filter(|_| !removed.is_empty())
-            && (uses_trash || !self.have_failed_again(pipeline, &eras, &removed, &current).await?)
+            && (uses_trash || !self.have_failed_again(pipeline, &eras, &missed, &current).await?)
         {
             self.copy_to_trash(record, &removed).await?;
         }

@@ -69,8 +69,9 @@ fn instead_of(option: &str) -> &'static str {
              TO 'out.json' (FORMAT lines)"
         }
         "append" => {
-            "write OVERWRITE_OR_IGNORE, which keeps the partitions that get no rows and replaces the others. \
-             To add rows to a partition, use a manifest with `laterRuns: incremental`"
+            "to add rows to a partition, use a manifest with `laterRuns: incremental`. \
+             OVERWRITE_OR_IGNORE deletes the earlier rows of each partition that gets a row, \
+             so use it only if each run has all rows of its partitions"
         }
         "new_line" => r"write NEW_LINE '\r\n' or NEW_LINE '\n'",
         _ => OPTIONS,

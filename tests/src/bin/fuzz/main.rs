@@ -9,6 +9,7 @@
 //! decoder panicked and was caught.
 
 mod files;
+mod messages;
 mod mutate;
 mod panics;
 mod seeds;

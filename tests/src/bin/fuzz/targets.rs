@@ -9,7 +9,7 @@ use conveyor_connectors::registry;
 use conveyor_expr::{Expr, Select};
 use conveyor_planner::{Document, parse};
 
-use crate::files;
+use crate::{files, messages};
 
 /// How far an input got.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub(crate) struct Target {
 /// # Errors
 /// When a corpus cannot be made.
 pub(crate) fn all() -> Result<Vec<Target>> {
-    let mut targets = vec![manifest(), expression()];
+    let mut targets = vec![manifest(), expression(), messages::target()];
     targets.extend(files::targets()?);
     Ok(targets)
 }

@@ -18,7 +18,7 @@ use crate::yaml::{Value, shown};
 /// Most windows that one row is in.
 const MAX_OVERLAP: i64 = 10_000;
 
-const QUERY_HELP: &str = "read `tumble(table, INTERVAL '1 hour')` and group by `window_end`, give the sink a key and `mode: changes`, or set `mode: job`";
+const QUERY_HELP: &str = "read `tumble(table, INTERVAL '1 hour')` and group by `window_end`, give the sink a `key` (a table also needs `mode: changes`), or set `mode: job`";
 
 pub(crate) const KEY: Key = key("key", NAMES, "Key columns. Without any, all rows are one group.");
 pub(crate) const WINDOW: Key =

@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn the_first_format_is_read_and_written() {
-        let golden = r#"{"format":1,"number":2,"files":{"17":100}}"#;
+        let golden = r#"{"format":1,"number":2,"files":{"sizes":{"17":100},"samples":{"17":[3,5]}}}"#;
         let stored: Stored = serde_json::from_str(golden).unwrap();
         assert_eq!(serde_json::to_string(&stored).unwrap(), golden);
     }

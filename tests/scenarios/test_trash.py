@@ -530,6 +530,36 @@ def test_a_rebuild_supersedes_only_its_own_single_file(writer, job):
     assert published(job) == [3]
 
 
+@pytest.mark.parametrize("sink", [FOLDER, BY_DAY, {"file": {"path": "out/all.ndjson"}}], ids=["folder", "partitions", "file"])
+def test_a_delivery_that_overwrites_the_last_one_does_not_supersede_its_rows(sink, job):
+    job.define(sink=sink, edition=2, laterRuns="rebuild")
+    for export in range(30), [*range(40)][::-1], range(5, 45):
+        overwrite_input(job, [{"n": n, "day": 1} for n in export])
+        assert job.run("run", "--quiet") == ""
+    overwrite_input(job, [{"n": n, "day": 1} for n in range(45, 90)])
+    assert numbers(restore(job, job.run("run", "--quiet"))) == [*range(5, 45)]
+    assert job.run("run", "--quiet") == ""
+
+
+@pytest.mark.parametrize("when", ["before", "between"])
+def test_a_reset_keeps_the_rows_of_others_in_a_single_file(when, job):
+    def add_by_hand():
+        (job.folder / "out").mkdir(exist_ok=True)
+        with (job.folder / "out/all.ndjson").open("a") as file:
+            file.write('{"n": 500}\n')
+
+    job.define(sink={"file": {"path": "out/all.ndjson", "existing": "append"}}, edition=2, laterRuns="incremental")
+    for n, moment in enumerate(["before", "between", "later"]):
+        if moment == when:
+            add_by_hand()
+        job.add([{"n": n}])
+        job.run()
+    job.spec["sink"]["file"]["existing"] = "replace"
+    assert numbers(restore(job, job.run(*RESET))) == [0, 1, 2, 500]
+    assert published(job) == [0, 1, 2]
+    assert job.run(*RESET, "--quiet") == ""
+
+
 def test_a_corrected_input_after_a_failed_run_needs_no_trash(job):
     job.define(sink={"file": {"path": "out/all.ndjson"}}, edition=2, dlq={"maxRatio": 0})
     (job.folder / "in/export.ndjson").write_text('{"n": 1}\nbroken\n')
@@ -547,6 +577,6 @@ def test_a_dead_letter_whose_row_the_next_delivery_lacks_goes_to_the_trash(job):
     overwrite_input(job, [{"n": n} for n in [-7777, -2, -1, *range(22)]])
     assert "trash" not in job.run("run", "--quiet"), "those rows are repaired"
 
-    overwrite_input(job, [{"n": n} for n in range(30, 60)])
+    overwrite_input(job, [{"n": n} for n in range(30)])
     [file] = restore(job, job.run("run", "--quiet")).rglob("*.parquet")
     assert "-7777" in str(pyarrow.parquet.ParquetFile(file).read().to_pylist())

@@ -28,7 +28,7 @@ use conveyor_model::trash::Retention;
 use conveyor_model::{Epoch, Error, Incarnation, PipelineId, Result};
 use conveyor_objects::Pieces;
 
-use self::ledger::Ledger;
+use self::ledger::{Joined, Ledger};
 use crate::base::decompress::Compression;
 use crate::base::store::locate;
 use crate::codes;
@@ -147,7 +147,9 @@ impl FileCommitter {
         publish(&self.target, staged).await?;
         self.replace_earlier(last).await?;
         self.replace_report().await?;
+        let has_other_rows = last && self.keeps_other_rows().await?;
         let joined = if last { self.join(staged).await? } else { None };
+        let joined = joined.map(|name| Joined { name, has_other_rows });
         let writer = self.ledger.write(epoch, staged, last, joined, self.replace_before).await?;
         self.newest = Some(Some((epoch, writer)));
         self.check_fence(self.newest.flatten())?;

@@ -6,6 +6,7 @@ pub(crate) mod discover;
 pub(crate) mod fingerprint;
 pub(crate) mod hive;
 pub(crate) mod identity;
+pub(crate) mod input_files;
 pub(crate) mod ipc;
 mod ipc_stream;
 mod merge_schemas;

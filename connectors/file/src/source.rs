@@ -12,8 +12,8 @@ use conveyor_model::plan::Mode;
 use conveyor_model::predicate::OptionalConditions;
 use conveyor_model::secret::Secrets;
 use conveyor_model::source::{
-    DiscoverRequest, Discovered, EarlierInput, Examined, InputFiles, InputListing, Pushdown, Rereader,
-    SavedRecords, Source, SourceCheckpoint, SourceContext, Survival,
+    DiscoverRequest, Discovered, EarlierInput, Examined, InputListing, Pushdown, Rereader, SavedRecords,
+    Source, SourceCheckpoint, SourceContext, Survival,
 };
 use conveyor_model::{Error, Positions, Result};
 use conveyor_objects::EnvSecrets;
@@ -24,7 +24,7 @@ use crate::base::config::{FileFormat, OnReplace, SourceConfig};
 use crate::base::overlap;
 use crate::codes;
 use crate::read::quarantine::Known;
-use crate::read::{discover, replay, statistics};
+use crate::read::{discover, input_files, replay, statistics};
 use crate::watch::follow::{LogSource, has_ranges};
 use crate::watch::source::FileSource;
 use crate::watch::{may_be_absent, missing};
@@ -204,9 +204,8 @@ impl TypedSource for FileSourceConnector {
                 file.url, file.size, file.modified_us, file.node, file.etag
             ))
         });
-        let mut sizes = InputFiles::default();
-        files.iter().for_each(|file| sizes.insert(&file.url, file.size));
-        InputListing::new(is_known.then(|| format!("{} files, {hash:016x}", files.len())), sizes)
+        let version = is_known.then(|| format!("{} files, {hash:016x}", files.len()));
+        InputListing::new(version, input_files::describe(&config, &files).await)
     }
 
     fn reads_untyped_text(&self, config: &SourceConfig) -> bool {

@@ -306,7 +306,7 @@ fn stays(held: &Holdings) -> Option<String> {
 }
 
 /// The remedy for that.
-const REPLACE: &str = "`onReset: replace` in a job whose sink has no `existing`, or `existing: replace` on the sink, deletes the old ones once the new ones are written; or move them away";
+const REPLACE: &str = "`onReset: replace` in a job whose sink has no `existing`, or `existing: replace` on the sink, deletes the old ones once the new ones are written, and moves a single file that also has rows of others to the trash; or move them away";
 
 /// A warning, with a remedy, about rows read before an edit; none if there are none or they are unaffected.
 pub fn edited(pipeline: &PipelineId, rows: u64, edits: &[String]) -> Option<(String, String)> {

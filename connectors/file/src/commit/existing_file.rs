@@ -23,6 +23,28 @@ impl FileCommitter {
         Ok(self.context.forgotten.is_none() && self.target.exists(&self.layout.made(name)).await?)
     }
 
+    /// Whether the single file has rows that this sink has not written, and that stay when it adds its own.
+    pub(super) async fn keeps_other_rows(&self) -> Result<bool> {
+        let Some(name) = self.plan.single.as_deref().filter(|_| self.replace_before.is_none()) else {
+            return Ok(false);
+        };
+        if !self.target.exists(name).await? {
+            return Ok(false);
+        }
+        let size = self.target.size(name).await?;
+        for epoch in self.continued_epochs().await? {
+            let entry = self.ledger.entry(epoch).await?;
+            if entry.joined.as_deref() == Some(name) {
+                // An earlier release has recorded neither fact.
+                let may_share = self.plan.config.existing == Existing::Append;
+                return Ok(
+                    entry.has_other_rows || entry.joined_bytes.map_or(may_share, |bytes| bytes != size)
+                );
+            }
+        }
+        Ok(size > 0 && !self.replaces_file(name).await?)
+    }
+
     /// Refuses to modify a file that this sink did not create, or to append to one with different columns.
     pub(super) async fn check_file(&self) -> Result<()> {
         let Some(name) = &self.plan.single else {

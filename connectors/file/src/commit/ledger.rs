@@ -46,12 +46,22 @@ pub(crate) struct Entry {
     /// Its size afterwards. Earlier versions did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) joined_bytes: Option<u64>,
+    /// See [`Joined::has_other_rows`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_other_rows: bool,
     /// The output of incarnations before this one was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) replaced_before: Option<Incarnation>,
     /// A rollback has removed the output between this epoch and that of the entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) removed_after: Option<Epoch>,
+}
+
+/// The single file after the last epoch of a run.
+pub(crate) struct Joined {
+    pub(crate) name: String,
+    /// Someone else has written some of its rows, so a reset does not write them again.
+    pub(crate) has_other_rows: bool,
 }
 
 /// A file that an epoch has added.
@@ -342,14 +352,23 @@ impl Ledger {
         epoch: Epoch,
         staged: &[StagedRef],
         last: bool,
-        joined: Option<String>,
+        joined: Option<Joined>,
         replaced_before: Option<Incarnation>,
     ) -> Result<Incarnation> {
+        let has_other_rows = joined.as_ref().is_some_and(|file| file.has_other_rows);
+        let joined = joined.map(|file| file.name);
         let joined_bytes = match &joined {
             Some(name) if self.target.exists(name).await? => Some(self.target.size(name).await?),
             _ => None,
         };
-        let entry = Entry { last, joined, joined_bytes, replaced_before, ..self.entry_of(epoch, staged) };
+        let entry = Entry {
+            last,
+            joined,
+            joined_bytes,
+            has_other_rows,
+            replaced_before,
+            ..self.entry_of(epoch, staged)
+        };
         fail::fail_point!("file-ledger-before-write");
         let created = self.target.put_new(&self.layout.manifest(epoch), pretty(&entry)?).await?;
         fail::fail_point!("file-ledger-after-write");
@@ -383,6 +402,7 @@ impl Ledger {
             makes: self.makes.clone().filter(|_| !staged.is_empty()),
             joined: None,
             joined_bytes: None,
+            has_other_rows: false,
             replaced_before: None,
             removed_after: None,
         }

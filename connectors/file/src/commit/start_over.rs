@@ -60,6 +60,9 @@ impl FileCommitter {
         let mut sizes = BTreeMap::new();
         if self.plan.single.is_some() {
             let last = self.ledger.entries(Some(forgotten)).await?.into_iter().rev().find(|entry| entry.last);
+            if last.as_ref().is_some_and(|entry| entry.has_other_rows) {
+                return Ok(false);
+            }
             match last.and_then(|entry| entry.joined.zip(entry.joined_bytes)) {
                 // A replay of dead letters appends to the file.
                 Some(file) if self.replayed().await?.is_empty() => sizes.extend([file]),

@@ -16,7 +16,7 @@ pub use self::checkpoint::{
 };
 pub use self::codec::config::ConfigFact;
 pub use self::codec::schema::SchemaFact;
-pub use self::connector::{Rebuild, ResultKind, SourceTable, TextOf};
+pub use self::connector::{Rebuild, Receipt, ResultKind, SourceTable, TextOf};
 pub use self::edge::{EdgeName, EdgeRole, FailedAt};
 pub use self::plan::{PlanFacts, PlanKind, Refill, SqlDialect};
 pub use self::stop::StopCause;

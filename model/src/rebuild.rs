@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::connector::Registry;
-pub use crate::facts::Rebuild;
 use crate::facts::{ConfigFact, PlanKind};
+pub use crate::facts::{Rebuild, Receipt};
 use crate::hash::fnv1a;
 use crate::life::Holder;
 use crate::plan::{Mode, Plan, SinkPlan};
@@ -77,23 +77,6 @@ impl Rebuild {
         } else {
             self.has_lost_files.then_some(InputGap::LostFiles)
         }
-    }
-}
-
-/// Identifies a result in a target that has no ledger, such as a single file. The store keeps it for the next run.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Receipt {
-    /// A hash of the pipeline, the sink, the sources and the values of parameters.
-    pub selection: String,
-    /// Changes whenever anyone writes to the target.
-    pub version: String,
-}
-
-impl Receipt {
-    /// A receipt with these fields.
-    pub fn new(selection: String, version: String) -> Self {
-        Self { selection, version }
     }
 }
 

@@ -80,7 +80,24 @@ pub struct Rebuild {
     pub has_lost_files: bool,
     /// That of the last result that this pipeline has published to the target. Only a committer learns this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub receipt: Option<crate::rebuild::Receipt>,
+    pub receipt: Option<Receipt>,
+}
+
+/// Identifies a result in a target that has no ledger, such as a single file. The store keeps it for the next run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Receipt {
+    /// A hash of the pipeline, the sink, the sources and the values of parameters.
+    pub selection: String,
+    /// Changes whenever anyone writes to the target.
+    pub version: String,
+}
+
+impl Receipt {
+    /// A receipt with these fields.
+    pub fn new(selection: String, version: String) -> Self {
+        Self { selection, version }
+    }
 }
 
 /// How the changes of a query's result apply to its target.

@@ -541,6 +541,18 @@ def test_a_delivery_that_overwrites_the_last_one_does_not_supersede_its_rows(sin
     assert job.run("run", "--quiet") == ""
 
 
+@pytest.mark.parametrize("rows", [3, 3000])
+@pytest.mark.parametrize("name", ["today.csv.gz", "today.ndjson.zst", "today.parquet"])
+def test_an_overwritten_delivery_is_noticed_in_any_format_and_size(name, rows, job):
+    def deliver(first, end):
+        duckdb.sql(f"COPY (SELECT range AS n, 'shop' AS kind FROM range({first}, {end})) TO '{job.folder}/in/{name}'")
+        return job.run("run", "--quiet")
+
+    job.define(source={"file": {"path": f"in/{name}"}}, sink=FOLDER, edition=2, laterRuns="rebuild")
+    assert deliver(0, rows) == deliver(0, rows + 1) == ""
+    assert numbers(restore(job, deliver(5000, 5001 + rows))) == [*range(rows + 1)]
+
+
 @pytest.mark.parametrize("when", ["before", "between"])
 def test_a_reset_keeps_the_rows_of_others_in_a_single_file(when, job):
     def add_by_hand():

@@ -25,8 +25,8 @@ impl InputListing {
 
 /// The number of lines in the sample of a file.
 const SAMPLE_LINES: usize = 64;
-/// Fewer lines than this may all change in an ordinary correction.
-const LEAST_LINES: usize = 10;
+/// A single line changes in any correction.
+const LEAST_LINES: usize = 2;
 
 /// What is known about each file, by a hash of its location. A URL may contain a secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,14 +106,14 @@ mod tests {
 
     #[test]
     fn a_file_is_lost_if_it_has_none_of_its_earlier_lines() {
-        for rows in [10, 30, 1000, 5000] {
+        for rows in [2, 3, 10, 30, 1000, 5000] {
             let earlier = export(0..rows);
             assert!(export(rows..2 * rows).lacks_any_of(&earlier), "the next delivery of {rows}");
             assert!(!export((0..rows).rev()).lacks_any_of(&earlier), "another order of {rows}");
             assert!(!export(rows / 2..2 * rows).lacks_any_of(&earlier), "a window of {rows} that moves");
             assert!(!export(0..100 * rows).lacks_any_of(&earlier), "{rows} that grow");
         }
-        assert!(!export(9..18).lacks_any_of(&export(0..9)), "too few to tell");
+        assert!(!export(1..2).lacks_any_of(&export(0..1)), "too few to tell");
         assert!(!files(&[("export", 100)]).lacks_any_of(&export(0..30)), "no sample");
     }
 }

@@ -487,17 +487,22 @@ impl Look {
     }
 }
 
+/// The schema of a Parquet, Arrow or Avro file, with the types in which it is read.
+pub(super) async fn declared_schema(file: &Arc<SourceFile>, config: &SourceConfig) -> Result<Schema> {
+    let schema = match config.format_of(&file.url)? {
+        FileFormat::Parquet => parquet::schema(file).await,
+        FileFormat::Ipc => ipc::schema(file).await,
+        _ => avro::schema(file, config.limits()).await,
+    };
+    match schema {
+        Ok(schema) => columnar::canonical_schema(&schema).map_err(|e| e.in_split(&file.url)),
+        Err(e) => Err(sniff::not_columnar(file, config, e).await),
+    }
+}
+
 /// The columns that a columnar file declares.
 async fn columnar(file: Arc<SourceFile>, config: &SourceConfig) -> Result<Columns> {
-    let schema = match config.format_of(&file.url)? {
-        FileFormat::Parquet => parquet::schema(&file).await,
-        FileFormat::Ipc => ipc::schema(&file).await,
-        _ => avro::schema(&file, config.limits()).await,
-    };
-    let schema = match schema {
-        Ok(schema) => columnar::canonical_schema(&schema).map_err(|e| e.in_split(&file.url))?,
-        Err(e) => return Err(sniff::not_columnar(&file, config, e).await),
-    };
+    let schema = declared_schema(&file, config).await?;
     let empty = schema.fields().iter().filter(|f| *f.data_type() == DataType::Null).map(|f| f.name().clone());
     Ok(Columns {
         blank: false,

@@ -2,36 +2,80 @@
 
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
+use arrow::util::display::{ArrayFormatter, FormatOptions};
+use conveyor_formats::TextFormat;
+use conveyor_formats::read::ReadRequest;
+use conveyor_model::predicate::Predicate;
 use conveyor_model::source::InputFiles;
 
+use super::split::Split;
+use super::{Next, discover, sniff};
 use crate::base::config::{FileFormat, SourceConfig};
-use crate::base::decompress::Compression;
 use crate::base::listing::SourceFile;
 
-/// A source with more files gets its deliveries under new names, so their lines are not worth reading.
+/// A source with more files gets its deliveries under new names, so their records are not worth reading.
 const MOST_SAMPLED_FILES: usize = 16;
-/// The start of a file from which its sample is taken.
-const SAMPLED_BYTES: u64 = 256 << 10;
+/// The start of a text file from which its sample is taken.
+const SAMPLED_BYTES: usize = 256 << 10;
+/// The start of any other file from which its sample is taken.
+const SAMPLED_ROWS: usize = 1024;
 
 pub(crate) async fn describe(config: &SourceConfig, files: &[Arc<SourceFile>]) -> InputFiles {
     let mut all = InputFiles::default();
     for file in files {
         all.insert(&file.url, file.size);
-        if files.len() > MOST_SAMPLED_FILES || !has_lines(config, file) {
+        // A web server may send all of a file for any range.
+        if files.len() > MOST_SAMPLED_FILES || file.url.starts_with("http") {
             continue;
         }
         // The run reports a file that cannot be read.
-        if let Ok(start) = file.store.range(&file.path, 0..file.size.min(SAMPLED_BYTES), None).await {
-            let lines =
-                start.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
+        if let Ok(FileFormat::Text(format, _)) = file.format(config) {
+            let Ok(start) = sniff::start(file, config, SAMPLED_BYTES as u64).await else { continue };
+            let text = &start.bytes[..start.bytes.len().min(SAMPLED_BYTES)];
+            let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
             // Each delivery of a CSV file has the same first line.
-            all.sample(&file.url, lines.skip(1));
+            let header = usize::from(matches!(format, TextFormat::Csv(_)));
+            all.sample(&file.url, lines.filter(|line| has_value(line)).skip(header));
+        } else if let Some(rows) = first_rows(config, file).await.as_ref().and_then(as_text) {
+            all.sample(&file.url, rows.iter().map(String::as_bytes));
         }
     }
     all
 }
 
-/// Whether a file is plain text whose start is cheap to read. A web server may send all of it for any range.
-fn has_lines(config: &SourceConfig, file: &SourceFile) -> bool {
-    matches!(file.format(config), Ok(FileFormat::Text(_, Compression::None))) && !file.url.starts_with("http")
+/// Lines such as `[` are the same in each delivery.
+fn has_value(line: &[u8]) -> bool {
+    line.iter().any(|byte| !b"[]{},".contains(byte))
+}
+
+/// The first rows of a file that declares its columns.
+async fn first_rows(config: &SourceConfig, file: &Arc<SourceFile>) -> Option<RecordBatch> {
+    let schema = Arc::new(discover::declared_schema(file, config).await.ok()?);
+    let wanted = Arc::new(ReadRequest {
+        full_schema: schema.clone(),
+        projection: schema.fields().iter().map(|field| field.name().clone()).collect(),
+        schema,
+        predicate: Predicate::default(),
+        batch_rows: SAMPLED_ROWS,
+        grows: false,
+    });
+    let mut reader = super::open_file(&Split::whole(file), config, &wanted, None).await.ok()?;
+    match reader.next(SAMPLED_ROWS).await.ok()? {
+        Next::Rows(piece) => Some(piece.rows),
+        Next::Wait | Next::End => None,
+    }
+}
+
+/// Each row as text, which stays the same if the writer chooses another encoding or a wider type.
+fn as_text(rows: &RecordBatch) -> Option<Vec<String>> {
+    let mut lines = vec![String::new(); rows.num_rows()];
+    for column in rows.columns() {
+        let formatter = ArrayFormatter::try_new(column, &FormatOptions::new()).ok()?;
+        for (row, line) in lines.iter_mut().enumerate() {
+            formatter.value(row).write(line).ok()?;
+            line.push(',');
+        }
+    }
+    Some(lines)
 }

@@ -308,7 +308,7 @@ fn append(start: &mut Vec<u8>, piece: &[u8], longest: u64) -> bool {
 }
 
 /// The first bytes of a file's text.
-async fn start(file: &Arc<SourceFile>, config: &SourceConfig, most: u64) -> Result<Sample> {
+pub(super) async fn start(file: &Arc<SourceFile>, config: &SourceConfig, most: u64) -> Result<Sample> {
     let FileFormat::Text(_, compression) = file.format(config)? else {
         return Ok(Sample { bytes: Vec::new(), complete: true });
     };

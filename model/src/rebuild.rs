@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::connector::Registry;
-use crate::facts::{ConfigFact, PlanKind};
+use crate::facts::{ConfigFact, InputFiles, PlanKind};
 pub use crate::facts::{Rebuild, Receipt};
 use crate::hash::fnv1a;
 use crate::life::Holder;
@@ -67,6 +67,13 @@ impl Rebuild {
     pub fn set_last_result(config: &mut Value, has_lost_files: bool, receipt: Option<Receipt>) {
         if let Some(rebuild) = Self::of(config) {
             ConfigFact::REBUILD.set(config, &Self { has_lost_files, receipt, ..rebuild });
+        }
+    }
+
+    /// Adds [`Self::input_files`] in the same way.
+    pub fn set_input_files(config: &mut Value, input_files: InputFiles) {
+        if let Some(rebuild) = Self::of(config) {
+            ConfigFact::REBUILD.set(config, &Self { input_files, ..rebuild });
         }
     }
 
@@ -162,6 +169,7 @@ pub fn sink_config(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder
             has_relative_input: any_source(plan, registry, has_relative_path),
             reads_deliveries: any_source(plan, registry, |connector, of| connector.may_repeat_rows(of)),
             has_lost_files: false,
+            input_files: InputFiles::default(),
             receipt: None,
         };
         ConfigFact::REBUILD.set(&mut config, &rebuild);

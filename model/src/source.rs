@@ -18,13 +18,14 @@ use async_trait::async_trait;
 pub use self::backlog::{Backlog, BacklogGauge};
 pub use self::connector::SourceConnector;
 pub use self::earlier::{CANNOT_REWIND, EarlierInput, SourceCheckpoint};
-pub use self::listing::{InputFiles, InputListing};
+pub use self::listing::InputListing;
 pub use self::records::{RecordChange, SavedRecords};
 pub(crate) use self::reread::no_rereader;
 pub use self::reread::{Reread, Rereader};
 pub use self::set_aside::SetAside;
 use crate::connector::Probe;
 use crate::dead_letter::Rejected;
+pub use crate::facts::InputFiles;
 use crate::facts::{ConfigFact, SchemaFact};
 pub use crate::markers::RECORDS_POSITION;
 use crate::plan::Mode;
@@ -221,6 +222,10 @@ pub trait Source: Send {
     /// processing is slow and barriers wait for the current batch. A source that cannot control its batch
     /// size may ignore it.
     fn set_batch_rows(&mut self, _rows: usize) {}
+
+    /// Says that the rows are the versions of an as-of join, which has not started yet. A source of a table's changes may then treat its
+    /// backlog as a [snapshot](Self::is_in_snapshot), in which the order of event times means nothing. Called before the first read.
+    fn set_versions(&mut self) {}
 
     /// Says that the pipeline is a rebuild, so no later run has to recognize this input. Called before the first read.
     fn set_rebuild(&mut self) {}

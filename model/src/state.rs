@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::facts::InputFiles;
 use crate::rebuild::Receipt;
 use crate::reset::{ResetTargets, Superseded};
 use crate::{Epoch, Incarnation, PipelineId, Result, TaskId};
@@ -98,6 +99,14 @@ pub trait StateStore: Send + Sync {
     /// If the store is unavailable.
     async fn has_lost_files(&self, _pipeline: &PipelineId, _sink: &str) -> Result<bool> {
         Ok(false)
+    }
+
+    /// The files with which the current run of a rebuild began.
+    ///
+    /// # Errors
+    /// If the store is unavailable.
+    async fn input_files(&self, _pipeline: &PipelineId) -> Result<InputFiles> {
+        Ok(InputFiles::default())
     }
 
     /// Records that this sink has published the result of the current input files.

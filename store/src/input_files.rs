@@ -47,6 +47,12 @@ impl Store {
         self.objects.delete_all(keys.into_iter().filter(|older| *older != key).collect()).await
     }
 
+    pub(crate) async fn read_input_files(&self, id: &PipelineId) -> Result<InputFiles> {
+        let listed = self.objects.list(&paths::input_file_lists(id)).await?;
+        let keys = Vec::from_iter(listed.into_iter().map(|(key, _)| key));
+        Ok(self.newest_input_files(&keys).await?.unwrap_or_default().files)
+    }
+
     /// `None` if the record is damaged. It then proves nothing, so files count as lost.
     async fn newest_input_files(&self, keys: &[String]) -> Result<Option<Stored>> {
         let Some(key) = keys.iter().max() else { return Ok(Some(Stored::default())) };

@@ -11,6 +11,7 @@ use conveyor_model::manifest::{Manifest, ManifestRef, Manifests};
 use conveyor_model::plan::Plan;
 use conveyor_model::rebuild::Receipt;
 use conveyor_model::reset::{ResetTargets, Superseded};
+use conveyor_model::source::InputFiles;
 use conveyor_model::state::{ReplayState, StateRef, StateStore};
 use conveyor_model::{Epoch, Error, Incarnation, Kind, PipelineId, Result, TaskId, nested};
 use conveyor_objects::StoreLocation;
@@ -326,6 +327,10 @@ impl StateStore for Store {
 
     async fn has_lost_files(&self, pipeline: &PipelineId, sink: &str) -> Result<bool> {
         Ok(self.objects.get(&paths::lost_files(pipeline, sink)).await?.is_some())
+    }
+
+    async fn input_files(&self, pipeline: &PipelineId) -> Result<InputFiles> {
+        self.read_input_files(pipeline).await
     }
 
     async fn forget_lost_files(&self, pipeline: &PipelineId, sink: &str) -> Result<()> {

@@ -82,7 +82,7 @@ def test_a_run_for_another_day_keeps_the_first_in_the_trash_where_readers_do_not
 
 def test_a_partition_that_the_same_source_no_longer_has_goes_to_the_trash(job):
     (job.folder / "load.sql").write_text("COPY (FROM 'today.csv') TO 'lake' (FORMAT csv, PARTITION_BY (day))")
-    for rows in "1,1\n2,2\n", "3,2\n4,3\n":
+    for rows in "1,1\n2,2\n", "2,2\n4,3\n":
         (job.folder / "today.csv").write_text("n,day\n" + rows)
         printed = ctl(job, "run", "load.sql")
     assert numbers(restore(job, printed)) == [1]
@@ -551,6 +551,23 @@ def test_an_overwritten_delivery_is_noticed_in_any_format_and_size(name, rows, j
     job.define(source={"file": {"path": f"in/{name}"}}, sink=FOLDER, edition=2, laterRuns="rebuild")
     assert deliver(0, rows) == deliver(0, rows + 1) == ""
     assert numbers(restore(job, deliver(5000, 5001 + rows))) == [*range(rows + 1)]
+
+
+@pytest.mark.parametrize("option", ["", ", OVERWRITE", ", OVERWRITE_OR_IGNORE"])
+@pytest.mark.parametrize("loss", ["deleted", "overwritten"])
+def test_a_folder_knows_the_input_of_its_result_without_a_data_directory(loss, option, job):
+    def deliver(name, first):
+        for shop in range(20):
+            (job.folder / f"in/{name}-{shop}.csv").write_text(f"n,day\n{first + 2 * shop},1\n{first + 2 * shop + 1},1\n")
+        return ctl(job, "sql", f"COPY (FROM 'in/*.csv') TO 'lake' (FORMAT csv, PARTITION_BY (day){option})")
+
+    assert "trash" not in deliver("am", 0) + deliver("pm", 40)
+    for file in job.folder.glob("in/*"):
+        file.unlink()
+    names = ["am", "pm"] if loss == "overwritten" else ["noon", "night"]
+    for shop in range(20):
+        (job.folder / f"in/{names[0]}-{shop}.csv").write_text(f"n,day\n{100 + 2 * shop},1\n{101 + 2 * shop},1\n")
+    assert numbers(restore(job, deliver(names[1], 140))) == [*range(80)]
 
 
 @pytest.mark.parametrize("when", ["before", "between"])

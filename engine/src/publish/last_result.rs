@@ -3,6 +3,7 @@
 use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::{Plan, SinkPlan};
 use conveyor_model::rebuild::{Rebuild, Receipt, is_rebuild};
+use conveyor_model::source::InputFiles;
 use conveyor_model::state::StateStore;
 use conveyor_model::{PipelineId, Result};
 use serde_json::Value;
@@ -17,6 +18,7 @@ pub(super) struct LastResult {
     /// See [`Rebuild::has_lost_files`].
     has_lost_files: bool,
     receipt: Option<Receipt>,
+    input_files: InputFiles,
 }
 
 impl LastResult {
@@ -30,12 +32,14 @@ impl LastResult {
             target,
             has_lost_files: state.has_lost_files(&plan.pipeline, &sink.name).await?,
             receipt: state.receipt(&plan.pipeline, target).await?,
+            input_files: state.input_files(&plan.pipeline).await?,
         })
     }
 
     /// Passes it to a committer through its settings.
     pub(super) fn add_to(&self, config: &mut Value) {
         Rebuild::set_last_result(config, self.has_lost_files, self.receipt.clone());
+        Rebuild::set_input_files(config, self.input_files.clone());
     }
 
     /// Records that the sink has published a new result.

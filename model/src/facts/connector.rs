@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::InputFiles;
 use crate::life::Holder;
 
 /// A table that its source can read again at any time.
@@ -78,6 +79,9 @@ pub struct Rebuild {
     /// Input files of the last published result are gone. Only a committer learns this.
     #[serde(default)]
     pub has_lost_files: bool,
+    /// The files with which this run began. Only a committer learns this.
+    #[serde(default, skip_serializing_if = "InputFiles::is_empty")]
+    pub input_files: InputFiles,
     /// That of the last result that this pipeline has published to the target. Only a committer learns this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receipt: Option<Receipt>,

@@ -96,6 +96,7 @@ impl Replacer {
                 return Ok(());
             }
             self.check_partitions(staged).await?;
+            self.rebuild.has_lost_files |= self.lacks_recorded_input(next).await?;
             let change = self.change(by.clone(), staged, next).await?;
             if self.sink.plan.config.existing.is_by_partition() {
                 target.put_new(&by_partition(&self.sink.context.pipeline), Vec::new()).await?;
@@ -138,6 +139,7 @@ impl Replacer {
         change.lineage = lineage;
         change.selection = selection;
         change.sources = Some(self.sources());
+        change.input_files = self.rebuild.input_files.clone();
         change.trash = trash;
         Ok(change)
     }

@@ -1,11 +1,13 @@
 //! Describes the files at the start of a rebuild, so that the next run can tell whether one is gone or overwritten (ADR 55).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use conveyor_formats::TextFormat;
 use conveyor_formats::read::ReadRequest;
+use conveyor_model::hash::fnv1a;
 use conveyor_model::predicate::Predicate;
 use conveyor_model::source::InputFiles;
 
@@ -14,7 +16,7 @@ use super::{Next, discover, sniff};
 use crate::base::config::{FileFormat, SourceConfig};
 use crate::base::listing::SourceFile;
 
-/// A source with more files gets its deliveries under new names, so their records are not worth reading.
+/// Of more files, those with the smallest hashes of their names are sampled, so that each run chooses mostly the same ones.
 const MOST_SAMPLED_FILES: usize = 16;
 /// The start of a text file from which its sample is taken.
 const SAMPLED_BYTES: usize = 256 << 10;
@@ -23,12 +25,11 @@ const SAMPLED_ROWS: usize = 1024;
 
 pub(crate) async fn describe(config: &SourceConfig, files: &[Arc<SourceFile>]) -> InputFiles {
     let mut all = InputFiles::default();
-    for file in files {
-        all.insert(&file.url, file.size);
-        // A web server may send all of a file for any range.
-        if files.len() > MOST_SAMPLED_FILES || file.url.starts_with("http") {
-            continue;
-        }
+    files.iter().for_each(|file| all.insert(&file.url, file.size));
+    // A web server may send all of a file for any range.
+    let sampled = files.iter().filter(|file| !file.url.starts_with("http"));
+    let sampled = BTreeMap::from_iter(sampled.map(|file| (fnv1a(&*file.url), file)));
+    for file in sampled.into_values().take(MOST_SAMPLED_FILES) {
         // The run reports a file that cannot be read.
         if let Ok(FileFormat::Text(format, _)) = file.format(config) {
             let Ok(start) = sniff::start(file, config, SAMPLED_BYTES as u64).await else { continue };

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use conveyor_model::manifest::StagedRef;
+use conveyor_model::source::InputFiles;
 use conveyor_model::{Error, Kind, Result, nested};
 use futures::{TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,9 @@ pub(super) struct Change {
     /// The same with the values of parameters, for a run that replaces only some partitions. 0.4.0 did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) selection: Option<String>,
+    /// The input of that run, for a later one that has another data directory. 0.4.0 did not record it.
+    #[serde(default, skip_serializing_if = "InputFiles::is_empty")]
+    pub(super) input_files: InputFiles,
     /// It includes the files of `trash`, so that 0.4.0 can complete the entry.
     delete: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,6 +64,7 @@ impl Change {
             lineage: None,
             sources: None,
             selection: None,
+            input_files: InputFiles::default(),
             delete,
             trash: None,
         }

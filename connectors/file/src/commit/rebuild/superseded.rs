@@ -72,6 +72,18 @@ impl Replacer {
         format!("{:016x}", fnv1a(json!([context.pipeline, *context.name, input, paths]).to_string()))
     }
 
+    /// Whether this run lacks input files that the folder has recorded for the last run over the same sources.
+    pub(super) async fn lacks_recorded_input(&self, next: u64) -> Result<bool> {
+        let (sources, files) = (self.sources(), &self.rebuild.input_files);
+        for number in journal::earlier_numbers(next).filter(|_| !files.is_empty()) {
+            let change = Change::read_earlier(&self.sink.target, number).await?;
+            if let Some(change) = change.filter(|change| change.sources.as_ref() == Some(&sources)) {
+                return Ok(files.lacks_any_of(&change.input_files));
+            }
+        }
+        Ok(false)
+    }
+
     /// The part of `replaced` that the journal entry `number` moves to the trash, if there is any.
     pub(super) async fn to_trash(
         &self,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow_array::RecordBatch;
+use arrow_array::{ArrayRef, RecordBatch};
 use arrow_schema::{FieldRef, SchemaRef};
 use async_trait::async_trait;
 
@@ -44,15 +44,24 @@ pub trait KeyedTable: Send + Sync {
         self.find(keys).await.map_err(CallError::Failed)
     }
 
-    /// Whether it is in this process's memory and follows its source. The engine then caches no result.
-    fn is_live(&self) -> bool {
-        false
+    /// The same table, if it is in this process's memory and follows its source. The engine then caches no result.
+    fn as_live(&self) -> Option<&dyn LiveTable> {
+        None
     }
 
     /// How many keys take hardly longer than one. The engine keeps batches large enough to ask for that many.
     fn concurrency(&self) -> usize {
         1
     }
+}
+
+/// A [`KeyedTable`] that answers without waiting.
+pub trait LiveTable {
+    /// The rows whose key columns equal a row of `keys`, each once. The keys may repeat, and may have wider types than the table's.
+    ///
+    /// # Errors
+    /// Only after a bug.
+    fn find_now(&self, keys: &[ArrayRef]) -> Result<RecordBatch>;
 }
 
 /// A kind of lookup (`file`, later databases).

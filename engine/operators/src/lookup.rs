@@ -161,7 +161,7 @@ impl Lookup {
 
 impl Operator for Lookup {
     fn fetch_load(&self) -> Option<f64> {
-        self.by_key.as_ref().map(ByKey::load)
+        self.by_key.as_ref().and_then(ByKey::load)
     }
 
     fn fetch(&mut self, batch: &Batch) -> Result<Option<Fetch>> {

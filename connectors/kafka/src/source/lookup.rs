@@ -1,19 +1,20 @@
 //! A topic as a lookup: the last record of each key, in memory. It reads to the end before the first row, and then follows the topic.
 
+mod records;
 mod table;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arrow::array::RecordBatch;
+use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{FieldRef, Schema, SchemaRef};
 use async_trait::async_trait;
 use conveyor_codecs::registry::RegistryConfig;
 use conveyor_connector_sdk::settings::{ConnectorSettings as _, Settings};
 use conveyor_connector_sdk::typed::TypedLookup;
 use conveyor_model::facts::{ConfigFact, SchemaFact};
-use conveyor_model::lookup::{KeyedTable, LookupRequest};
+use conveyor_model::lookup::{KeyedTable, LiveTable, LookupRequest};
 use conveyor_model::message::{self, KEY, TOMBSTONE, is_hidden};
 use conveyor_model::plan::Mode;
 use conveyor_model::source::{DiscoverRequest, Examined, Read, Source as _, SourceContext};
@@ -141,15 +142,17 @@ struct Live {
 #[async_trait]
 impl KeyedTable for Live {
     async fn find(&self, keys: &RecordBatch) -> Result<Vec<RecordBatch>> {
-        Ok(vec![self.table.read().find(keys)?])
+        Ok(vec![self.find_now(keys.columns())?])
     }
 
-    fn is_live(&self) -> bool {
-        true
+    fn as_live(&self) -> Option<&dyn LiveTable> {
+        Some(self)
     }
+}
 
-    fn concurrency(&self) -> usize {
-        BATCH_ROWS
+impl LiveTable for Live {
+    fn find_now(&self, keys: &[ArrayRef]) -> Result<RecordBatch> {
+        self.table.read().find(keys)
     }
 }
 

@@ -83,16 +83,23 @@ impl ByKey {
         &self.index
     }
 
-    /// The keys of the last query, as a multiple of those that the table answers at once.
-    pub(super) fn load(&self) -> f64 {
-        self.last_keys as f64 / self.keyed.concurrency() as f64
+    /// The keys of the last query, as a multiple of those that the table answers at once. A live table has no limit.
+    pub(super) fn load(&self) -> Option<f64> {
+        self.keyed.as_live().is_none().then(|| self.last_keys as f64 / self.keyed.concurrency() as f64)
     }
 
-    /// Queries the keys that are not cached. `keys` has the common types.
+    /// Queries the keys that are not cached, or all keys of a live table. `keys` has the common types.
     /// Fails if the keys have other types.
     pub(super) fn fetch(&mut self, keys: &[ArrayRef]) -> Result<Option<Fetch>> {
         // Even if the query took longer than `refresh`, its results serve the batch that it was made for.
         if self.fetched.is_some() {
+            return Ok(None);
+        }
+        if let Some(table) = self.keyed.as_live() {
+            let known = self.index.current().rows.schema();
+            let rows = as_planned(&table.find_now(keys)?, &known, &self.lookup.table)?;
+            let built = Index::build(&self.lookup, &self.types, &rows, self.all_matches)?;
+            self.index.set(rows, built);
             return Ok(None);
         }
         let age_us = self.clock.monotonic_us().saturating_sub(self.since_us);

@@ -7,7 +7,7 @@ use arrow::array::RecordBatch;
 use async_trait::async_trait;
 use conveyor_epoch::Backoff;
 use conveyor_model::dead_letter::RowError;
-use conveyor_model::lookup::KeyedTable;
+use conveyor_model::lookup::{KeyedTable, LiveTable};
 use conveyor_model::plan::Retry;
 use conveyor_model::progress::Progress;
 use conveyor_model::telemetry::{SpanContext, Trace};
@@ -72,7 +72,6 @@ impl Keyed {
         refresh: Option<Duration>,
         is_service: bool,
     ) -> Self {
-        let refresh = if table.is_live() { Some(Duration::ZERO) } else { refresh };
         let wait = ServiceWait::new(Waiting::unseen(), None);
         let caller = Arc::new(Caller::new(Opened(table.clone()), wait, Arc::default()));
         Self { name: name.into(), table, refresh, control: Handle::current(), is_service, caller }
@@ -93,6 +92,11 @@ impl Keyed {
     /// How long results are cached; `None` means until they are evicted.
     pub fn refresh(&self) -> Option<Duration> {
         self.refresh
+    }
+
+    /// As [`KeyedTable::as_live`].
+    pub(crate) fn as_live(&self) -> Option<&dyn LiveTable> {
+        self.table.as_live()
     }
 
     /// As [`KeyedTable::concurrency`].

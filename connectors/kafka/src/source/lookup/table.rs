@@ -1,8 +1,5 @@
 //! The last row of each record key, with an index of the columns that rows are looked up by.
 
-use std::collections::HashMap;
-use std::sync::Arc;
-
 use arrow::array::{Array as _, ArrayRef, AsArray as _, RecordBatch};
 use arrow::compute::cast;
 use arrow::datatypes::SchemaRef;
@@ -14,20 +11,11 @@ use conveyor_model::dead_letter::Rejected;
 use conveyor_model::message::{KEY, TOMBSTONE};
 use conveyor_model::source::SourceRows;
 
+use super::records::{Identity, Records};
 use crate::source::letter;
 
 /// Bad records that are reported one by one.
 const REPORTED: u64 = 10;
-
-type Bytes = Arc<[u8]>;
-
-/// What makes a later record replace an earlier one.
-#[derive(PartialEq, Eq, Hash)]
-enum Identity {
-    RecordKey(Box<[u8]>),
-    /// A record without a key is identified by its indexed columns.
-    Indexed(Bytes),
-}
 
 pub(super) struct Table {
     schema: SchemaRef,
@@ -36,9 +24,7 @@ pub(super) struct Table {
     /// Both encode in Arrow's row format.
     key_codec: RowConverter,
     row_codec: RowConverter,
-    /// The indexed columns and the row of each record.
-    records: HashMap<Identity, (Bytes, Bytes)>,
-    index: HashMap<Bytes, Vec<Bytes>>,
+    records: Records,
     rejected: u64,
 }
 
@@ -54,15 +40,7 @@ impl Table {
             RowConverter::new(fields.collect()).map_err(internal)
         };
         let (key_codec, row_codec) = (codec(&indexed)?, codec(&all)?);
-        Ok(Self {
-            schema,
-            indexed,
-            key_codec,
-            row_codec,
-            records: HashMap::new(),
-            index: HashMap::new(),
-            rejected: 0,
-        })
+        Ok(Self { schema, indexed, key_codec, row_codec, records: Records::default(), rejected: 0 })
     }
 
     /// Applies the records of one read in their order. They have the table's columns, then their key and whether they are tombstones.
@@ -80,16 +58,14 @@ impl Table {
             {
                 self.reject(bad);
             }
-            let key = Bytes::from(keys.row(row).data());
+            let key = keys.row(row).data();
             let identity = match record_keys.is_valid(row) {
-                true => Identity::RecordKey(record_keys.value(row).into()),
-                false => Identity::Indexed(key.clone()),
+                true => Identity::RecordKey(record_keys.value(row)),
+                false => Identity::Indexed(key),
             };
-            self.remove(&identity);
-            if !tombstones.value(row) {
-                let value = Bytes::from(rows.row(row).data());
-                self.index.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1)).push(value.clone());
-                self.records.insert(identity, (key, value));
+            match tombstones.value(row) {
+                true => self.records.remove(identity),
+                false => self.records.insert(identity, key, rows.row(row).data()),
             }
         }
         rejected.for_each(|bad| self.reject(bad));
@@ -99,7 +75,7 @@ impl Table {
     /// The earlier value of a bad record's key is outdated, so the key has no row until its next record.
     fn reject(&mut self, bad: &Rejected) {
         if let Some(key) = letter::read(&bad.bytes.clone().into()).key {
-            self.remove(&Identity::RecordKey(key[..].into()));
+            self.records.remove(Identity::RecordKey(&key));
         }
         self.rejected += 1;
         if self.rejected <= REPORTED || self.rejected.is_power_of_two() {
@@ -112,35 +88,24 @@ impl Table {
         }
     }
 
-    fn remove(&mut self, identity: &Identity) {
-        let Some((key, row)) = self.records.remove(identity) else { return };
-        let Some(rows) = self.index.get_mut(&key) else { return };
-        rows.retain(|other| !Arc::ptr_eq(other, &row));
-        if rows.is_empty() {
-            self.index.remove(&key);
-        }
-    }
-
     /// The rows whose indexed columns equal a row of `keys`.
-    pub(super) fn find(&self, keys: &RecordBatch) -> Result<RecordBatch> {
+    pub(super) fn find(&self, keys: &[ArrayRef]) -> Result<RecordBatch> {
         let typed = keys
-            .columns()
             .iter()
             .zip(&self.indexed)
             .map(|(key, index)| cast(key, self.schema.field(*index).data_type()));
         let typed: Vec<ArrayRef> = typed.collect::<Result<_, _>>().map_err(internal)?;
         let keys = self.key_codec.convert_columns(&typed).map_err(internal)?;
-        self.decode(keys.iter().filter_map(|key| self.index.get(key.data())).flatten())
+        self.decode(self.records.find(keys.iter().map(|key| key.data())))
     }
 
     pub(super) fn all(&self) -> Result<RecordBatch> {
-        self.decode(self.records.values().map(|(_, row)| row))
+        self.decode(self.records.rows())
     }
 
-    fn decode<'a>(&self, rows: impl Iterator<Item = &'a Bytes>) -> Result<RecordBatch> {
-        let parser = self.row_codec.parser();
-        let rows = Vec::from_iter(rows.map(|row| parser.parse(row)));
-        let count = rows.len();
+    fn decode(&self, rows: Vec<&[u8]>) -> Result<RecordBatch> {
+        let (parser, count) = (self.row_codec.parser(), rows.len());
+        let rows = rows.into_iter().map(|row| parser.parse(row));
         record_batch(self.schema.clone(), self.row_codec.convert_rows(rows).map_err(internal)?, count)
             .map_err(internal)
     }

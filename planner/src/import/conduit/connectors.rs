@@ -212,6 +212,7 @@ impl Pipeline<'_> {
         if sinks.iter().any(|sink| sink["postgres"].is_object()) {
             self.decode_json(0);
         }
+        self.keep_other_fields(sinks);
         if !self
             .sources
             .iter()
@@ -234,6 +235,23 @@ impl Pipeline<'_> {
                 if let Some(own) = sink.get_mut(connector).filter(|own| own["format"] != "parquet") {
                     own["format"] = format.into();
                 }
+            }
+        }
+    }
+
+    /// Conduit passes on the fields that no processor names, and the key and headers of each record.
+    fn keep_other_fields(&mut self, sinks: &mut [Json]) {
+        let reads_json = |source: &Json| {
+            source["kafka"]["format"] == "json" && source["kafka"]["envelope"].is_null()
+                || source["file"]["format"] == "ndjson"
+        };
+        if !self.sources.iter().all(reads_json) {
+            return;
+        }
+        self.sources.iter_mut().for_each(|source| source["otherFields"] = "keep".into());
+        if self.sources.iter().any(|source| source["kafka"].is_object()) {
+            for own in sinks.iter_mut().filter_map(|sink| sink.get_mut("kafka")) {
+                own["inherit"] = json!(["key", "headers"]);
             }
         }
     }

@@ -47,6 +47,7 @@ use crate::task::sink::{Output, SinkOutput, named};
 use crate::task::source::SourceTask;
 use crate::task::source::dropped::DroppedValues;
 use crate::task::stage::StageTask;
+use crate::task::time_order::TimeOrder;
 use crate::task::worker::{Parts, Worker};
 use crate::{codes, operators, topology};
 
@@ -322,6 +323,8 @@ impl Builder<'_> {
             metrics,
             chain,
             runs,
+            time_order: topology::time_order(self.plan(), node, &self.components.registry)
+                .map(TimeOrder::new),
             output,
             inboxes: self.restored.inboxes.iter().filter(|inbox| inbox.task == id).cloned().collect(),
             floor: self.restored.marks.task(id),

@@ -10,6 +10,7 @@ pub(crate) mod sink;
 pub(crate) mod sink_retry;
 pub(crate) mod source;
 pub(crate) mod stage;
+pub(crate) mod time_order;
 pub(crate) mod uncommitted;
 pub(crate) mod uploader;
 pub(crate) mod worker;

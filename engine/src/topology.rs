@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use arrow::datatypes::DataType;
 use conveyor_model::changes::Migration;
 use conveyor_model::connector::Registry;
-use conveyor_model::plan::{Edge, Node, NodeInput, NodeOutput, Partition, Plan, Port};
+use conveyor_model::plan::{Delivery, Edge, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Port};
 use conveyor_model::relational::TABLE;
 use conveyor_model::replica::{applies_changes, copied_source};
 use conveyor_model::step::{Op, Step};
-use conveyor_model::windows::{Grouping, Join};
+use conveyor_model::windows::{Grouping, Join, TimeCondition};
 use conveyor_model::{NodeId, TaskId};
 use serde::de::DeserializeOwned;
 
@@ -33,6 +34,49 @@ pub(crate) fn has_windows(node: &Node) -> bool {
 pub(crate) fn joins_by_time(node: &Node) -> bool {
     settings(node, Join::KEYWORD)
         .is_some_and(|join: Join| join.times.is_some() && join.retention.by_watermark)
+}
+
+/// Whether all that a source's watermark decides is when as-of joins have enough of its rows as their right input.
+pub(crate) fn feeds_only_versions(plan: &Plan, from: NodeId) -> bool {
+    let is_as_of = |node: &Node| {
+        let times = settings(node, Join::KEYWORD).and_then(|join: Join| join.times);
+        times.is_some_and(|times| matches!(times.condition, TimeCondition::AsOf { .. }))
+    };
+    reaches(plan, from, has_windows)
+        && plan.outputs(from).filter(|edge| reaches(plan, edge.to, has_windows)).all(|edge| {
+            match plan.node(edge.to) {
+                node if has_windows(node) => is_as_of(node) && edge.port() == Port::Right,
+                node => feeds_only_versions(plan, node.id),
+            }
+        })
+}
+
+/// The column by which a node merges the partitions of topics before its sink, if readers see the order of that sink's rows.
+///
+/// No choice of column can change the order of a partition. So the only timestamp stands for an event time that a step has renamed.
+pub(crate) fn time_order(plan: &Plan, node: &Node, registry: &Registry) -> Option<String> {
+    let sink = node.sink().filter(|sink| sink.delivery == Delivery::ExactlyOnce)?;
+    let is_read_in_order =
+        registry.sinks.get(sink.connector.as_str())?.descriptor().abilities.is_read_in_order;
+    if !is_read_in_order || plan.mode != Mode::Streaming || node.parallelism > 1 {
+        return None;
+    }
+    let mut names = Vec::new();
+    for before in plan.nodes.iter().filter(|before| reaches(plan, before.id, |other| other.id == node.id)) {
+        if before.steps.iter().any(|step| step.op.is_stateful() && !matches!(step.op, Op::Dedupe(_))) {
+            return None;
+        }
+        if let Some(source) = before.source() {
+            let abilities = registry.sources.get(source.connector.as_str())?.descriptor().abilities;
+            (abilities.reads_records)(&source.config)?;
+            names.push(&source.event_time.as_ref()?.column);
+        }
+    }
+    let times =
+        node.schema.fields().iter().filter(|field| matches!(field.data_type(), DataType::Timestamp(..)));
+    let times = Vec::from_iter(times.map(|field| field.name()));
+    let only = times.first().filter(|_| times.len() == 1);
+    times.iter().find(|name| names.contains(name)).or(only).map(|name| (*name).clone())
 }
 
 /// Whether the node `from`, or one downstream of it, is `wanted`.

@@ -8,6 +8,7 @@ pub(crate) mod dlq_sink;
 pub(crate) mod emit;
 pub(crate) mod flow;
 pub(crate) mod incremental;
+mod lateness;
 pub(crate) mod needs;
 mod omitted;
 pub(crate) mod optimize;
@@ -19,7 +20,7 @@ mod shared_scans;
 mod source_tables;
 mod table_keys;
 mod text_columns;
-mod tombstones;
+pub(crate) mod tombstones;
 pub(crate) mod typing;
 pub(crate) mod union;
 mod unique_key;
@@ -158,7 +159,7 @@ fn passes(
     order::warn_of_overruled(&flow, &mut diags);
     let omitted = omitted::omitted(&flow, graph, catalog);
     changes::guard(&mut flow, graph, catalog);
-    let flow = tombstones::pass_to_tables(flow, graph, catalog, &mut diags);
+    let flow = tombstones::pass_on(flow, graph, catalog, &mut diags);
     let flow = optimize::optimize(flow, graph, catalog);
     match emit::emit(flow, omitted, known, options, &mut notes) {
         Ok(mut plan) => {

@@ -9,6 +9,7 @@ use conveyor_model::step::Step;
 use serde_json::Value as Json;
 
 use crate::compile::changes::GUARD;
+use crate::compile::tombstones::DELETES;
 use crate::explain::describe;
 use crate::types::type_name;
 
@@ -28,7 +29,10 @@ pub fn edits(old: &Plan, new: &Plan, registry: &Registry) -> Vec<String> {
 
 /// Whether a step comes from the manifest, as opposed to being added by the planner.
 pub(crate) fn written(step: &Step) -> bool {
-    !step.id.ends_with(".columns") && !step.id.contains(".as-") && !step.id.ends_with(GUARD)
+    !step.id.ends_with(".columns")
+        && !step.id.contains(".as-")
+        && !step.id.ends_with(GUARD)
+        && !step.id.ends_with(DELETES)
 }
 
 fn steps(old: &Plan, new: &Plan) -> Vec<String> {

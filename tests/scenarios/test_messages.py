@@ -29,6 +29,7 @@ def run(job, steps, messages=MIXED, source=KEEP, **more):
         ([{"compute": {"id": "id + 1", "at": "at + INTERVAL 1 HOUR", "none": "nullif(id, id)"}}, {"filter": "id = 2"}], ['{"id": 2, "code": 404, "user": {"email": "a@b.c", "age": 1.50},"none":null}']),
         ([{"compute": {"user.id": "id"}}, {"filter": "\"user\".id = 2"}], [MIXED[1][:-1] + ',"user":{"id":2}}']),
         ([{"rename": {"user.email": "mail", "code": "status"}}, {"filter": "mail = 'a@b.c'"}], ['{"id": 1, "status": 404, "user": { "age": 1.50},"mail":"a@b.c"}']),
+        ([{"compute": {"user.email": 'upper("user".email)'}}], [MIXED[0].replace("a@b.c", "A@B.C"), MIXED[1]]),
         ([{"cast": {"id": "string"}}, {"drop": ["user", "at"]}], ['{"id": "1", "code": 404}', '{"id":"2","code":"E_BUSY"}']),
         ([{"compute": {"mail": "\"user\".email"}}, {"mask": {"mail": "redact", "user.email": "nullify"}}, {"filter": "mail = '***'"}], ['{"id": 1, "code": 404, "user": {"email": null, "age": 1.50},"mail":"***"}']),
         ([{"sql": "SELECT * EXCLUDE (at), id * 2 AS twice FROM input WHERE id = 2"}], ['{"id":2,"code":"E_BUSY","twice":4}']),

@@ -2,9 +2,12 @@
 
 import contextlib
 import json
+import os
+import random
 import re
 import subprocess
 import time
+from datetime import datetime
 
 import pytest
 from rigs import PROGRAM, ROOT, Proxy, Server, reserved_port, serve
@@ -138,6 +141,13 @@ def test_a_message_keeps_its_key_and_headers_unless_a_step_hides_values(broker, 
     assert [record.timestamp()[1] == 1_700_000_000_000 for record in records] == [False, False, True]
 
 
+def test_a_header_of_the_sink_replaces_the_inherited_one(broker, topic, job):
+    out = Topic(broker[0])
+    topic.send({"n": 1}, headers=[("via", b"producer"), ("trace", b"7")])
+    job.define(topic.source() | {"otherFields": "keep"}, out.sink(headerColumns={"via": "via"}), steps=[{"compute": {"via": "'router'"}}], edition=2).run()
+    assert out.records()[0].headers() == [("trace", b"7"), ("via", b"router")]
+
+
 def test_the_advice_for_a_new_field_keeps_all_fields(topic, job):
     topic.send_all([{"n": n, "note": "x" * 300} for n in range(1000)])
     drain(stream(job, topic.source()))
@@ -263,3 +273,135 @@ def test_the_partition_that_holds_windows_is_named(broker, job):
     job.spec["source"]["eventTime"]["idleTimeout"] = "1s"
     job.start()
     job.until(lambda: job.numbers() == [1, 1])
+
+
+def test_a_sink_merges_a_backlog_by_event_time(broker, job):
+    topic = Topic(broker[0], partitions=3)
+    for partition in range(3):
+        topic.send_all([{"n": n, "ts": at(n)} for n in range(partition, 60, 3)], partition=partition, key=str(partition))
+    for settings in {}, {"otherFields": "keep"}:
+        out, job.name = Topic(broker[0]), f"with-{len(settings)}"
+        drain(stream(job, topic.source() | {"eventTime": {"column": "ts"}} | settings, out.sink(), checkpoint={"interval": "1h"}))
+        assert [json.loads(record.value())["n"] for record in out.records()] == [*range(60)]
+
+
+def at(minute):
+    return f"2026-03-01T{9 + minute // 60:02}:{minute % 60:02}:00Z"
+
+
+def milliseconds(minute):
+    return int(datetime.fromisoformat(at(minute)).timestamp() * 1000)
+
+
+def priced(job, orders, rates, join, steps=(), **spec):
+    """Joins orders with the rate that was valid at their time."""
+    timed = {"eventTime": {"column": "ts"}}
+    steps = [{"name": f"step-{n}", "from": f"step-{n - 1}" if n else "rates", **step} for n, step in enumerate(steps)]
+    join = {"with": steps[-1]["name"] if steps else "rates", "on": ["currency"], "asOf": True, "select": ["rate"]} | join
+    stream(job, orders.source(), steps=[*steps, {"name": "priced", "from": "orders", "join": join}], **spec)
+    del job.spec["source"]
+    job.spec["sources"] = [{"name": "orders", **orders.source(), **timed}, {"name": "rates", **rates, **timed}]
+    job.spec["sink"]["from"] = "priced"
+    return job
+
+
+def send_orders(topic, minutes):
+    topic.send_all([{"n": minute, "currency": "EUR", "ts": at(minute)} for minute in minutes])
+
+
+@pytest.mark.parametrize("mode", ["streaming", "job"])
+@pytest.mark.parametrize("kind", ["left", "inner"])
+@pytest.mark.parametrize("deletes", ["tombstones", "debezium"])
+def test_a_delete_ends_a_version_of_an_as_of_join(deletes, kind, mode, broker, topic, job):
+    rates, first = Topic(broker[0]), {"currency": "EUR", "rate": 2, "ts": at(0)}
+    for minute, row in (0, first), (10, None), (20, first | {"rate": 3, "ts": at(20)}):
+        event = {"op": "c" if row else "d", "before": None if row else {"currency": "EUR"}, "after": row, "source": {"table": "rates", "ts_ms": milliseconds(minute)}}
+        rates.send(row if deletes == "tombstones" else event, key="EUR", timestamp=milliseconds(minute))
+    source = rates.source() if deletes == "tombstones" else rates.source(envelope="debezium") | {"schema": {"currency": "string", "rate": "int64", "ts": "timestamp"}}
+    send_orders(topic, [5, 15, 25])
+    priced(job, topic, source, {"type": kind}, [{"filter": "rate > 0"}, {"select": ["currency", "rate", "ts"]}], mode=mode)
+    printed = drain(job, "--final") if mode == "streaming" else job.run()
+    assert {row["n"]: row.get("rate") for row in job.rows()} == {5: 2, 25: 3} | ({15: None} if kind == "left" else {})
+    assert "warning" not in printed and not job.dead_letters()
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("MESSAGE_SEEDS", "1"))))
+def test_an_as_of_join_follows_versions_and_deletes_through_kills_and_rescaling(seed, broker, topic, job):
+    draw, rates, current, expected = random.Random(seed), Topic(broker[0]), {}, {}
+    for minute in range(240):
+        key = draw.choice("abcde") if minute > 1 else "a"
+        action = draw.choice(["order", "order", "rate", "delete"]) if minute > 1 else ["rate", "order"][minute]
+        if action == "order":
+            topic.send({"n": minute, "currency": key, "ts": at(minute)})
+            expected[minute] = current.get(key)
+        else:
+            current[key] = minute if action == "rate" else None
+            rates.send({"currency": key, "rate": minute, "ts": at(minute)} if action == "rate" else None, key=key, timestamp=milliseconds(minute))
+        if minute % 60 == 59:
+            priced(job, topic, rates.source(), {"type": "left"}, parallelism=draw.randint(1, 3))
+            process = job.start()
+            time.sleep(draw.uniform(0.2, 1.5))
+            process.kill()
+            process.wait()
+            drain(job, *["--final"] * (minute == 239))
+    assert sorted((row["n"], row.get("rate")) for row in job.rows()) == list(expected.items())
+
+
+def test_a_tombstone_with_another_key_than_the_join_is_a_dead_letter(broker, topic, job, other):
+    rates = Topic(broker[0])
+    rates.send({"currency": "EUR", "rate": 2, "ts": at(0)}, key='{"code": "EUR"}')
+    rates.send(None, key='{"code": "EUR"}', timestamp=milliseconds(10))
+    send_orders(topic, [5, 15])
+    drain(priced(job, topic, rates.source(), {}, parallelism=1), "--final")
+    (letter,) = job.dead_letters()
+    assert "give the source a `keyColumn`" in str(letter)
+    drain(priced(other, topic, rates.source(keyColumn="key"), {}, [{"compute": {"currency": "key ->> 'code'"}}]), "--final")
+    assert (other.numbers(), other.dead_letters()) == ([5], [])
+
+
+def test_an_as_of_join_reads_an_unsorted_backlog_of_versions_first(broker, topic, job):
+    rates = Topic(broker[0], partitions=2)
+    for partition in 0, 1:
+        rates.send_all([{"currency": "EUR", "rate": n, "ts": at(n)} for n in range(100 - partition, -1, -2)], partition=partition)
+    send_orders(topic, range(98))
+    priced(job, topic, rates.source(), {"type": "left"}).start()
+    job.until(lambda: len(job.rows()) == 97)
+    assert all(row["rate"] == row["n"] for row in job.rows())
+
+
+def test_windows_after_a_join_do_not_take_a_time_that_the_query_has_left_out(broker, topic, job):
+    rates = Topic(broker[0])
+    rates.send({"currency": "EUR", "rate": 2, "ts": at(0)})
+    send_orders(topic, [70])
+    priced(job, topic, rates.source(), {})
+    del job.spec["sink"]["from"]
+
+    def define(time, named="", mode="streaming"):
+        joined = f"SELECT {time}.ts FROM orders o ASOF JOIN rates r ON o.currency = r.currency AND o.ts >= r.ts"
+        query = f"WITH j AS ({joined}) SELECT hour(window_start) AS n, count(*) AS rows FROM tumble(j, {named}INTERVAL '1 hour') GROUP BY window_start"
+        job.spec |= {"steps": [{"sql": query}], "mode": mode}
+        return job
+
+    for named in "", "ts, ":
+        define("r", named).fails("select its time, or swap the tables", "plan")
+    drain(define("o"), "--final")
+    assert job.numbers() == [10]
+    job.name, job.spec["sink"] = "as-job", {"name": "out", "stdout": {"format": "ndjson"}}
+    assert '"n":9' in define("r", mode="job").run()
+
+
+def test_jitter_does_not_make_the_rows_of_a_session_late(topic, job):
+    topic.send_all([{"ts": f"2026-03-01T09:00:{n // 2:02}.{30 - n % 2 * 30:03}Z"} for n in range(40)])
+    steps = [{"aggregate": {"window": {"gap": "30m"}, "compute": {"n": "count(*)"}}}]
+    drain(stream(job, topic.source() | {"eventTime": {"column": "ts"}}, steps=steps), "--final")
+    assert (job.numbers(), job.dead_letters()) == ([40], [])
+
+
+def test_only_the_rows_of_a_topic_whose_name_collides_fail(broker, topic, job):
+    topic.send_all([{"n": n, "to": to} for n, to in enumerate(["x.y", "x_y", "z"])])
+    sink = {"kafka": {"brokers": topic.brokers, "topic": topic.name + "-{to}"}}
+    assert "differ only in `.` and `_`" in drain(stream(job, topic.source(), sink, parallelism=1))
+    assert len(job.dead_letters()) == 1
+    job.name = "reader"
+    job.define({"kafka": {"brokers": topic.brokers, "topics": [topic.name + "-*"]}}).run()
+    assert job.numbers() == [0, 2]

@@ -10,6 +10,7 @@
 mod as_of;
 pub(crate) mod changes;
 mod chunk;
+mod deletes;
 mod input;
 pub(crate) mod later_runs;
 mod merge;
@@ -31,6 +32,7 @@ use conveyor_model::windows::{self, TimeCondition};
 use conveyor_model::{Batch, Result, Watermark, credit, level};
 
 use self::chunk::Chunk;
+use self::deletes::Deletes;
 use self::input::Input;
 use self::later_runs::Keeping;
 use self::output::{Output, PART_BYTES, PART_ROWS};
@@ -97,6 +99,7 @@ struct Join {
     /// The plan reads the right input first. Once that is complete, an as-of join may have it in `versions`.
     is_right_first: bool,
     versions: Option<Versions>,
+    deletes: Deletes,
     work: VecDeque<Work>,
     is_saved: bool,
     /// The last input watermark whose rows are released, and the output watermark that followed from it.
@@ -123,6 +126,7 @@ pub(crate) fn build(
     Ok(Box::new(Join {
         mode: Mode::of(&join),
         by_watermark: join.retention.by_watermark && join.times.is_some(),
+        deletes: Deletes::new(&sides[RIGHT].shape, &inputs[RIGHT].values_schema),
         output,
         inputs,
         sides,
@@ -274,7 +278,9 @@ impl Join {
         rows.retain(|&row| self.mode == Mode::AsOf || !self.output.earlier.has_written(&chunk, row));
         if !rows.is_empty() && !self.output.is_semi() {
             let batch = match self.mode {
-                Mode::AsOf => as_of::join(&chunk, &rows, &self.sides, &mut self.store, &self.output)?,
+                Mode::AsOf => {
+                    as_of::join(&chunk, &rows, &self.sides, self.deletes, &mut self.store, &self.output)?
+                }
                 Mode::Interval | Mode::Whole => self.output.unmatched(side, &self.sides, &chunk, &rows)?,
             };
             out.produced(batch.num_rows() as u64);
@@ -310,6 +316,9 @@ impl Operator for Join {
     fn on_input(&mut self, port: Port, mut batch: Batch, out: &mut Emitter) -> Result<()> {
         let side = if port == Port::Right { RIGHT } else { LEFT };
         input::check_not_ended(&self.store.state, side)?;
+        if (self.mode, side) == (Mode::AsOf, RIGHT) {
+            batch = deletes::check_keys(batch, &self.inputs[side].keys, &mut self.store.state, out)?;
+        }
         if let Some(rows) = self.inputs[side].take_timeless(&mut batch, &self.sides[side], out)? {
             // A later run may have to write them again.
             if self.keeping.is_on() {

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use conveyor_epoch::Backoff;
-use conveyor_model::plan::{Node, SourcePlan};
+use conveyor_model::plan::{Late, Node, SourcePlan};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::runs::Queries;
 use conveyor_model::source::{Source, SourceContext};
-use conveyor_model::{Error, Result, TaskId, level};
+use conveyor_model::{Error, Result, TaskId, Watermark, level};
 
 use super::Builder;
 use crate::corrections::RecordCorrector;
@@ -94,6 +94,12 @@ impl Builder<'_> {
                         opened.allow_repeats();
                     }
                     if let Some(event_time) = &source.event_time {
+                        if event_time.late == Late::Keep
+                            && self.restored.marks.task(id) == Watermark::MIN
+                            && topology::feeds_only_versions(self.plan(), node.id)
+                        {
+                            opened.set_versions();
+                        }
                         let reader =
                             Arc::new(TimeReader::with_clock(self.plan(), node, Some(&self.shared.clock))?);
                         opened.set_first_event_time(first_time(

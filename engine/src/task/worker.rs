@@ -23,6 +23,7 @@ use super::Shared;
 use super::dead_letters::DeadLetterOutput;
 use super::sink::Output;
 use super::sink_retry::Refusals;
+use super::time_order::TimeOrder;
 use super::uncommitted::UncommittedTotals;
 use super::uploader::UploadQueue;
 use crate::batch_size::BatchSizer;
@@ -53,6 +54,8 @@ pub(crate) struct Worker {
     gathers_until: Option<Instant>,
     /// How long the output takes for rows.
     batch_size: BatchSizer,
+    /// Holds the sink's rows until the next barrier.
+    time_order: Option<TimeOrder>,
     output: Output,
     shares: UncommittedTotals,
     /// The last watermark of the input before the end of event time.
@@ -87,6 +90,7 @@ pub(crate) struct Parts {
     pub(crate) chain: Chain,
     /// The state runs that its steps resume from.
     pub(crate) runs: BTreeMap<String, Vec<Run>>,
+    pub(crate) time_order: Option<TimeOrder>,
     pub(crate) output: Output,
     pub(crate) inboxes: Vec<Inbox>,
     /// Lower bound for the task's watermark.
@@ -95,7 +99,8 @@ pub(crate) struct Parts {
 
 impl Worker {
     pub(crate) fn new(parts: Parts) -> Self {
-        let Parts { id, name, shared, metrics, dead, chain, runs, output, inboxes, floor } = parts;
+        let Parts { id, name, shared, metrics, dead, chain, runs, time_order, output, inboxes, floor } =
+            parts;
         // Rows that pass no step have the size that their source or the task before gave them.
         let target = if chain.is_empty() { 0 } else { shared.config.coalesce_rows };
         let gathers = if let Output::Sink(sink) = &output { sink.sink.gathers() } else { 0 };
@@ -119,6 +124,7 @@ impl Worker {
             gathers,
             gathers_until: None,
             batch_size,
+            time_order,
             output,
             shares: UncommittedTotals::default(),
             watermark: floor,
@@ -269,7 +275,8 @@ impl Worker {
     async fn signal(&mut self, signal: Signal) -> Result<()> {
         self.chain.signal(signal);
         self.work().await?;
-        self.flush_output().await
+        self.flush_output().await?;
+        self.release_time_order().await
     }
 
     /// Passes a watermark to the chain and to downstream tasks.

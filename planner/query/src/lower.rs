@@ -35,6 +35,8 @@ struct Rows {
     pending: Option<PendingWindows>,
     /// The fixed windows that `window_start` and `window_end` come from.
     window: Option<Value>,
+    /// The columns that were the event time of a join's right input. The watermark follows the left one.
+    right_times: BTreeSet<String>,
 }
 
 /// Windows that no step has applied yet.
@@ -234,7 +236,7 @@ impl Lowering<'_> {
                 )?;
                 rows.pending = Some(PendingWindows {
                     window: window.clone(),
-                    time: window.time.map(|time| rows.names[&time].clone()),
+                    time: self.window_time(&rows, window)?,
                     bounds: window.bounds.into_iter().zip(BOUNDS.map(str::to_owned)).collect(),
                 });
             }
@@ -245,6 +247,24 @@ impl Lowering<'_> {
             }
         }
         Ok(rows)
+    }
+
+    /// The column with the time of windows; `None` for the event time.
+    fn window_time(&self, rows: &Rows, window: &Window) -> Result<Option<String>> {
+        let is_visible = |name: &&String| rows.names.values().any(|other| other == *name);
+        let has_event_time = self.steps.event_times(rows.step).iter().any(|time| is_visible(&&time.column));
+        let time = match window.time {
+            Some(time) => Some(&rows.names[&time]),
+            None => rows.right_times.iter().find(is_visible).filter(|_| !has_event_time),
+        };
+        if self.steps.is_stream() && time.is_some_and(|time| rows.right_times.contains(time)) {
+            return Err(refused(
+                "a window over the time of a join's right table, in a stream,",
+                window.at,
+                "the watermark follows the left table: select its time, or swap the tables of the join",
+            ));
+        }
+        Ok(time.cloned())
     }
 
     fn filter(&mut self, rows: &mut Rows, conditions: &[Expr]) -> Result<()> {

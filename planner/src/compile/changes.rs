@@ -11,7 +11,6 @@ use conveyor_model::plan::{Edge, Node, NodeInput, Plan};
 use conveyor_model::predicate::{Comparison, Condition, Literal};
 use conveyor_model::replica::{INSERTS_ONLY, applies_changes, unchanged_columns};
 use conveyor_model::step::{OnFail, Op, Rule};
-use conveyor_model::windows::TimeCondition;
 
 use super::Catalog;
 use super::flow::{Kind, OnEvents, Port, Vertex};
@@ -93,9 +92,7 @@ fn counted(flow: &[Vertex]) -> Vec<BTreeSet<Tables>> {
                 (_, Some(_)) if vertex.on_events == OnEvents::Count => continue,
                 (_, Some(Windowed::Other(_))) => continue,
                 (_, Some(Windowed::Join(join))) if port.right => {
-                    let are_versions =
-                        join.times.is_some_and(|of| matches!(of.condition, TimeCondition::AsOf { .. }));
-                    if are_versions || join.select.iter().any(|(_, column)| column == CHANGE) {
+                    if vertex.is_as_of_join() || join.select.iter().any(|(_, column)| column == CHANGE) {
                         continue;
                     }
                     (BTreeSet::from([Tables::new()]), None)

@@ -240,7 +240,7 @@ impl Emitter<'_> {
             full_schema: full,
             projection,
             predicate: self.predicates.get(&self.flow[v].id).cloned().unwrap_or_default(),
-            event_time: def.event_time.as_ref().map(|e| e.value.clone()),
+            event_time: super::lateness::event_time(def, self.flow, v, self.graph.mode),
             retry: def.retry.unwrap_or(self.graph.retry),
         };
         self.node(v, NodeInput::Source(Box::new(plan)), NodeOutput::Edges, schema.clone());

@@ -3,6 +3,7 @@
 use arrow_schema::SchemaRef;
 use conveyor_model::credit::Capacity;
 use conveyor_model::step::Op;
+use conveyor_model::windows::TimeCondition;
 
 use crate::diagnostic::{At, Located};
 use crate::steps::windowed::Windowed;
@@ -49,6 +50,11 @@ impl Vertex {
     /// Whether it is a stateful step that follows changes.
     pub(crate) fn is_incremental(&self) -> bool {
         self.op().is_some_and(|op| op.incremental().is_some())
+    }
+
+    pub(crate) fn is_as_of_join(&self) -> bool {
+        let Some(Windowed::Join(join)) = self.windowed() else { return false };
+        join.times.is_some_and(|times| matches!(times.condition, TimeCondition::AsOf { .. }))
     }
 
     /// Its settings, if it is an `aggregate`, `top` or `join`.

@@ -40,11 +40,13 @@ pub(super) fn check(
             }
             Kind::Op(op) => {
                 if let Some(step) = Windowed::of(op) {
-                    content
-                        .changes
-                        .take()
-                        .into_iter()
-                        .for_each(|source| warn_of_changes(source, vertex, diags));
+                    // An as-of join takes the changes of its right input as versions.
+                    let mut counted =
+                        vertex.inputs.iter().filter(|port| !(port.right && vertex.is_as_of_join()));
+                    if let Some(source) = counted.find_map(|port| contents[port.from].changes) {
+                        warn_of_changes(source, vertex, diags);
+                    }
+                    content.changes = None;
                     let emit = step.grouping().map(|grouping| grouping.emit);
                     content.updates =
                         (emit == Some(Emit::Updates) && !vertex.is_incremental()).then_some(&vertex.id);

@@ -8,6 +8,7 @@ use conveyor_model::step::Step;
 use conveyor_model::windows::Emit;
 
 use crate::compile::changes::GUARD;
+use crate::compile::tombstones::DELETES;
 use crate::diff::meaning::input;
 use crate::diff::{ObjectKind, PlanDiff, StateChange, StateVerdict};
 use crate::steps::operation;
@@ -141,7 +142,9 @@ impl<'p> Upstream<'p> {
                     all.sources.insert(&source.name);
                     all.conditions.insert(source.predicate.to_string());
                 }
-                all.steps.extend(node.steps.iter().filter(|step| !step.id.ends_with(GUARD)));
+                all.steps.extend(
+                    node.steps.iter().filter(|step| !step.id.ends_with(GUARD) && !step.id.ends_with(DELETES)),
+                );
                 edges.extend(plan.inputs(node.id));
             }
         }

@@ -31,6 +31,8 @@ pub(crate) struct SourceDef {
     pub(crate) declared_at: At,
     pub(crate) schema_ref: Option<Reference>,
     pub(crate) event_time: Option<Located<EventTime>>,
+    /// Its `eventTime` has `allowedLateness`.
+    pub(crate) sets_lateness: bool,
     /// The location of `otherFields: keep`.
     pub(crate) keeps_other_fields: Option<At>,
     /// A query can name its tables.

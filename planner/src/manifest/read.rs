@@ -189,6 +189,7 @@ pub(crate) fn source(cx: &mut Checker<'_>, name: Located<String>, node: &Node) -
         declared_at: node.get("schema").map_or_else(|| name.at.clone(), |n| n.at.clone()),
         schema_ref: reference(node),
         event_time,
+        sets_lateness: node.get("eventTime").is_some_and(|time| time.get("allowedLateness").is_some()),
         keeps_other_fields: text(node, "otherFields").map(|word| word.at),
         parallelism: parallelism(node),
         retry: retry(node),

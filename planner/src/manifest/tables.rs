@@ -61,7 +61,7 @@ static EVENT_TIME: Table = Table {
         key(
             "allowedLateness",
             Shape::Duration,
-            "How far the watermark trails the largest event time; 0s by default.",
+            "How far the watermark trails the largest event time; 0s by default, or up to 5s before sessions.",
         ),
         key(
             "idleTimeout",

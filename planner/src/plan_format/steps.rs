@@ -3,7 +3,7 @@
 use conveyor_expr::{Expr, Select, has_added_function, has_new_aggregate, uses_json, with_released_zones};
 use conveyor_model::connector::Registry;
 use conveyor_model::level;
-use conveyor_model::message::READ_TIME_STEP;
+use conveyor_model::message::{READ_TIME_STEP, TOMBSTONE};
 use conveyor_model::relational::HEAD;
 use conveyor_model::step::{Op, Step};
 use conveyor_model::transform::RemoteStep;
@@ -43,6 +43,9 @@ pub(super) fn of_step(step: &Step, registry: &Registry) -> Added {
             if typed.is_ok_and(|typed| typed.calls().iter().any(|call| call.respects_nulls())) {
                 added.push(level::FOURTH, "RESPECT NULLS");
             }
+        }
+        Some(Windowed::Join(join)) if join.right.index_of(TOMBSTONE).is_ok() => {
+            added.push(level::SIXTH, "deletes in an as-of join");
         }
         _ if op.only().is_some() => added.push(level::FOURTH, "a semi or anti join"),
         _ => {}

@@ -3,6 +3,7 @@
 use arrow_schema::Schema;
 use conveyor_expr::keys::{filled_type, join_type};
 use conveyor_model::advice::yaml;
+use conveyor_model::message::{KEY, TOMBSTONE};
 use conveyor_model::plan::Mode;
 use conveyor_model::relational::Only;
 use conveyor_model::step::LookupResult;
@@ -379,6 +380,11 @@ fn tested(join: &Join, left: &SchemaRef) -> BTreeSet<String> {
     both.map(|(sql, output)| columns_of(sql, &output)).unwrap_or_default()
 }
 
+/// Whether a right column is one by which an as-of join recognizes deletes.
+fn marks_deletes(name: &str) -> bool {
+    [KEY, TOMBSTONE].contains(&name)
+}
+
 /// The join without the right columns that neither it nor a later step needs.
 pub(crate) fn narrowed(mut join: Join, needed: &BTreeSet<String>, left: &SchemaRef) -> Join {
     if !matches!(join.result, LookupResult::Nest(_)) {
@@ -387,8 +393,13 @@ pub(crate) fn narrowed(mut join: Join, needed: &BTreeSet<String>, left: &SchemaR
     }
     let named = join.select.iter().chain(&join.on).map(|(_, right)| right);
     let read: BTreeSet<_> = named.chain(join.times.iter().map(|times| &times.right.column)).collect();
-    let fields: Vec<_> =
-        join.right.fields().iter().filter(|field| read.contains(field.name())).cloned().collect();
+    let fields: Vec<_> = join
+        .right
+        .fields()
+        .iter()
+        .filter(|field| read.contains(field.name()) || marks_deletes(field.name()))
+        .cloned()
+        .collect();
     join.right = Arc::new(Schema::new(fields));
     join
 }
@@ -455,7 +466,7 @@ impl Operation for Join {
             edit.drops_if(kind(self) != kind(&new), "it becomes another kind of join");
             edit.drops_if(times(self) != times(&new), "the event time changes");
             edit.columns(&before.input, &after.input, |_| true);
-            edit.columns(&self.right, &new.right, |_| true);
+            edit.columns(&self.right, &new.right, |name| !marks_deletes(name));
             let is_wider = reach(self).into_iter().zip(reach(&new)).any(|(old, new)| new > old);
             edit.migrates_if(is_wider, "rows that have expired under the smaller `within` match nothing");
         })

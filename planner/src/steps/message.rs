@@ -102,7 +102,10 @@ impl MessageState {
     ) -> Option<Op> {
         let nested = computed.iter().filter_map(|column| {
             let path = resolve(before, &column.name).path;
-            (path.len() > 1).then(|| Edit::Set { column: column.name.clone(), path, when: When::Always })
+            // A null that comes from the same object must not create that object.
+            let is_conversion = columns_of(&column.expr, before).contains(&path[0]);
+            let when = if is_conversion { When::UnlessBothMissing } else { When::Always };
+            (path.len() > 1).then(|| Edit::Set { column: column.name.clone(), path, when })
         });
         let edits = Vec::from_iter(nested);
         (!edits.is_empty()).then(|| self.step(edits, None, after))

@@ -25,6 +25,8 @@ pub(super) struct Parts {
     pub(super) keys_encoded: bool,
     pub(super) headers: Vec<(Arc<str>, BinaryViewArray)>,
     pub(super) header_lists: Option<ListArray>,
+    /// The lists are inherited from the source's records, so the sink's own headers replace those of the same name.
+    pub(super) inherits_headers: bool,
     pub(super) partition: Option<Int64Array>,
     pub(super) source_partition: Option<Int32Array>,
     pub(super) tombstone: Option<BooleanArray>,
@@ -111,7 +113,9 @@ impl Parts {
         });
         let columns =
             self.headers.iter().filter_map(|(name, column)| Some((&**name, Some(cell(Some(column), row)?))));
-        let headers = listed.chain(columns).chain(id.map(|(name, _)| (name, Some(&buffers.id[..]))));
+        let own = columns.chain(id.map(|(name, _)| (name, Some(&buffers.id[..]))));
+        let is_replaced = |name: &str| self.inherits_headers && own.clone().any(|(other, _)| other == name);
+        let headers = listed.filter(|(name, _)| !is_replaced(name)).chain(own.clone());
         put_signed(&mut buffers.headers, headers.clone().count() as i64);
         for (name, value) in headers {
             put_field(&mut buffers.headers, Some(name.as_bytes()));

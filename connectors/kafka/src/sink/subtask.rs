@@ -147,8 +147,15 @@ impl Subtask {
         let fixed = self.target.config.topic.as_deref() == Some(name);
         let (mut found, target) = (self.target.packer(name).await, &self.target);
         if matches!(found, Ok(None)) && target.config.template.is_some() && target.config.create_topic {
-            retry_over_failover(&target.client, || target.ensure_topic(name, false)).await?;
-            found = Ok(Some(target.packer(name).await?.ok_or_else(|| topic_unavailable(name))?));
+            found = match retry_over_failover(&target.client, || target.ensure_topic(name, false)).await {
+                Ok(()) => Ok(Some(target.packer(name).await?.ok_or_else(|| topic_unavailable(name))?)),
+                // Only these rows fail. A table's changes must not be left out.
+                Err(error) if error.code() == codes::KAFKA_TOPIC_MISSING && !target.config.is_by_table() => {
+                    tracing::warn!(%error, "the rows for this topic become dead letters");
+                    Ok(None)
+                }
+                Err(error) => return Err(error),
+            };
         }
         match found {
             Ok(Some(packer)) => return self.adopt(packer).await,

@@ -1,6 +1,6 @@
 //! One subtask of the source: consumes fetched records, and advances a position only as it delivers rows.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ pub(super) struct Subtask {
     rows: Rows,
     places: Places,
     ends: Ends,
+    /// The partitions whose backlog counts as a snapshot and is not read yet, each with its end once that is known.
+    snapshot: BTreeMap<Arc<str>, Option<i64>>,
     lag: Lag,
     /// Restored splits of topics that are not currently read, and the patterns in use.
     others: Positions,
@@ -91,6 +93,7 @@ impl Subtask {
             lag: Lag::new(config, context, places.clone()),
             places,
             ends: Ends::default(),
+            snapshot: BTreeMap::new(),
             others: others
                 .map(|(split, state)| (split.clone(), SplitState { done: true, ..state.clone() }))
                 .collect(),
@@ -108,7 +111,16 @@ impl Subtask {
         })
     }
 
+    /// The first end that a broker has reported counts, so that a busy partition finishes too.
+    fn update_snapshot(&mut self) {
+        self.snapshot.retain(|split, end| {
+            *end = end.or_else(|| Some(self.ends.lock().get(split)?.offset));
+            self.places.lock().get(split).is_some_and(|place| end.is_none_or(|end| place.offset < end))
+        });
+    }
+
     async fn next(&mut self) -> Result<Read> {
+        self.update_snapshot();
         self.ended |=
             self.job && self.chunks.is_empty() && self.places.lock().values().all(PartitionOffset::is_done);
         if self.ended {
@@ -248,6 +260,18 @@ impl Source for Subtask {
 
     fn unconfirmed_for(&self, split: &str) -> Duration {
         self.ends.lock().get(split).and_then(|end| end.asked_at).map_or(Duration::ZERO, |at| at.elapsed())
+    }
+
+    fn set_versions(&mut self) {
+        self.snapshot = self.places.lock().keys().map(|split| (split.clone(), None)).collect();
+    }
+
+    fn is_in_snapshot(&self) -> bool {
+        !self.snapshot.is_empty()
+    }
+
+    fn unopened_event_time_us(&self) -> Option<i64> {
+        self.is_in_snapshot().then_some(i64::MIN)
     }
 
     fn has_input(&self) -> bool {

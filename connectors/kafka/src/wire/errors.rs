@@ -94,6 +94,8 @@ pub(super) fn check(answer: ErrorCode, action: impl Display) -> Result<()> {
             Error::unavailable(codes::KAFKA_RECORDS_REFUSED, format!("the topic's settings do not allow the sink to {action}"))
                 .help("the rows are kept: check the topic's `max.message.bytes`, `cleanup.policy` and limits on timestamps")
         }
+        E::InvalidTopic => Error::bad_input(codes::KAFKA_TOPIC_MISSING, format!("Kafka refuses to {action}"))
+            .help("choose another name; Kafka does not allow two topics that differ only in `.` and `_`"),
         E::InvalidTransactionTimeout => Error::bad_input(codes::KAFKA_REFUSED, "the brokers do not allow transactions that long")
             .help("set `transaction.timeout.ms` under `properties` to their `transaction.max.timeout.ms` or less"),
         _ if answer.is_retriable() || answer == E::UnknownServerError => not_ready(action),

@@ -171,6 +171,10 @@ impl Source for Reader {
         self.source.is_in_snapshot()
     }
 
+    fn set_versions(&mut self) {
+        self.source.set_versions();
+    }
+
     fn set_first_event_time(&mut self, first: FirstEventTime) {
         self.source.set_first_event_time(first);
     }

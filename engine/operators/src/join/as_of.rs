@@ -6,6 +6,7 @@ use arrow::compute::take;
 use conveyor_model::{Batch, Result};
 
 use super::chunk::{Chunk, gather};
+use super::deletes::Deletes;
 use super::output::Output;
 use super::run::{Run, overlap, span};
 use super::side::{Side, Store};
@@ -32,6 +33,7 @@ pub(super) fn join(
     chunk: &Chunk,
     rows: &[usize],
     [left, right]: &[Side; 2],
+    deletes: Deletes,
     store: &mut Store,
     output: &Output,
 ) -> Result<Batch> {
@@ -54,6 +56,10 @@ pub(super) fn join(
             earlier.outdated()?;
         }
     }
+    found.retain_mut(|(_, best)| {
+        best.take_if(|&mut (of, version)| deletes.has(&search.versions[of], version));
+        best.is_some() || output.keeps_left
+    });
     // An origin is compact only if the rows of a split are together.
     let identities = Identities::new(left.shape.identities(chunk));
     let order = digit_sort::sorted(found.len(), &identities.terms(|at| found[at].0));

@@ -7,6 +7,7 @@ use arrow::buffer::{BooleanBuffer, NullBuffer, ScalarBuffer};
 use arrow::compute::{filter_record_batch, is_not_null, is_null};
 use arrow::datatypes::{DataType, SchemaRef};
 use conveyor_expr::keys::{fit, join_type};
+use conveyor_model::message::TOMBSTONE;
 use conveyor_model::step::Step;
 use conveyor_model::windows::{Join, JoinType, TimeCondition};
 use conveyor_model::{Batch, Error, Result, Watermark};
@@ -49,7 +50,7 @@ pub(super) struct Input {
     pub(super) is_outer: bool,
     pub(super) times: Option<EventTimes>,
     has_nanos: bool,
-    keys: Vec<usize>,
+    pub(super) keys: Vec<usize>,
     pub(super) key_types: Vec<DataType>,
     /// The columns that are in the output.
     pub(super) values: Vec<usize>,
@@ -76,7 +77,8 @@ impl Input {
             keys.push(both[side]);
         }
         let is_used = |&column: &usize| {
-            side == LEFT || join.select.iter().any(|(_, name)| name == schema.field(column).name())
+            let own = schema.field(column).name();
+            side == LEFT || own == TOMBSTONE || join.select.iter().any(|(_, name)| name == own)
         };
         let values: Vec<usize> = (0..schema.fields().len()).filter(is_used).collect();
         let time = join.times.as_ref().map(|times| [&times.left, &times.right][side]);

@@ -101,6 +101,7 @@ impl Versions {
         out.folded((batch.num_rows() - unmatchable) as u64);
         let version = |(row, key): (usize, u32)| {
             self.find(key as usize, reach.earliest(times[row]), times[row], nanos_at(nanos.as_ref(), row))
+                .filter(|version| !join.deletes.has(&self.rows, *version as usize))
         };
         let mut found: UInt32Array = self.keys.find(&keys)?.into_iter().enumerate().map(version).collect();
         if !input.is_outer && found.null_count() > 0 {

@@ -83,7 +83,22 @@ impl Worker {
         if self.coalescer.is_empty() { self.send_watermark().await } else { Ok(()) }
     }
 
+    pub(super) async fn release_time_order(&mut self) -> Result<()> {
+        let Some(order) = &mut self.time_order else { return Ok(()) };
+        let due = order.release_all()?;
+        self.send(due).await
+    }
+
     async fn deliver(&mut self, batches: Vec<Batch>) -> Result<()> {
+        let Some(order) = &mut self.time_order else { return self.send(batches).await };
+        let mut due = Vec::new();
+        for batch in batches {
+            due.extend(order.push(batch)?);
+        }
+        self.send(due).await
+    }
+
+    async fn send(&mut self, batches: Vec<Batch>) -> Result<()> {
         for batch in batches {
             let (rows, began_us) = (batch.num_rows(), self.shared.now_us());
             let sent = self.output.send(batch).await?;

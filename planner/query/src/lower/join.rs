@@ -80,6 +80,10 @@ impl Lowering<'_> {
             &self.schema(&right),
             &(&taken & &(&join.right.columns() | &RIGHT_BOUNDS.into())),
         );
+        for time in self.steps.event_times(right.step).iter().filter(|time| !time.is_window_end) {
+            let ids = right.names.iter().filter(|(_, name)| **name == time.column).map(|(id, _)| id);
+            left.right_times.extend(ids.filter_map(|id| left.names.get(id)).cloned());
+        }
         if !rest.is_empty() {
             settings["where"] = self.typed_over(&left, &pair, &chain(&rest, &BinaryOperator::And))?.0.into();
         }

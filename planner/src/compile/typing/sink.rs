@@ -134,7 +134,7 @@ impl Typing<'_> {
                 .is_some_and(|connector| self.sink_abilities(connector).is_read_in_order);
         if is_needed {
             self.notes.push(format!(
-                "the sink `{}` has one subtask, so that rows with an event time are written in the order of their arrival; \
+                "the sink `{}` has one subtask, so that rows are written in the order of their event time; \
                  its own `parallelism` trades that order for speed",
                 def.name.value
             ));

@@ -49,7 +49,9 @@ impl Timeline {
     pub(crate) fn of_source(def: &SourceDef, mode: Mode, is_computed: bool) -> Self {
         let Some(time) = def.event_time.as_ref().map(|time| &time.value) else {
             let why = format!("the source `{}` has none", def.name.value);
-            return Self::none(why, "add `eventTime: {column: …}` to the source");
+            let clock =
+                if mode == Mode::Streaming { "; for processing time, the column is `now()`" } else { "" };
+            return Self::none(why, format!("add `eventTime: {{column: …}}` to the source{clock}"));
         };
         let column = TimeColumn { column: time.column.clone(), is_window_end: false };
         let by_watermark = mode == Mode::Streaming || time.late != Late::Keep;

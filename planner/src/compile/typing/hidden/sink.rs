@@ -76,8 +76,13 @@ impl Typing<'_> {
         self.note_messages(name, &inherited, how, ports);
 
         let settings = connector.config.to_string();
+        // The engine merges the partitions of a topic by this column.
+        let is_in_order = self.sink_abilities(connector).is_read_in_order;
+        let times = self.sources_with_messages(ports).into_iter().filter_map(|source| source.event_time);
+        let times = Vec::from_iter(times.filter(|_| is_in_order).map(|time| time.value.column));
         let is_used = |column: &String| {
             how.uses.contains(column)
+                || times.contains(column)
                 || inherited.contains(&&column.as_str())
                 || settings.contains(&format!("{{{column}}}"))
         };

@@ -1,9 +1,13 @@
 //! The last record of each key as bytes, found by the values of its indexed columns.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
+
+/// Their records fit into the first-level cache together.
+const PREFETCHED_KEYS: usize = 64;
 
 /// What makes a later record replace an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -13,7 +17,7 @@ pub(super) enum Identity<'a> {
     Indexed(&'a [u8]),
 }
 
-/// One allocation, so that a lookup misses the cache only once for it: two lengths, a flag, the indexed columns, the row, and the record's key.
+/// One allocation, so that a lookup follows only one pointer: two lengths, a flag, the indexed columns, the row, and the record's key.
 #[derive(Clone)]
 struct Record(Arc<[u8]>);
 
@@ -115,22 +119,53 @@ impl Records {
     }
 
     /// The rows that have one of these values in their indexed columns, each once.
-    pub(super) fn find<'k>(&self, wanted: impl Iterator<Item = &'k [u8]>) -> Vec<&[u8]> {
-        // Short loops let the processor wait for the cache misses of several keys at once.
+    pub(super) fn find<'k>(&self, wanted: impl Iterator<Item = &'k [u8]>) -> Found {
         let hashed = Vec::from_iter(wanted.map(|indexed| (self.hasher.hash_one(indexed), indexed)));
-        let mut groups = Vec::with_capacity(hashed.len());
-        groups.extend(
-            hashed
-                .iter()
-                .filter_map(|&(hash, key)| self.by_indexed.find(hash, |group| group.indexed() == key)),
-        );
-        let mut seen = ahash::AHashSet::with_capacity(groups.len());
-        groups.retain(|group| seen.insert(std::ptr::from_ref(*group)));
-        groups.into_iter().flat_map(Group::records).map(Record::row).collect()
+        let (mut found, mut seen) = (Found::default(), ahash::AHashSet::with_capacity(hashed.len()));
+        for some in hashed.chunks(PREFETCHED_KEYS) {
+            self.prefetch(some.iter().map(|(hash, _)| *hash));
+            for &(hash, indexed) in some {
+                let group = self.by_indexed.find(hash, |group| group.indexed() == indexed);
+                if let Some(group) = group.filter(|group| seen.insert(std::ptr::from_ref(*group))) {
+                    group.records().iter().for_each(|record| found.push(record));
+                }
+            }
+        }
+        found
     }
 
-    pub(super) fn rows(&self) -> Vec<&[u8]> {
-        self.by_identity.iter().map(Record::row).collect()
+    /// Reads the likely record of each hash into the processor's cache. A lookup waits for three cache misses in turn, but within each of
+    /// these loops the misses overlap.
+    fn prefetch(&self, hashes: impl Iterator<Item = u64>) {
+        let groups = Vec::from_iter(hashes.filter_map(|hash| self.by_indexed.find(hash, |_| true)));
+        let records = Vec::from_iter(groups.iter().map(|group| &*group.records()[0].0));
+        let touched = records.iter().map(|bytes| bytes[0] ^ bytes[bytes.len() / 2] ^ bytes[bytes.len() - 1]);
+        std::hint::black_box(touched.fold(0, |all, byte| all ^ byte));
+    }
+
+    pub(super) fn all(&self) -> Found {
+        let mut found = Found::default();
+        self.by_identity.iter().for_each(|record| found.push(record));
+        found
+    }
+}
+
+/// Copies of rows, next to each other, because decoding reads them once for each column.
+#[derive(Default)]
+pub(super) struct Found {
+    bytes: Vec<u8>,
+    ranges: Vec<Range<usize>>,
+}
+
+impl Found {
+    fn push(&mut self, record: &Record) {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(record.row());
+        self.ranges.push(start..self.bytes.len());
+    }
+
+    pub(super) fn rows(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        self.ranges.iter().map(|range| &self.bytes[range.clone()])
     }
 }
 
@@ -160,9 +195,10 @@ mod tests {
                 model.insert(key.ok_or(indexed), row.map(|row| [indexed, row]));
             }
             let mut expected = Vec::from_iter(model.values().flatten().map(|row| &row[..]));
-            prop_assert_eq!(records.rows().len(), expected.len());
+            prop_assert_eq!(records.all().rows().len(), expected.len());
             expected.retain(|row| wanted.contains(&row[0]));
-            let mut found = records.find(wanted.chunks(1));
+            let found = records.find(wanted.chunks(1));
+            let mut found = Vec::from_iter(found.rows());
             found.sort_unstable();
             expected.sort_unstable();
             prop_assert_eq!(found, expected);

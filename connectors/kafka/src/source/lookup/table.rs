@@ -11,7 +11,7 @@ use conveyor_model::dead_letter::Rejected;
 use conveyor_model::message::{KEY, TOMBSTONE};
 use conveyor_model::source::SourceRows;
 
-use super::records::{Identity, Records};
+use super::records::{Found, Identity, Records};
 use crate::source::letter;
 
 /// Bad records that are reported one by one.
@@ -96,16 +96,16 @@ impl Table {
             .map(|(key, index)| cast(key, self.schema.field(*index).data_type()));
         let typed: Vec<ArrayRef> = typed.collect::<Result<_, _>>().map_err(internal)?;
         let keys = self.key_codec.convert_columns(&typed).map_err(internal)?;
-        self.decode(self.records.find(keys.iter().map(|key| key.data())))
+        self.decode(&self.records.find(keys.iter().map(|key| key.data())))
     }
 
     pub(super) fn all(&self) -> Result<RecordBatch> {
-        self.decode(self.records.rows())
+        self.decode(&self.records.all())
     }
 
-    fn decode(&self, rows: Vec<&[u8]>) -> Result<RecordBatch> {
-        let (parser, count) = (self.row_codec.parser(), rows.len());
-        let rows = rows.into_iter().map(|row| parser.parse(row));
+    fn decode(&self, found: &Found) -> Result<RecordBatch> {
+        let (parser, count) = (self.row_codec.parser(), found.rows().len());
+        let rows = found.rows().map(|row| parser.parse(row));
         record_batch(self.schema.clone(), self.row_codec.convert_rows(rows).map_err(internal)?, count)
             .map_err(internal)
     }

@@ -26,7 +26,7 @@ from kafka import broker  # noqa: E402
 Json = dict[str, Any]
 Sample = dict[str, float]
 WORDS = "checkout search cart payment inventory shipping gateway session profile billing".split()
-ROUTE = [{"filter": "level <> 'debug'"}, {"compute": {"env": "'prod'"}}]
+ROUTE: list[Json] = [{"filter": "level <> 'debug'"}, {"compute": {"env": "'prod'"}}]
 DRAIN = "--drain-when-idle", "2s"
 
 

@@ -11156,7 +11156,7 @@ spec:
                       type: string
                       nullable: true
                     allowedLateness:
-                      description: "How far the watermark trails the largest event time; 0s by default."
+                      description: "How far the watermark trails the largest event time; 0s by default, or up to 5s before sessions."
                       type: string
                       nullable: true
                     idleTimeout:

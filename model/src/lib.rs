@@ -35,6 +35,7 @@ pub mod frame;
 pub mod functions;
 pub mod hash;
 pub mod ids;
+mod input_files;
 pub mod instance;
 #[doc(hidden)]
 pub mod key_filter;

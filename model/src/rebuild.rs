@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::connector::Registry;
-use crate::facts::{ConfigFact, InputFiles, PlanKind};
+use crate::facts::{ConfigFact, PlanKind};
 pub use crate::facts::{Rebuild, Receipt};
 use crate::hash::fnv1a;
+use crate::input_files::InputFiles;
 use crate::life::Holder;
 use crate::plan::{Mode, Plan, SinkPlan};
 use crate::relational::is_script;

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::facts::InputFiles;
+use crate::input_files::InputFiles;
 use crate::rebuild::Receipt;
 use crate::reset::{ResetTargets, Superseded};
 use crate::{Epoch, Incarnation, PipelineId, Result, TaskId};

@@ -290,7 +290,7 @@ def at(minute):
 
 
 def milliseconds(minute):
-    return int(datetime.fromisoformat(at(minute)).timestamp() * 1000)
+    return int(datetime.strptime(at(minute), "%Y-%m-%dT%H:%M:%S%z").timestamp() * 1000)
 
 
 def priced(job, orders, rates, join, steps=(), **spec):
@@ -345,6 +345,17 @@ def test_an_as_of_join_follows_versions_and_deletes_through_kills_and_rescaling(
             process.wait()
             drain(job, *["--final"] * (minute == 239))
     assert sorted((row["n"], row.get("rate")) for row in job.rows()) == list(expected.items())
+
+
+def test_an_as_of_join_keeps_its_versions_when_it_starts_to_get_deletes(broker, topic, job):
+    rates = Topic(broker[0])
+    rates.send({"currency": "EUR", "rate": 2, "ts": at(0)}, key="EUR")
+    send_orders(topic, [5])
+    assert "tombstones do not delete keys of `priced`" in drain(priced(job, topic, rates.source(), {}, [{"validate": {"rules": ["rate > 0"]}}]))
+    rates.send(None, key="EUR", timestamp=milliseconds(10))
+    send_orders(topic, [7, 15])
+    drain(priced(job, topic, rates.source(), {}, [{"filter": "rate > 0"}]), "--final")
+    assert job.numbers() == [5, 7]
 
 
 def test_a_tombstone_with_another_key_than_the_join_is_a_dead_letter(broker, topic, job, other):

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::InputFiles;
+use crate::input_files::InputFiles;
 use crate::life::Holder;
 
 /// A table that its source can read again at any time.

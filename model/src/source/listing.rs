@@ -1,6 +1,6 @@
 //! What a source holds at the start of a rebuild.
 
-use crate::facts::InputFiles;
+use crate::input_files::InputFiles;
 
 /// The input of a source at one time.
 #[derive(Debug, Clone, Default)]

@@ -108,7 +108,12 @@ def test_a_reconnect_repeats_no_message_without_an_id(server, job):
     for turn in 1, 2, 3:
         queue.publish([{"n": 0}] * 4 + [{"n": turn}], message_id=None)
         job.until(lambda turn=turn: turn in api.numbers)
-        turn < 3 and proxy.cut()
+        if turn < 3:
+            # A broker may return messages only after the source has reconnected. If new ones overtake them, they repeat.
+            proxy.delay = None
+            proxy.cut()
+            job.until(lambda turn=turn: queue.count() == 5 * turn)
+            proxy.delay = 0
     job.stop()
     assert sorted(api.numbers) == [0] * 12 + [1, 2, 3]
 

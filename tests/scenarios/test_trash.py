@@ -94,15 +94,15 @@ def test_deeper_partitions_stay(job):
     assert len(list(job.folder.glob("lake/shop=a/**/*.parquet"))) == 2
 
 
-@pytest.mark.parametrize(("steps", "rows"), [([{"filter": "n > 99"}], numbered(5, 6)), ([], [{"error": "quota"}])])
+@pytest.mark.parametrize(("steps", "rows"), [([{"filter": "n > 99"}], numbered(0, 3)), ([{"rename": {"n": "m"}}], numbered(0, 3)), ([], [{"error": "quota"}])])
 def test_a_rebuild_uses_the_trash_only_if_its_result_loses_all_rows_or_columns(steps, rows, job):
     job.define(laterRuns="rebuild")
     for end in 1, 2:
-        only_input(job, numbered(0, end))
+        overwrite_input(job, numbered(0, end))
         job.run()
         shutil.rmtree(job.folder / ".conveyor")
     assert entries(job, "-f", "p.yaml") == []
-    only_input(job, rows)
+    overwrite_input(job, rows)
     assert numbers(restore(job, job.define(laterRuns="rebuild", steps=steps).run())) == [0, 1]
 
 

@@ -27,12 +27,10 @@ impl S3 {
     pub fn start() -> Result<Self> {
         let program = install::go("github.com/versity/versitygw/cmd/versitygw", VERSION)?;
         let server = Server::start(|address, folder| {
-            for name in ["buckets", "metadata"] {
-                std::fs::create_dir(folder.join(name)).context("cannot create the server's folders")?;
-            }
+            std::fs::create_dir(folder.join("buckets")).context("cannot create the server's folder")?;
             let mut command = Command::new(program);
-            command.args(["--port", &address.to_string(), "--quiet", "posix", "--sidecar"]);
-            command.arg(folder.join("metadata")).arg(folder.join("buckets"));
+            // Metadata goes to extended attributes. With `--sidecar`, a failed put leaves its ETag, and each retry gets 412.
+            command.args(["--port", &address.to_string(), "--quiet", "posix"]).arg(folder.join("buckets"));
             command.env("ROOT_ACCESS_KEY", KEY).env("ROOT_SECRET_KEY", SECRET);
             Ok(command)
         })?;

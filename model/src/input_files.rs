@@ -10,6 +10,10 @@ use crate::hash::fnv1a;
 const SAMPLE_LINES: usize = 64;
 /// A single line changes in any correction.
 const LEAST_LINES: usize = 2;
+/// In fewer lines, a column is often in order by chance.
+const LEAST_ORDERED_LINES: usize = 10;
+/// Ids and dates are among the first columns.
+const MOST_ORDERED_COLUMNS: usize = 8;
 
 /// What is known about each file, by a hash of its location. A URL may contain a secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +22,9 @@ pub struct InputFiles {
     /// The smallest hashes of a file's lines, so that their order does not matter.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     samples: BTreeMap<u64, BTreeSet<u32>>,
+    /// For each column by which a file is ordered, the hash of its least value. That changes when a rolling export drops its oldest rows.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    oldest: BTreeMap<u64, BTreeMap<usize, u64>>,
 }
 
 impl InputFiles {
@@ -26,10 +33,15 @@ impl InputFiles {
         self.sizes.insert(fnv1a(location), bytes);
     }
 
-    /// Adds a sample of a file's lines. Each run must pass the same part of the file, such as its start.
-    pub fn sample<'a>(&mut self, location: &str, lines: impl Iterator<Item = &'a [u8]>) {
+    /// Adds a sample of a file's first lines. `are_all` says that the file has no others.
+    pub fn sample(&mut self, location: &str, lines: &[&[u8]], are_all: bool) {
+        if lines.len() >= LEAST_ORDERED_LINES {
+            let columns = 0..MOST_ORDERED_COLUMNS;
+            let least = columns.filter_map(|column| Some((column, fnv1a(least_value(lines, column, are_all)?))));
+            self.oldest.insert(fnv1a(location), least.collect());
+        }
         // The multiplication spreads the hashes of lines that differ only in their last bytes.
-        let hashes = lines.map(|line| (fnv1a(line).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as u32);
+        let hashes = lines.iter().map(|line| (fnv1a(line).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as u32);
         let smallest = BTreeSet::from_iter(hashes).into_iter().take(SAMPLE_LINES);
         self.samples.insert(fnv1a(location), smallest.collect());
     }
@@ -38,6 +50,7 @@ impl InputFiles {
     pub fn merge(&mut self, other: Self) {
         self.sizes.extend(other.sizes);
         self.samples.extend(other.samples);
+        self.oldest.extend(other.oldest);
     }
 
     /// Whether there is no file.
@@ -45,7 +58,7 @@ impl InputFiles {
         self.sizes.is_empty()
     }
 
-    /// Whether one of the `earlier` files is gone, has less than half of its size, or is overwritten with other lines.
+    /// Whether one of the `earlier` files is gone, has less than half of its size, is overwritten with other lines, or has lost its oldest ones.
     pub fn lacks_any_of(&self, earlier: &Self) -> bool {
         let has_shrunk =
             |(file, bytes): (&u64, &u64)| self.sizes.get(file).copied().unwrap_or(0) < bytes.div_ceil(2);
@@ -56,7 +69,27 @@ impl InputFiles {
                 before.range(..=end).count() >= LEAST_LINES && before.is_disjoint(now)
             })
         };
-        earlier.sizes.iter().any(has_shrunk) || earlier.samples.iter().any(is_overwritten)
+        let has_rolled = |(file, before): (&u64, &BTreeMap<usize, u64>)| {
+            // A later column may be in order too, such as an amount, and have a correction.
+            let first = before.iter().find_map(|(column, least)| Some(self.oldest.get(file)?.get(column)? != least));
+            first.unwrap_or(false)
+        };
+        earlier.sizes.iter().any(has_shrunk)
+            || earlier.samples.iter().any(is_overwritten)
+            || earlier.oldest.iter().any(has_rolled)
+    }
+}
+
+/// The least value of a column in the whole file, if the lines are ordered by it.
+fn least_value<'a>(lines: &[&'a [u8]], column: usize, are_all: bool) -> Option<&'a [u8]> {
+    let values = lines.iter().map(|line| line.split(|byte| b",;|\t".contains(byte)).nth(column));
+    // With the length first, whole numbers and ISO dates compare as their values do.
+    let values = values.map(|value| value.map(|value| (value.len(), value))).collect::<Option<Vec<_>>>()?;
+    let (first, last) = (values.first()?, values.last()?);
+    if first < last && values.is_sorted() {
+        Some(first.1)
+    } else {
+        (are_all && last < first && values.iter().rev().is_sorted()).then_some(last.1)
     }
 }
 
@@ -81,10 +114,30 @@ mod tests {
     }
 
     fn export(ids: impl Iterator<Item = u32>) -> InputFiles {
-        let lines = Vec::from_iter(ids.map(|id| format!("{id},shop")));
+        sampled(ids.map(|id| format!("{id},shop")), true)
+    }
+
+    fn sampled(lines: impl Iterator<Item = String>, are_all: bool) -> InputFiles {
+        let lines = Vec::from_iter(lines);
         let mut all = files(&[("export", 100)]);
-        all.sample("export", lines.iter().map(String::as_bytes));
+        all.sample("export", &Vec::from_iter(lines.iter().map(String::as_bytes)), are_all);
         all
+    }
+
+    #[test]
+    fn a_file_is_lost_if_it_has_dropped_its_oldest_lines() {
+        assert!(export(2..102).lacks_any_of(&export(1..101)));
+        assert!(export((2..102).rev()).lacks_any_of(&export((1..101).rev())), "the newest first");
+        let days = |first: u32| {
+            sampled((first * 3..first * 3 + 30).map(|n| format!("{};2026-01-{:02};7", n % 3, n / 3)), false)
+        };
+        assert!(days(2).lacks_any_of(&days(1)), "by a date that is neither first nor unique");
+
+        let amounts = |first: u32| sampled((1..50).map(|id| format!("{id},{}", first.max(id * 10))), true);
+        assert!(!amounts(15).lacks_any_of(&amounts(10)), "a correction of the first line");
+        assert!(!export((1..200).filter(|id| id % 7 > 0)).lacks_any_of(&export(1..101)), "deleted rows");
+        let start = |newest: u32| sampled((newest - 100..newest).rev().map(|id| id.to_string()), false);
+        assert!(!start(510).lacks_any_of(&start(500)), "the start of a file that grows at the top");
     }
 
     #[test]
@@ -93,7 +146,7 @@ mod tests {
             let earlier = export(0..rows);
             assert!(export(rows..2 * rows).lacks_any_of(&earlier), "the next delivery of {rows}");
             assert!(!export((0..rows).rev()).lacks_any_of(&earlier), "another order of {rows}");
-            assert!(!export(rows / 2..2 * rows).lacks_any_of(&earlier), "a window of {rows} that moves");
+            assert_eq!(export(rows / 2..2 * rows).lacks_any_of(&earlier), rows >= 10, "a window of {rows}");
             assert!(!export(0..100 * rows).lacks_any_of(&earlier), "{rows} that grow");
         }
         assert!(!export(1..2).lacks_any_of(&export(0..1)), "too few to tell");

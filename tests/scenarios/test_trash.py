@@ -533,12 +533,26 @@ def test_a_rebuild_supersedes_only_its_own_single_file(writer, job):
 @pytest.mark.parametrize("sink", [FOLDER, BY_DAY, {"file": {"path": "out/all.ndjson"}}], ids=["folder", "partitions", "file"])
 def test_a_delivery_that_overwrites_the_last_one_does_not_supersede_its_rows(sink, job):
     job.define(sink=sink, edition=2, laterRuns="rebuild")
-    for export in range(30), [*range(40)][::-1], range(5, 45):
+    for export in range(30), [*range(40)][::-1], [0, *range(6, 45)]:
         overwrite_input(job, [{"n": n, "day": 1} for n in export])
         assert job.run("run", "--quiet") == ""
     overwrite_input(job, [{"n": n, "day": 1} for n in range(45, 90)])
-    assert numbers(restore(job, job.run("run", "--quiet"))) == [*range(5, 45)]
+    assert numbers(restore(job, job.run("run", "--quiet"))) == [0, *range(6, 45)]
     assert job.run("run", "--quiet") == ""
+
+
+@pytest.mark.parametrize("order", ["ASC", "DESC"])
+@pytest.mark.parametrize("name", ["recent.csv", "recent.ndjson.gz", "recent.parquet", "pandas.csv"])
+def test_the_rows_that_a_rolling_export_has_dropped_go_to_the_trash(name, order, job):
+    def deliver(first, end):
+        rows = duckdb.sql(f"SELECT 'shop' AS kind, range AS n FROM range({first}, {end}) ORDER BY n {order}")
+        path = f"{job.folder}/in/{name}"
+        rows.df().to_csv(path) if name == "pandas.csv" else duckdb.sql(f"COPY rows TO '{path}'")
+        return job.run("run", "--quiet")
+
+    job.define(source={"file": {"path": f"in/{name}"}}, steps=[{"select": ["n"]}], sink=FOLDER, edition=2, laterRuns="rebuild")
+    assert deliver(1, 100) == deliver(1, 101) == ""
+    assert numbers(restore(job, deliver(2, 102))) == [*range(1, 101)]
 
 
 @pytest.mark.parametrize("rows", [3, 3000])

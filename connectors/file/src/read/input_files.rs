@@ -34,15 +34,27 @@ pub(crate) async fn describe(config: &SourceConfig, files: &[Arc<SourceFile>]) -
         if let Ok(FileFormat::Text(format, _)) = file.format(config) {
             let Ok(start) = sniff::start(file, config, SAMPLED_BYTES as u64).await else { continue };
             let text = &start.bytes[..start.bytes.len().min(SAMPLED_BYTES)];
-            let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-            // Each delivery of a CSV file has the same first line.
-            let header = usize::from(matches!(format, TextFormat::Csv(_)));
-            all.sample(&file.url, lines.filter(|line| has_value(line)).skip(header));
+            let is_whole = start.complete && text.len() == start.bytes.len();
+            all.sample(&file.url, &rows_of_text(text, matches!(format, TextFormat::Csv(_)), is_whole), is_whole);
         } else if let Some(rows) = first_rows(config, file).await.as_ref().and_then(as_text) {
-            all.sample(&file.url, rows.iter().map(String::as_bytes));
+            all.sample(&file.url, &Vec::from_iter(rows.iter().map(String::as_bytes)), rows.len() < SAMPLED_ROWS);
         }
     }
     all
+}
+
+/// The complete lines that hold rows.
+fn rows_of_text(text: &[u8], has_header: bool, is_whole: bool) -> Vec<&[u8]> {
+    let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    if !is_whole {
+        lines.next_back();
+    }
+    let mut lines = lines.filter(|line| has_value(line));
+    let header = if has_header { lines.next() } else { None };
+    // pandas and R write row numbers in a first column without a name. Each delivery has the same ones.
+    let is_numbered = header.is_some_and(|names| names.starts_with(b",") || names.starts_with(b"\"\","));
+    let skipped = usize::from(is_numbered);
+    lines.filter_map(|line| line.splitn(1 + skipped, |byte| *byte == b',').nth(skipped)).collect()
 }
 
 /// Lines such as `[` are the same in each delivery.

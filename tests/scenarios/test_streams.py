@@ -351,11 +351,37 @@ def test_an_as_of_join_keeps_its_versions_when_it_starts_to_get_deletes(broker, 
     rates = Topic(broker[0])
     rates.send({"currency": "EUR", "rate": 2, "ts": at(0)}, key="EUR")
     send_orders(topic, [5])
-    assert "tombstones do not delete keys of `priced`" in drain(priced(job, topic, rates.source(), {}, [{"validate": {"rules": ["rate > 0"]}}]))
+    assert "tombstones do not delete keys of `priced`" in drain(priced(job, topic, rates.source(), {}, [{"sql": "SELECT currency, unnest([rate]) AS rate, ts FROM input"}]))
     rates.send(None, key="EUR", timestamp=milliseconds(10))
     send_orders(topic, [7, 15])
     drain(priced(job, topic, rates.source(), {}, [{"filter": "rate > 0"}]), "--final")
     assert job.numbers() == [5, 7]
+
+
+@pytest.mark.parametrize("taker", ["join", "table"])
+def test_a_tombstone_passes_the_steps_that_would_reject_its_nulls(taker, broker, topic, job):
+    rates, out = Topic(broker[0]), Topic(broker[0])
+    for currency in "EUR", "GBP":
+        rates.send({"currency": currency, "rate": 2, "ts": at(0), "note": '{"by": "bank"}', "place": {"zone": 1}}, key=currency, timestamp=milliseconds(0))
+    for currency in "GBP", "EUR":
+        rates.send(None, key=currency, timestamp=milliseconds(10))
+    (job.folder / "zones.csv").write_text("place_zone,area\n1,west\n")
+    steps = [
+        {"validate": {"rules": ["rate IS NOT NULL"]}},
+        {"parse": {"column": "note", "format": "json", "fields": {"by": "string"}}},
+        {"flatten": {"columns": ["place"]}},
+        {"lookup": {"file": {"path": "zones.csv"}, "on": ["place_zone"], "onMiss": "dlq"}},
+    ]
+    if taker == "join":
+        send_orders(topic, [5, 15])
+        printed = drain(priced(job, topic, rates.source(), {}, [*steps, {"dedupe": {"key": ["currency", "ts"]}}]), "--final")
+        assert job.numbers() == [5]
+    else:
+        rates.send({"currency": "USD", "rate": 7, "ts": at(11), "note": "{}", "place": {"zone": 1}}, key="USD")
+        steps += [{"table": {"key": ["currency"]}}, {"sql": "SELECT area, sum(rate) AS total FROM input GROUP BY 1"}]
+        printed = drain(stream(job, rates.source(), out.sink(key="area", tombstoneColumn="gone"), steps=steps))
+        assert json.loads(out.records()[-1].value())["total"] == 7
+    assert "warning" not in printed and not job.dead_letters()
 
 
 def test_a_tombstone_with_another_key_than_the_join_is_a_dead_letter(broker, topic, job, other):

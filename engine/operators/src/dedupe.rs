@@ -25,6 +25,7 @@ use crate::codes;
 use crate::operator::{BuildContext, Emitter, Operator, StateCopy};
 use crate::partition::{KeyEncoder, hash_key, subtask_of};
 use crate::state::{Changes, KeyedState, Layout, SHARDS, WARM_KEYS, is_part};
+use crate::tombstone::is_tombstone;
 
 /// Kind and version of the snapshot.
 const FORM: &str = "dedupe/1";
@@ -326,9 +327,14 @@ impl Operator for Dedupe {
         };
         let mut failed = Failed::default();
         let mut pass = Vec::with_capacity(batch.num_rows());
+        let is_tombstone = is_tombstone(batch.rows());
         for (row, key) in keys.iter().enumerate() {
             if row % WARM_KEYS == 0 {
                 self.seen.warm((row..keys.num_rows()).map(|row| keys.row(row).data()));
+            }
+            if is_tombstone(row) {
+                pass.push(true);
+                continue;
             }
             if times.is_null(row) {
                 failed.add_row(row, || {

@@ -45,6 +45,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 pub mod time_reader;
+mod tombstone;
 mod top;
 mod validate;
 mod window;

@@ -23,6 +23,7 @@ use super::selected::Selected;
 use crate::codes;
 use crate::lookups::IndexHandle;
 use crate::operator::{BuildContext, Emitter, Fetch, Operator};
+use crate::tombstone::is_tombstone;
 
 /// Looks every row's key up in the newest version of the table.
 pub(super) struct Lookup {
@@ -117,11 +118,13 @@ impl Lookup {
 
     /// Handles rows without a match; returns the remaining rows and their matches.
     fn settle(&self, batch: Batch, found: Vec<u32>, out: &mut Emitter) -> Result<(Batch, Vec<u32>)> {
-        let misses = found.iter().filter(|&&row| row == MISS).count();
+        let is_tombstone = is_tombstone(batch.rows());
+        let is_miss = |row: usize| found[row] == MISS && !is_tombstone(row);
+        let missing = || (0..found.len()).filter(|row| is_miss(*row));
+        let misses = missing().count();
         if misses == 0 || self.step.on_miss == OnMiss::Keep {
             return Ok((batch, found));
         }
-        let missing = || found.iter().enumerate().filter(|&(_, &row)| row == MISS).map(|(i, _)| i);
         match self.step.on_miss {
             OnMiss::Keep => {}
             OnMiss::Drop => out.filtered(misses as u64),
@@ -132,8 +135,8 @@ impl Lookup {
                 failed.report(&batch, out)?;
             }
         }
-        let hit = BooleanArray::new(BooleanBuffer::collect_bool(found.len(), |i| found[i] != MISS), None);
-        let found = found.into_iter().filter(|&row| row != MISS).collect();
+        let hit = BooleanArray::new(BooleanBuffer::collect_bool(found.len(), |row| !is_miss(row)), None);
+        let found = hit.values().set_indices().map(|row| found[row]).collect();
         Ok((batch.filter(&hit).map_err(kernel)?, found))
     }
 

@@ -14,6 +14,7 @@ use super::failed::{Failed, describe};
 use super::layout::{kernel, with_schema};
 use crate::codes;
 use crate::operator::{Emitter, Operator};
+use crate::tombstone::is_tombstone;
 
 /// Checks every rule on the whole batch. Null does not break a rule.
 pub(super) struct Validate {
@@ -42,11 +43,12 @@ impl Validate {
     fn check(&self, batch: &Batch) -> Result<(Failed, Vec<bool>)> {
         let mut failed = Failed::default();
         let mut dropped = vec![false; if self.on_fail == OnFail::Drop { batch.num_rows() } else { 0 }];
+        let is_tombstone = is_tombstone(batch.rows());
         for (rule, expr) in &self.rules {
             let evaluated = expr.evaluate(batch.rows());
             let late = |row: &usize| dropped.get(*row).copied().unwrap_or(false);
             failed.add(evaluated.failures.into_iter().filter(|(row, _)| !late(row)).collect());
-            for row in broken(&evaluated.values) {
+            for row in broken(&evaluated.values).into_iter().filter(|row| !is_tombstone(*row)) {
                 match self.on_fail {
                     OnFail::Dlq => failed.add_row(row, || violation(rule, expr)),
                     OnFail::Drop if !failed.contains(row) => dropped[row] = true,

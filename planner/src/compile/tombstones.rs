@@ -84,7 +84,7 @@ pub(super) fn pass_on(
             continue;
         }
         let is_obstacle =
-            |vertex: &&Vertex| of_source(vertex).map_or(!passes_deletes(vertex), |own| own != deletes);
+            |vertex: &&Vertex| of_source(vertex).map_or(!passes_deletes(vertex, taker), |own| own != deletes);
         if let Some(obstacle) = path.iter().map(|vertex| &flow[*vertex]).find(is_obstacle) {
             warn_of_obstacle(taker, obstacle, deletes, diags);
             continue;
@@ -124,23 +124,27 @@ fn warn_of_obstacle(taker: &Vertex, obstacle: &Vertex, deletes: Deletes, diags: 
     let what = if deletes == Deletes::Changes { "deletes do not remove" } else { "tombstones do not delete" };
     let message = format!("{what} keys of `{}`, because `{}` comes before it", taker.id, obstacle.id);
     let step = if taker.is(TABLE) { "`table`" } else { "the join" };
-    let help = format!(
-        "put only `filter`, `compute`, `cast`, `select`, `drop` and `rename` between the source and {step}"
-    );
+    let help = format!("move `{}` after {step}", obstacle.id);
     diags.warning(codes::DATA_UNCLEAR, &taker.at, message, help);
 }
 
 /// Whether a step gives one row for a row of nulls, and can pass further columns on.
-fn passes_deletes(vertex: &Vertex) -> bool {
+fn passes_deletes(vertex: &Vertex, taker: &Vertex) -> bool {
     match &vertex.kind {
         Kind::Op(
-            Op::Filter { .. } | Op::Compute { .. } | Op::Project { .. } | Op::Cast { .. } | Op::Mask { .. },
+            Op::Filter { .. }
+            | Op::Compute { .. }
+            | Op::Project { .. }
+            | Op::Cast { .. }
+            | Op::Mask { .. }
+            | Op::Validate { .. }
+            | Op::Lookup(_)
+            | Op::Parse(_)
+            | Op::Flatten(_),
         ) => true,
-        Kind::Op(op) => {
-            op.keyword() == READ_TIME_STEP
-                || Edits::of(op).is_some()
-                || vertex.id.ends_with(super::changes::GUARD)
-        }
+        // They can change the order of a key's rows, which only a join restores from their times.
+        Kind::Op(op) if ["dedupe", "rate_limit"].contains(&op.keyword()) => taker.is_as_of_join(),
+        Kind::Op(op) => op.keyword() == READ_TIME_STEP || Edits::of(op).is_some(),
         Kind::Pass => true,
         Kind::Source(_) | Kind::Sink(_) => false,
     }

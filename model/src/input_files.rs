@@ -37,7 +37,8 @@ impl InputFiles {
     pub fn sample(&mut self, location: &str, lines: &[&[u8]], are_all: bool) {
         if lines.len() >= LEAST_ORDERED_LINES {
             let columns = 0..MOST_ORDERED_COLUMNS;
-            let least = columns.filter_map(|column| Some((column, fnv1a(least_value(lines, column, are_all)?))));
+            let least =
+                columns.filter_map(|column| Some((column, fnv1a(least_value(lines, column, are_all)?))));
             self.oldest.insert(fnv1a(location), least.collect());
         }
         // The multiplication spreads the hashes of lines that differ only in their last bytes.
@@ -71,7 +72,8 @@ impl InputFiles {
         };
         let has_rolled = |(file, before): (&u64, &BTreeMap<usize, u64>)| {
             // A later column may be in order too, such as an amount, and have a correction.
-            let first = before.iter().find_map(|(column, least)| Some(self.oldest.get(file)?.get(column)? != least));
+            let first =
+                before.iter().find_map(|(column, least)| Some(self.oldest.get(file)?.get(column)? != least));
             first.unwrap_or(false)
         };
         earlier.sizes.iter().any(has_shrunk)

@@ -35,9 +35,17 @@ pub(crate) async fn describe(config: &SourceConfig, files: &[Arc<SourceFile>]) -
             let Ok(start) = sniff::start(file, config, SAMPLED_BYTES as u64).await else { continue };
             let text = &start.bytes[..start.bytes.len().min(SAMPLED_BYTES)];
             let is_whole = start.complete && text.len() == start.bytes.len();
-            all.sample(&file.url, &rows_of_text(text, matches!(format, TextFormat::Csv(_)), is_whole), is_whole);
+            all.sample(
+                &file.url,
+                &rows_of_text(text, matches!(format, TextFormat::Csv(_)), is_whole),
+                is_whole,
+            );
         } else if let Some(rows) = first_rows(config, file).await.as_ref().and_then(as_text) {
-            all.sample(&file.url, &Vec::from_iter(rows.iter().map(String::as_bytes)), rows.len() < SAMPLED_ROWS);
+            all.sample(
+                &file.url,
+                &Vec::from_iter(rows.iter().map(String::as_bytes)),
+                rows.len() < SAMPLED_ROWS,
+            );
         }
     }
     all

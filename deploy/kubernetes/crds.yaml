@@ -973,6 +973,9 @@ spec:
                           folderColumns:
                             type: boolean
                             nullable: true
+                          allVarchar:
+                            type: boolean
+                            nullable: true
                           nameColumn:
                             type: string
                             nullable: true
@@ -3673,6 +3676,9 @@ spec:
                                   - zstd
                                 nullable: true
                               folderColumns:
+                                type: boolean
+                                nullable: true
+                              allVarchar:
                                 type: boolean
                                 nullable: true
                               nameColumn:
@@ -8071,6 +8077,10 @@ spec:
                             description: "Reads Hive partitions: a subfolder `column=value` adds that column, and overrides a column of the same name in its files. Default: true."
                             type: boolean
                             nullable: true
+                          allVarchar:
+                            description: "CSV: reads each column as a string, unless `schema` declares another type for it. Default: false."
+                            type: boolean
+                            nullable: true
                           nameColumn:
                             description: "Adds this column, with the file's name."
                             type: string
@@ -11404,6 +11414,10 @@ spec:
                       description: "Reads Hive partitions: a subfolder `column=value` adds that column, and overrides a column of the same name in its files. Default: true."
                       type: boolean
                       nullable: true
+                    allVarchar:
+                      description: "CSV: reads each column as a string, unless `schema` declares another type for it. Default: false."
+                      type: boolean
+                      nullable: true
                     nameColumn:
                       description: "Adds this column, with the file's name."
                       type: string
@@ -14610,6 +14624,10 @@ spec:
                                 description: "Reads Hive partitions: a subfolder `column=value` adds that column, and overrides a column of the same name in its files. Default: true."
                                 type: boolean
                                 nullable: true
+                              allVarchar:
+                                description: "CSV: reads each column as a string, unless `schema` declares another type for it. Default: false."
+                                type: boolean
+                                nullable: true
                               nameColumn:
                                 description: "Adds this column, with the file's name."
                                 type: string
@@ -17359,6 +17377,10 @@ spec:
                       nullable: true
                     folderColumns:
                       description: "Reads Hive partitions: a subfolder `column=value` adds that column, and overrides a column of the same name in its files. Default: true."
+                      type: boolean
+                      nullable: true
+                    allVarchar:
+                      description: "CSV: reads each column as a string, unless `schema` declares another type for it. Default: false."
                       type: boolean
                       nullable: true
                     nameColumn:

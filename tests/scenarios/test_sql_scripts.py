@@ -30,6 +30,7 @@ def test_options_of_readers_and_the_printed_manifest_give_duckdbs_rows(job, db):
         "SELECT column0, column2 FROM read_csv('bare.csv', header = false, types = {'column2': 'DECIMAL(9, 2)'})",
         "SELECT b, a / 2 FROM read_csv('bare.csv', header = true, columns = {'a': 'INTEGER', 'b': 'VARCHAR', 'c': 'DOUBLE'}) t",
         "SELECT day, id_1, filename LIKE '%us.csv' FROM read_csv('us.csv', dateformat = '%m/%d/%Y', nullstr = ['NA', '-'], filename = true)",
+        "FROM read_csv('bare.csv', header = false, all_varchar = true)", "FROM read_csv('us.csv', all_varchar = true)",
         "SELECT us.id, 'us.csv' FROM old, 'us.csv'", "SELECT hour(TIMESTAMPTZ '2026-01-01 00:00:00Z')",
     ]
     start = "SET TimeZone = 'Asia/Tokyo'; DROP TABLE IF EXISTS old;\n"

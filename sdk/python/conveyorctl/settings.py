@@ -89,6 +89,7 @@ class SourceFile(TypedDict, total=False):
     format: Literal["csv", "ndjson", "lines", "parquet", "ipc", "avro"]
     compression: Literal["auto", "none", "gzip", "zstd"]
     folderColumns: bool
+    allVarchar: bool
     nameColumn: str
     pathColumn: str
     modifiedColumn: str
@@ -977,6 +978,7 @@ class LookupFile(TypedDict, total=False):
     format: Literal["csv", "ndjson", "lines", "parquet", "ipc", "avro"]
     compression: Literal["auto", "none", "gzip", "zstd"]
     folderColumns: bool
+    allVarchar: bool
     nameColumn: str
     pathColumn: str
     modifiedColumn: str

@@ -71,6 +71,7 @@ impl ReadOptions {
                 self.settings[NAMES] = value.as_object().into_iter().flat_map(Map::keys).cloned().collect();
                 (TYPES, self.types(&value)?)
             }
+            ("all_varchar", Some(true), _) if is_csv => (setting, true.into()),
             ("all_varchar" | "sample_size" | "auto_detect" | "columns", ..) => {
                 return Err("give the types that matter, as in types = {'zip': 'VARCHAR'}");
             }

@@ -215,6 +215,9 @@ pub struct SourceConfig {
     /// Reads Hive partitions: a subfolder `column=value` adds that column, and overrides a column of the same name in its files.
     #[setting(default = true, since = 2)]
     pub(crate) folder_columns: bool,
+    /// CSV: reads each column as a string, unless `schema` declares another type for it.
+    #[setting(default = false, since = 6)]
+    pub(crate) all_varchar: bool,
     #[setting(flatten)]
     pub(crate) file_columns: FileColumns,
     #[setting(flatten)]

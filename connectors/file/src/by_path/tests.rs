@@ -40,7 +40,7 @@ fn options_of_read_csv_become_settings() {
 #[test]
 fn options_that_would_mean_something_else_are_refused() {
     let cases = [
-        ("csv", json!({"all_varchar": true}), "give the types"),
+        ("ndjson", json!({"all_varchar": true}), "give the types"),
         ("csv", json!({"path": "other.csv"}), "remove it"),
         ("csv", json!({"dateformat": "%b %d"}), "strptime"),
         ("csv", json!({"types": {"a": "WORD"}}), "a type of SQL"),

@@ -280,6 +280,12 @@ impl Found {
             warnings.extend(wanted.map(|(column, warning)| (column.clone(), of(warning))));
             seen.push(columns);
         }
+        let mut declared = declared.to_vec();
+        if self.config.all_varchar && union.near {
+            declared = union.others_as_text(declared);
+            warnings.retain(|(column, _)| column.is_empty());
+        }
+        let declared = &declared[..];
         let of_file = self.config.file_columns.fields(&union.schema())?;
         let adds = matches!(format, FileFormat::Text(TextFormat::Ndjson, _));
         if let (true, true, FileFormat::Text(format, _)) = (blank, union.schema().fields().is_empty(), format)

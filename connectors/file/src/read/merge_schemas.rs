@@ -130,6 +130,18 @@ impl MergedSchema {
         Schema::new(self.columns.iter().map(|c| c.field.clone()).collect::<Vec<_>>())
     }
 
+    /// The declared columns, and each other one as a string.
+    pub(crate) fn others_as_text(&self, mut declared: Vec<FieldRef>) -> Vec<FieldRef> {
+        let given = HashSet::<String>::from_iter(declared.iter().map(|field| plain(field.name())));
+        let others = self
+            .columns
+            .iter()
+            .map(|column| column.field.name())
+            .filter(|name| !given.contains(&plain(name)));
+        declared.extend(others.map(|name| Arc::new(Field::new(name, DataType::Utf8View, true))));
+        declared
+    }
+
     /// All columns with declared types applied. If `adds`, declared columns not seen are appended.
     /// Fails with `column-unknown` for a declared column that no file has.
     pub(crate) fn declared(&mut self, declared: &[FieldRef], adds: bool) -> Result<SchemaRef> {

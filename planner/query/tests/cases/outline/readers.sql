@@ -30,8 +30,7 @@ FROM read_csv('a', skip = 1 + 1)
 --> help: give a constant
 
 FROM read_csv('a', all_varchar = true)
---> error[unsupported] at 1:20: `all_varchar = true` is not supported
---> help: give the types that matter, as in types = {'zip': 'VARCHAR'}
+--> table at 1:6: ["a"] {"format":"csv","allVarchar":true}
 
 FROM read_csv('a', path = 'b')
 --> error[unsupported] at 1:20: `path = 'b'` is not supported

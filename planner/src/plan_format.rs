@@ -8,7 +8,7 @@ mod steps;
 use std::fmt;
 
 use arrow_schema::Schema;
-use conveyor_expr::{has_added_function, uses_json};
+use conveyor_expr::{has_added_function, needs_sixth_level, uses_json};
 use conveyor_model::connector::{Descriptor, Registry};
 use conveyor_model::facts::SchemaFact;
 use conveyor_model::level;
@@ -148,6 +148,9 @@ fn of_inputs(plan: &Plan, node: &Node) -> Added {
         }
         if edge.when.as_deref().is_some_and(has_added_function) {
             added.push(level::FIFTH, "this SQL");
+        }
+        if edge.when.as_deref().is_some_and(needs_sixth_level) {
+            added.push(level::SIXTH, "this SQL");
         }
     }
     added

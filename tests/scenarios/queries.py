@@ -54,7 +54,7 @@ class Queries(random.Random):
 
     def query(self, depth: int) -> str:
         forms = [self.plain, self.join, self.join, self.grouped, self.nested, self.nested, self.sets, self.top, self.shared]
-        return self.choice(forms + [self.over, self.over, self.keyless, self.keyless, self.rolled_up] * (not self.for_changes))(self.source(depth), self.source(depth))
+        return self.choice(forms + [self.over, self.over, self.keyless, self.keyless, self.rolled_up, self.dependent, self.dependent, self.as_of] * (not self.for_changes))(self.source(depth), self.source(depth))
 
     def plain(self, x: str, _: str) -> str:
         return f"SELECT {self.pick('', 'DISTINCT ')}{self.number('x')} AS k, {self.pick('v', '1')} AS v, s, d FROM {x} x WHERE {self.condition('x')}"
@@ -100,6 +100,28 @@ class Queries(random.Random):
             f"SELECT k, v, s, d FROM {x} x WHERE {self.pick(among, f'{no}EXISTS (SELECT 1 FROM {y} y WHERE {self.match()})')}",
             f"SELECT k, CAST({self.pick(scalar, f'CASE {test} WHEN true THEN 1 WHEN false THEN 0 END')} AS bigint) AS v, s, d FROM {x} x",
         )
+
+    def dependent(self, x: str, y: str) -> str:
+        """The subquery uses the outer row in other ways than an equality."""
+        test = self.pick(f"y.v {self.comparison()} x.v", "y.k = x.k AND y.d < x.d", "y.k + x.k > 5", "y.s <> x.s OR y.k IS NULL", "y.v IS NOT DISTINCT FROM x.v + y.k")
+        rows, no = f"FROM {y} y WHERE {test}", self.pick("", "NOT ")
+        first = f"SELECT y.* {rows} ORDER BY {self.order().replace('x.', 'y.')} LIMIT"
+        value = self.pick(f"(SELECT {self.aggregate('y')} {rows})", f"(SELECT v FROM ({first} 1) z)", f"(SELECT max(y.v * x.k) FROM {y} y)")
+        condition = self.pick(
+            f"x.v {self.comparison()} {value}", f"x.k {no}IN (SELECT count(*) {rows} GROUP BY y.s)", f"{no}EXISTS (SELECT 1 {rows} HAVING count(*) > 2)",
+            f"x.v {self.comparison()} {self.pick('ANY', 'ALL')} (SELECT y.k {self.pick(rows, f'FROM {y} y')})",
+        )
+        lateral = self.pick(f"{first} 2", f"SELECT {self.aggregate('y')} AS v, min(y.s) AS s {rows}", f"SELECT y.v + x.v AS v, y.s {rows} UNION SELECT x.k, x.s")
+        return self.pick(
+            f"SELECT k, CAST({value} AS bigint) AS v, s, d FROM {x} x",
+            f"SELECT k, v, s, d FROM {x} x WHERE {condition}{self.pick('', '', ' OR x.v = 1')}",
+            f"SELECT x.k, CAST(z.v AS bigint) AS v, z.s, x.d FROM {x} x {self.pick('', 'LEFT')} JOIN LATERAL ({lateral}) z ON true",
+        )
+
+    def as_of(self, x: str, y: str) -> str:
+        """Of the right row, it selects only the compared value, because others may tie."""
+        on = f"{self.pick('', 'x.k = y.k AND ')}x.{self.pick('v', 'd')} {self.pick('<', '<=', '>', '>=')} y.v"
+        return f"SELECT x.k, y.v, x.s, x.d FROM {x} x ASOF {self.pick('', 'LEFT')} JOIN {y} y ON {on}"
 
     def sets(self, x: str, y: str) -> str:
         left, right = self.choice([("k, v, s, d", "v, k, s, d"), ("k, 1 AS v, 'a' AS s, 0.5 AS d", "v, 1, 'a', 0.5")])

@@ -142,9 +142,9 @@ def test_now_is_refused_where_its_value_would_outlast_the_run(job):
 
 
 def test_deeply_nested_coalesce_plans_and_evaluates_only_what_a_row_needs(job):
-    job.add({"n": n, "s": s} for n, s in [(0, "10"), (20, "unused"), (3, "bad")])
+    job.add({"n": n, "s": s} for n, s in [(0, "40"), (77, "unused"), (3, "bad")])
     nested = "n"
-    for level in range(9):
+    for level in range(20):
         nested = f"coalesce(nullif({nested}, {level}), CAST(s AS BIGINT))"
     job.define(steps=[{"compute": {"n": nested}}], edition=2).run()
-    assert job.numbers() == [10, 20] and [row["code"] for row in job.dead_letters()] == ["cast-failed"]
+    assert job.numbers() == [40, 77] and [row["code"] for row in job.dead_letters()] == ["cast-failed"]

@@ -27,3 +27,8 @@ fn one_dialect() -> Result<()> {
 fn statements_and_options_of_scripts() -> Result<()> {
     scenarios(COMMON, &["test_sql_scripts.py"])
 }
+
+#[test]
+fn casts_lambdas_and_dependent_joins() -> Result<()> {
+    scenarios(COMMON, &["test_sql_forms.py"])
+}

@@ -158,6 +158,7 @@ pub(crate) fn finish(
         if boolean { simplify_parts(logical, &simplifier) } else { simplifier.simplify(logical) }
     };
     let logical = bounded::constants(simplify).and_then(fence::removed).map_err(plan_error)?;
+    let logical = logical.resolve_lambda_variables(&whole).data().map_err(plan_error)?;
     // Simplification may have turned functions into casts.
     bounded::check(&logical)?;
 

@@ -3,11 +3,13 @@
 use std::sync::{Arc, LazyLock};
 
 use arrow::array::{ArrayRef, AsArray};
-use arrow::datatypes::IntervalMonthDayNanoType;
+use arrow::compute::cast;
+use arrow::datatypes::{Int64Type, IntervalMonthDayNanoType};
 use arrow_schema::{DataType, IntervalUnit};
+use conveyor_model::types::per_second;
 use datafusion_common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion_common::{DFSchema, Result, exec_err};
-use datafusion_expr::{Expr as Logical, ExprSchemable, ScalarUDF, Volatility, create_udf};
+use datafusion_expr::{Expr as Logical, ExprSchemable, ScalarUDF, Volatility, create_udf, lit};
 
 use crate::guard::Rule;
 
@@ -69,6 +71,47 @@ fn in_days(all: &ArrayRef) -> ArrayRef {
             .saturating_add(span.nanoseconds.div_euclid(DAY) as i32);
         IntervalMonthDayNanoType::make_value(0, days, span.nanoseconds.rem_euclid(DAY))
     }))
+}
+
+/// The difference of two times has whole days in SQL, where Arrow's cast to an interval gives only nanoseconds.
+/// And the `epoch` of an interval has 365.25 days for a year, where DataFusion counts 360.
+pub(crate) fn as_in_sql(node: Logical, schema: &DFSchema) -> Result<Logical> {
+    Ok(match &node {
+        Logical::Cast(to)
+            if *to.field.data_type() == INTERVAL
+                && let from @ DataType::Duration(unit) = to.expr.get_type(schema)? =>
+        {
+            let second = per_second(unit);
+            let kernel = move |spans: &ArrayRef| with_days(spans, second);
+            let kernel = Arc::new(move |all: &[_]| crate::udf::unary(&all[0], kernel));
+            create_udf("with_days", vec![from], INTERVAL, Volatility::Immutable, kernel)
+                .call(vec![(*to.expr).clone()])
+        }
+        Logical::ScalarFunction(call)
+            if let ("date_part", [unit, span]) = (call.name(), &call.args[..])
+                && unit
+                    .as_literal()
+                    .and_then(|unit| unit.try_as_str()?)
+                    .is_some_and(|unit| unit.eq_ignore_ascii_case("epoch"))
+                && span.get_type(schema)? == INTERVAL =>
+        {
+            let years = call.func.call(vec![lit("year"), span.clone()]);
+            node.clone() + datafusion_expr::cast(years, DataType::Float64) * lit(5.25 * 86_400.0)
+        }
+        _ => node,
+    })
+}
+
+/// `second` is the number of their units in a second.
+fn with_days(spans: &ArrayRef, second: i64) -> Result<ArrayRef> {
+    let day = 86_400 * second;
+    let split =
+        |span: i64| IntervalMonthDayNanoType::make_value(0, (span / day) as i32, span % day * (DAY / day));
+    Ok(Arc::new(
+        cast(spans, &DataType::Int64)?
+            .as_primitive::<Int64Type>()
+            .unary::<_, IntervalMonthDayNanoType>(split),
+    ))
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]

@@ -6,36 +6,39 @@
 //! |---|---|
 //! | `clock` | in jobs, and to rows that have their time of reading |
 //! | `zone` | with a time zone other than UTC |
-//! | `duckdb`, `money` | under `dialect: duckdb` |
-//! | `postgres` | under `dialect: postgres`, ahead of those two |
-//! | `standard` | in both, and under `dialect: datafusion` in queries other than a single `SELECT` |
+//! | `duckdb`, `money`, `implicit` | under `dialect: duckdb` |
+//! | `postgres` | under `dialect: postgres`, ahead of the first two |
+//! | `standard`, `series` | in both, and under `dialect: datafusion` in queries other than a single `SELECT` |
 //! | `differences` | if a manifest has neither `dialect` nor edition 2. It only warns |
 
 pub mod clock;
 mod differences;
 mod duckdb;
+mod implicit;
+mod lambdas;
 mod money;
 mod postgres;
+mod series;
 mod standard;
+mod types;
 mod zone;
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use arrow_schema::{DataType, SchemaRef};
 use conveyor_model::advice::literal;
 use conveyor_model::facts::SqlDialect;
 use conveyor_model::message::READ_TIME;
 use conveyor_model::plan::Plan;
-use conveyor_model::step::NamedExpr;
 use conveyor_sql::ast::{Expr, GroupByExpr, Ident, SelectItem, SetExpr, Value};
 use conveyor_sql::parse;
-use conveyor_sql::tree::{any, bare, template, text};
+use conveyor_sql::tree::{any, name_of, template, text};
 use conveyor_sql::walk::change_each;
 
-pub use self::zone::Zone;
-use crate::aggregates::is_aggregate;
-use crate::over::Over;
-use crate::{Aggregates, ExprError, synonyms};
+pub use self::implicit::{equality_type, union_type};
+pub use self::zone::{Zone, counts_hours};
+use crate::{ExprError, synonyms};
 
 type Result<T> = std::result::Result<T, ExprError>;
 
@@ -104,6 +107,8 @@ pub struct Translator<'a> {
     pub warnings: Vec<ExprError>,
     /// Every type that a rule has asked for was known.
     is_complete: bool,
+    /// The types that rules have asked for, by the text of their expressions.
+    types: RefCell<BTreeMap<String, Result<DataType>>>,
 }
 
 impl<'a> Translator<'a> {
@@ -117,6 +122,7 @@ impl<'a> Translator<'a> {
             quotients: BTreeSet::new(),
             warnings: Vec::new(),
             is_complete: true,
+            types: RefCell::default(),
         }
     }
 
@@ -187,6 +193,7 @@ impl<'a> Translator<'a> {
 
     /// Translates a tree of this text. Call it within [`parse::planning`].
     pub fn tree(&mut self, tree: &mut Expr, sql: &str) -> Result<()> {
+        let bodies = lambdas::take_bodies(tree)?;
         synonyms::expand(tree, sql, |node| {
             if self.dialect.has_clock {
                 clock::rewrite(node)?;
@@ -200,13 +207,18 @@ impl<'a> Translator<'a> {
             self.count_local_days(node)
         })?;
         let mut uses_zone = false;
+        let mut in_lambdas = Ok(());
         change_each(tree, |node| {
+            if in_lambdas.is_ok() {
+                in_lambdas = self.restore_body(node, &bodies, sql);
+            }
             self.warnings.extend(self.dialect.warns.then(|| self.difference(node, sql)).flatten());
             match self.adapt(node) {
                 Ok(is_zoned) => uses_zone |= is_zoned,
                 Err(_) => self.is_complete = false,
             }
         });
+        in_lambdas?;
         if uses_zone {
             self.dialect.zone.check()?;
         }
@@ -222,7 +234,13 @@ impl<'a> Translator<'a> {
 
     /// Rewrites a node whose operands are done. Returns whether its value depends on the time zone.
     fn adapt(&self, node: &mut Expr) -> Result<bool> {
+        if self.is_standard() && self.series_of_times(node)? {
+            return Ok(matches!(node, Expr::Function(call) if name_of(call) == "array_transform"));
+        }
         let is_zoned = self.in_zone(node)?;
+        if self.dialect.sql() == SqlDialect::DuckDb {
+            self.cast_implicitly(node)?;
+        }
         if self.dialect.sql() == SqlDialect::Postgres && self.as_postgres(node)?
             || self.dialect.sql().has_duckdb_rules() && self.round_exactly(node)?
         {
@@ -241,26 +259,6 @@ impl<'a> Translator<'a> {
             self.as_standard(node)?;
         }
         Ok(is_zoned)
-    }
-
-    fn type_of(&self, tree: &Expr) -> Result<DataType> {
-        if let Expr::Identifier(name) = bare(tree)
-            && let Ok(field) = self.schema.field_with_name(&name.value)
-        {
-            return Ok(field.data_type().clone());
-        }
-        let entry = [NamedExpr { name: String::new(), expr: text(tree) }];
-        let typed = match self.order {
-            _ if !any(tree, |node| matches!(node, Expr::Function(call) if is_aggregate(call))) => {
-                crate::Expr::plan(&entry[0].expr, self.schema, false)?
-            }
-            Some(order) => Over::compile(order, &entry, self.schema)?.results.remove(0),
-            None => Aggregates::compile(&entry, self.schema, self.schema.fields())
-                .map_err(|(_, error)| error)?
-                .results()[0]
-                .clone(),
-        };
-        Ok(typed.data_type().clone())
     }
 }
 

@@ -70,6 +70,11 @@ pub fn has_added_function(sql: &str) -> bool {
     })
 }
 
+/// Whether SQL has a function or a form that plans before format 6 cannot have.
+pub fn needs_sixth_level(sql: &str) -> bool {
+    conveyor_sql::parse::has_new_form(sql) || sql.contains(&format!("{}(", kernels::ORDER_KEY))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -93,7 +98,7 @@ mod tests {
         to_timestamp_seconds to_unixtime trunc try_cast_to_type union_extract union_tag upper uuid version \
         with_metadata json_array_length json_exists json_extract json_extract_path json_extract_path_text \
         json_extract_string json_keys json_type json_typeof json_valid __run_start age epoch_ms exact_round \
-        interval_text iso_time make_timestamp round_ties_even strptime to_json_member try_strptime whole_months";
+        interval_text iso_time make_timestamp order_key round_ties_even strptime to_json_member try_strptime whole_months";
 
     #[test]
     fn every_function_is_known_to_grow_or_not() {

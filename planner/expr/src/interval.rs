@@ -1,4 +1,4 @@
-//! Reads `INTERVAL` literals as the lengths of windows and joins.
+//! Reads `INTERVAL` literals as the lengths of windows and joins, and the clock times in the text of an interval.
 
 use arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
 use conveyor_sql::ast::Expr;
@@ -26,4 +26,16 @@ pub fn period(tree: &Expr) -> Option<String> {
         (months @ 1.., 0) => Some(format!("{months}mo")),
         _ => None,
     }
+}
+
+/// `1 day -2:30` as `1 day -2 hours -30 minutes`, which Arrow can parse.
+pub(crate) fn clock_in_words(text: &str) -> String {
+    let in_words = |word: &str| {
+        let (sign, clock) = word.strip_prefix('-').map_or(("", word), |rest| ("-", rest));
+        let parts = clock.splitn(3, ':').zip(["hours", "minutes", "seconds"]);
+        Vec::from_iter(parts.map(|(count, unit)| format!("{sign}{count} {unit}"))).join(" ")
+    };
+    let words =
+        text.split_whitespace().map(|word| if word.contains(':') { in_words(word) } else { word.to_owned() });
+    Vec::from_iter(words).join(" ")
 }

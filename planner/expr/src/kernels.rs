@@ -2,6 +2,7 @@
 
 mod calendar;
 mod exact_round;
+mod order_key;
 mod parse_time;
 pub(crate) mod text;
 
@@ -26,6 +27,9 @@ const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 
 /// The function that turns microseconds since 1970 into the start of the run. It has no value while its argument is 0.
 pub(crate) const RUN_START: &str = "__run_start";
+
+/// The function that gives numbers and times an integer of the same order. Format level 6 has added it.
+pub(crate) const ORDER_KEY: &str = "order_key";
 
 /// The kind of an argument or a result.
 #[derive(Clone, Copy)]
@@ -68,6 +72,7 @@ const INTERNAL: &[Definition] = &[
     ("format_value", &[Any, Text], 2, Text, text::format_value),
     ("interval_text", &[Any], 1, Text, calendar::interval_text),
     ("iso_time", &[Text, Text], 1, Text, parse_time::iso_time),
+    (ORDER_KEY, &[Any], 1, Integer, order_key::run),
     ("round_ties_even", &[Float], 1, Float, |all| {
         Ok(Arc::new(all[0].as_primitive::<Float64Type>().unary::<_, Float64Type>(f64::round_ties_even)))
     }),

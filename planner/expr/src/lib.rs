@@ -57,6 +57,8 @@ mod pushdown;
 mod query;
 mod select;
 mod size;
+mod spaces;
+mod substr;
 #[doc(hidden)]
 pub mod synonyms;
 #[cfg(test)]
@@ -80,7 +82,7 @@ pub use conveyor_sql::error::declare_field;
 pub use conveyor_sql::parse::defaulted_column;
 pub use error::{ExprError, nearest};
 pub use expr::{Evaluated, Expr};
-pub use functions::{function_list, has_added_function};
+pub use functions::{function_list, has_added_function, needs_sixth_level};
 pub use json::uses_json;
 pub use lints::number_as_time;
 #[cfg(feature = "query")]
@@ -88,4 +90,6 @@ pub use query::{query, restricted_query};
 pub use restricted::{check_restricted, queried_table};
 pub use select::{GroupedSelect, Groups, Select, Selected};
 pub use size::value_sizes;
+#[doc(hidden)]
+pub use spaces::without_spaces;
 pub use zones::with_released_zones;

@@ -1,9 +1,10 @@
 //! Exact casts to floats and times of day. Arrow's turn an overflow into infinity, round decimals twice, and read
 //! the text `0930` as 930 microseconds; these round to the nearest float and reject the rest.
+//! They also read two forms that Arrow's do not: `1.5E+06` as a decimal, and `01:30:00` as an interval.
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, StringViewArray};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{CastOptions, cast, cast_with_options, nullif};
 use arrow::datatypes::{Decimal128Type, Float64Type};
@@ -16,9 +17,10 @@ use datafusion_expr::{
 use datafusion_physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 
 use crate::functions::CONFIG;
+use crate::interval::clock_in_words;
 use crate::udf;
 
-/// A cast to a float type or a time of day. What does not fit is null if it is safe, and an error if not.
+/// A cast for which [`is_needed`] holds. What does not fit is null if it is safe, and an error if not.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct ExactCast {
     to: DataType,
@@ -26,12 +28,14 @@ struct ExactCast {
     signature: Signature,
 }
 
-/// Whether Arrow's cast could overflow to infinity, miss the nearest float, or take digits for a time.
+/// Whether Arrow's cast could overflow to infinity, miss the nearest float, take digits for a time, or reject valid text.
 pub(crate) fn is_needed(from: &DataType, to: &DataType) -> bool {
     match to {
         DataType::Float32 => from.is_string() || matches!(from, DataType::Float64 | DataType::Decimal256(..)),
         DataType::Float64 => from.is_string() || has_many_digits(from),
-        DataType::Time32(_) | DataType::Time64(_) => from.is_string(),
+        DataType::Time32(_) | DataType::Time64(_) | DataType::Decimal128(..) | DataType::Interval(_) => {
+            from.is_string()
+        }
         _ => false,
     }
 }
@@ -51,6 +55,21 @@ fn for_rounding(values: &ArrayRef) -> Result<ArrayRef> {
         return Ok(Arc::clone(values));
     }
     Ok(cast(values, &DataType::Utf8View)?)
+}
+
+/// `1.5E+06` as `01500000.0`; `None` for other text.
+fn without_exponent(text: &str) -> Option<String> {
+    let (number, exponent) = text.trim().split_once(['e', 'E'])?;
+    let (sign, number) = number.split_at(usize::from(number.starts_with(['-', '+'])));
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let exponent = exponent.parse::<i16>().ok()?.clamp(-100, 100);
+    let zeros = "0".repeat(exponent.unsigned_abs().into());
+    let mut digits = format!("{zeros}{whole}{fraction}{zeros}");
+    let is_number = whole.len() + fraction.len() > 0 && digits.bytes().all(|digit| digit.is_ascii_digit());
+    is_number.then(|| {
+        digits.insert((zeros.len() + whole.len()).saturating_add_signed(exponent.into()), '.');
+        format!("{sign}0{}0", digits.trim_matches('0'))
+    })
 }
 
 fn function(to: &DataType, safe: bool) -> ScalarUDF {
@@ -78,6 +97,19 @@ pub(crate) fn strict(function: &ScalarUDF) -> Option<&DataType> {
 impl ExactCast {
     fn convert(&self, values: &ArrayRef) -> Result<ArrayRef> {
         let options = CastOptions { safe: self.safe, ..CastOptions::default() };
+        if matches!(self.to, DataType::Decimal128(..) | DataType::Interval(_)) {
+            let made = cast(values, &self.to)?;
+            if made.null_count() == values.null_count() {
+                return Ok(made);
+            }
+            let plain = |text: &str| match self.to {
+                DataType::Interval(_) => clock_in_words(text),
+                _ => without_exponent(text).unwrap_or_else(|| text.to_owned()),
+            };
+            let texts = cast(values, &DataType::Utf8View)?;
+            let texts: StringViewArray = texts.as_string_view().iter().map(|text| text.map(plain)).collect();
+            return Ok(cast_with_options(&texts, &self.to, &options)?);
+        }
         if self.to.is_temporal() {
             let texts = cast(values, &DataType::Utf8View)?;
             let digits: BooleanArray =

@@ -7,7 +7,11 @@
 //! on them.
 
 mod arithmetic;
+mod lambdas;
+mod types;
 
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -18,7 +22,7 @@ use datafusion_common::{DFSchema, Result, ScalarValue};
 use datafusion_expr::expr::{Between, InList, ScalarFunction};
 use datafusion_expr::simplify::SimplifyContext;
 use datafusion_expr::utils::{conjunction, disjunction};
-use datafusion_expr::{BinaryExpr, Case, Cast, Expr as Logical, ExprSchemable, Operator, binary_expr};
+use datafusion_expr::{BinaryExpr, Case, Cast, Expr as Logical, Operator, binary_expr};
 use datafusion_optimizer::simplify_expressions::ExprSimplifier;
 use datafusion_sql::planner::PlannerContext;
 use datafusion_sql::sqlparser::ast::{Expr as SqlExpr, Value, VisitorMut};
@@ -97,11 +101,15 @@ impl Numbers {
     /// Puts the numbers back, each in its type.
     pub(crate) fn settle(&self, logical: Logical, schema: &Arc<DFSchema>) -> Result<Logical> {
         let context = SimplifyContext::builder().with_schema(Arc::clone(schema)).build();
-        let settling = Settling { numbers: self, schema, simplifier: ExprSimplifier::new(context) };
+        let settling = Settling {
+            numbers: self,
+            schema,
+            simplifier: ExprSimplifier::new(context),
+            types: RefCell::default(),
+        };
         let logical = logical.transform_up(|node| Ok(settling.by_members(node))).data()?;
         let logical = logical.transform_down(|node| Ok(settling.in_decimals(node))).data()?;
-        let settled = logical.transform_up(|node| settling.node(node)).data()?;
-        Ok(settling.float(settled))
+        settling.tree(logical)
     }
 }
 
@@ -109,9 +117,17 @@ struct Settling<'a> {
     numbers: &'a Numbers,
     schema: &'a DFSchema,
     simplifier: ExprSimplifier,
+    /// The types that have been found.
+    types: RefCell<HashMap<Logical, DataType>>,
 }
 
 impl Settling<'_> {
+    /// Settles each node, the inner ones first.
+    fn tree(&self, logical: Logical) -> Result<Logical> {
+        let settled = logical.transform_down_up(|node| self.with_lambda(node), |node| self.node(node));
+        Ok(self.float(settled.data()?))
+    }
+
     /// Types the literals that are direct children of `node`.
     fn node(&self, node: Logical) -> Result<Transformed<Logical>> {
         if self.number(&node).is_some() {
@@ -197,18 +213,6 @@ impl Settling<'_> {
     /// Makes a still untyped literal a float.
     fn float(&self, expr: Logical) -> Logical {
         self.number(&expr).map_or(expr, |number| number.float())
-    }
-
-    /// The type of an expression, or null if it has none, which planning reports later.
-    fn type_of(&self, expr: &Logical) -> DataType {
-        match expr {
-            Logical::Column(_) | Logical::Literal(..) | Logical::Cast(_) => expr.get_type(self.schema),
-            // Before its parts have one type, the whole may seem to have another.
-            _ => {
-                self.simplifier.coerce(expr.clone(), self.schema).and_then(|expr| expr.get_type(self.schema))
-            }
-        }
-        .unwrap_or(DataType::Null)
     }
 
     /// Builds a comparison. A literal compared with an exact type gets that type.
@@ -348,12 +352,15 @@ impl Settling<'_> {
     }
 
     /// Unifies values. With a decimal among them, literals become the decimals that their floats would; with
-    /// a timestamp, dates become timestamps.
+    /// a timestamp, dates and quoted text get its type.
     fn unite(&self, all: Vec<Logical>) -> Vec<Logical> {
         let types: Vec<_> = all.iter().map(|one| self.type_of(one)).collect();
         let time = types.iter().find(|one| matches!(one, DataType::Timestamp(..)));
-        if time.is_some() && types.contains(&DataType::Date32) {
-            let day = |(one, of)| if of == &DataType::Date32 { self.widened(one, time) } else { one };
+        let is_day = |one: &Logical, of: &DataType| {
+            *of == DataType::Date32 || of.is_string() && one.as_literal().is_some()
+        };
+        if time.is_some() && all.iter().zip(&types).any(|(one, of)| is_day(one, of)) {
+            let day = |(one, of)| if is_day(&one, of) { self.widened(one, time) } else { one };
             return all.into_iter().zip(&types).map(day).collect();
         }
         let exact =

@@ -12,7 +12,7 @@ use datafusion_optimizer::simplify_expressions::ExprSimplifier;
 use crate::exact::{always, loses};
 use crate::numbers::compares;
 use crate::order::{canonical, choosing};
-use crate::{days, digits, fence, lists, maps, narrow, pattern, times};
+use crate::{days, digits, fence, lists, maps, narrow, pattern, substr, times};
 
 /// Functions that compare the elements of lists.
 const OVER_ELEMENTS: &[&str] = &[
@@ -39,6 +39,7 @@ const OVER_ELEMENTS: &[&str] = &[
 /// Applies the workarounds to a typed expression, before simplification.
 pub(crate) fn rewrite(logical: Logical, schema: &DFSchema) -> Result<Logical> {
     let one = |node| {
+        let node = substr::backwards(days::as_in_sql(node, schema)?);
         let node = cast(ordered(sets_apart(maps::keyed(node, schema)?), schema)?, schema)?;
         let node = crate::coalesce::nested(padded(days::comparable(node, schema)?)?);
         Ok(Transformed::yes(lists::by_row(digits::checked(days::checked(node, schema), schema))))

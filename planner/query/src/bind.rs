@@ -1,14 +1,18 @@
 //! Resolves the names of a text, and turns its queries into relations.
 
+mod columns;
 mod correlation;
+mod dependent;
 mod expression;
 mod from;
 mod grouping_sets;
 mod groups;
 mod pivot;
 mod postgres;
+mod sample;
 mod scope;
 mod select;
+mod series;
 mod sets;
 mod structs;
 mod subquery;
@@ -23,6 +27,7 @@ use conveyor_sql::script::{self, Statement};
 use conveyor_sql::tree::{integer, template};
 use conveyor_sql::{codes, walk};
 
+use self::columns::Chosen;
 use self::scope::Scope;
 use self::subquery::Subquery;
 use crate::outline::TableName;
@@ -41,8 +46,14 @@ struct Binder<'a> {
     /// Views and `WITH` queries, the innermost last.
     views: Vec<(String, Named)>,
     shared: Vec<Rel>,
+    /// The [`Binder::outer_columns`] of each of those.
+    outer_of_shared: Vec<Ids>,
     /// By the column that stands for them in an expression.
     subqueries: BTreeMap<Id, Subquery>,
+    /// The same for calls of `COLUMNS`.
+    unexpanded: BTreeMap<Id, Chosen>,
+    /// The expressions of the columns that a SELECT computes.
+    definitions: BTreeMap<Id, Expr>,
     /// See [`Binder::one_row`].
     any_table: Option<Table>,
     /// The key and all columns of each table that has a key.
@@ -74,9 +85,24 @@ pub(crate) fn script(sql: &str, steps: &mut dyn Steps) -> Result<Script> {
     // A script without files has an input of one row.
     let any_table = any_table.or_else(|| steps.table(&TableName::Name("input".to_owned())).ok());
     let (names, views, shared, subqueries, keyed, parts, types, uncast) = Default::default();
-    let mut binder =
-        Binder { text, steps, names, views, shared, subqueries, any_table, keyed, parts, types, uncast };
-    for (statement, _) in &statements {
+    let (outer_of_shared, unexpanded, definitions) = Default::default();
+    let mut binder = Binder {
+        text,
+        steps,
+        names,
+        views,
+        shared,
+        outer_of_shared,
+        subqueries,
+        unexpanded,
+        definitions,
+        any_table,
+        keyed,
+        parts,
+        types,
+        uncast,
+    };
+    for (statement, range) in &statements {
         match statement {
             Statement::CreateView(name, _, true, _)
                 if binder.views.iter().any(|(known, _)| known.eq_ignore_ascii_case(&name.value)) => {}
@@ -97,13 +123,18 @@ pub(crate) fn script(sql: &str, steps: &mut dyn Steps) -> Result<Script> {
                 ));
             }
             Statement::Describe(query) => {
-                result = Some((binder.query(query, &Scope::default())?, Form::Description))
+                let form =
+                    if script::is_summary(&sql[range.clone()]) { Form::Summary } else { Form::Description };
+                result = Some((binder.query(query, &Scope::default())?, form))
             }
             Statement::SetTimeZone(_) if binder.steps.is_script() => {}
             Statement::SetTimeZone(_) => {
                 return Err(text.refuse("SET in a manifest", "set `timeZone` in the pipeline's spec"));
             }
         }
+    }
+    if let Some(chosen) = binder.unexpanded.values().next() {
+        return Err(chosen.misplaced());
     }
     let missing =
         || ExprError::new(codes::NOT_A_SELECT, "there is no query").help("end the text with a SELECT");
@@ -137,7 +168,8 @@ impl Binder<'_> {
     }
 
     /// Makes a relation cheap to copy: all copies are computed once.
-    fn share(&mut self, rel: Rel) -> Rel {
+    fn share(&mut self, mut rel: Rel) -> Rel {
+        self.outer_of_shared.push(self.outer_columns(&mut rel));
         let reference = Rel::Shared(self.shared.len(), rel.columns(), rel.is_single());
         self.shared.push(rel);
         reference
@@ -190,6 +222,7 @@ impl Binder<'_> {
             columns.extend(
                 names.find(|name| columns.iter().all(|(taken, _)| taken != name)).map(|name| (name, id)),
             );
+            self.definitions.insert(id, tree.clone());
             values.push((id, tree));
         }
         Named { rel: rel.then(Op::Project(values)), columns }
@@ -259,7 +292,8 @@ impl Binder<'_> {
         Ok(self.project(selected.rel, selected.items))
     }
 
-    /// The order of a sorted subquery or view, whose first rows a LIMIT without an order keeps. It passes the columns of that order up.
+    /// The order of a sorted subquery or view, whose first rows a LIMIT or DISTINCT ON without an order keeps.
+    /// It passes the columns of that order up.
     fn inherited_order(&self, rel: &mut Rel) -> Option<Vec<OrderByExpr>> {
         match rel {
             Rel::Shared(at, ..) => {
@@ -267,7 +301,7 @@ impl Binder<'_> {
                 self.inherited_order(&mut copy).inspect(|_| *rel = copy)
             }
             Rel::Unary(_, Op::Sort(order, _)) => Some(order.clone()),
-            Rel::Unary(input, Op::Filter(_) | Op::Named(_)) => self.inherited_order(input),
+            Rel::Unary(input, Op::Filter(_) | Op::Named(_) | Op::Over(_)) => self.inherited_order(input),
             Rel::Unary(input, Op::Project(values)) => self.inherited_order(input).inspect(|order| {
                 values
                     .extend(ids(order.iter().map(|term| &term.expr)).into_iter().map(|id| (id, column(id))));

@@ -1,11 +1,14 @@
 //! Adds the steps of a relation. Only what is needed is computed, and a projection of columns costs no step.
 
+mod as_of;
+mod casts;
 mod describe;
 mod expression;
 mod groups;
 mod join;
 mod join_times;
 mod keyless;
+mod local_frames;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +23,7 @@ use conveyor_sql::ast::{BinaryOperator, Expr};
 use conveyor_sql::codes;
 use serde_json::{Value, json};
 
-use self::expression::{common_type, unused_name};
+use self::expression::unused_name;
 use crate::relation::{Form, Named, Op, Rel, Values, Window};
 use crate::steps::{REPORTED, Step, Steps, Table};
 use crate::trees::{Id, Ids, Offset, Result, Text, chain, column, id_of, ids, refused};
@@ -72,7 +75,7 @@ pub(crate) fn lower(
     mut shared: Vec<Rel>,
     steps: &mut dyn Steps,
 ) -> Result<usize> {
-    remove_sorts(&mut result.rel, true);
+    remove_sorts(&mut result.rel, form != Form::Summary);
     shared.iter_mut().for_each(|rel| remove_sorts(rel, false));
     let (done, scope, quotients, warnings) = Default::default();
     let mut lowering = Lowering { text: Text(sql), form, steps, shared, done, scope, quotients, warnings };
@@ -82,6 +85,10 @@ pub(crate) fn lower(
         Form::Rows => {}
         Form::Text => lowering.print_times(&mut rows)?,
         Form::Description => return lowering.describe(rows, &result.columns),
+        Form::Summary => {
+            result = lowering.summary(&rows, &result.columns)?;
+            rows = lowering.settled(&result.rel, &result.columns.iter().map(|(_, id)| *id).collect())?;
+        }
     }
     let columns = Vec::from_iter(result.columns.iter().map(|(name, id)| json!({name: rows.names[id]})));
     lowering.add(&mut rows, "select", columns.into(), None).map(|()| rows.step)
@@ -303,13 +310,15 @@ impl Lowering<'_> {
             };
             let common = types
                 .next()
-                .map(|first| types.try_fold(first, |a, b| common_type(&a, &b)))
+                .map(|first| types.try_fold(first, |a, b| self.united_type(&a, &b)))
                 .transpose()
                 .map_err(mismatch)?;
             let name = unused_name(&parts[0].0[number].0, &mut taken);
             for (_, value, of) in parts.iter_mut().map(|(values, _)| &mut values[number]) {
                 if let Some(common) = common.as_ref().filter(|common| of.as_ref() != Some(common)) {
-                    *value = cast(of.as_ref().map(|_| &*value), common)?;
+                    *value = of
+                        .as_ref()
+                        .map_or_else(|| cast(None, common), |of| self.converted(value, of, common))?;
                 }
             }
             all.nulls.extend(common.is_none().then(|| name.clone()));

@@ -5,8 +5,8 @@
 mod estimates;
 mod joins;
 
-use conveyor_sql::ast::{BinaryOperator as Operator, Expr};
-use conveyor_sql::tree::{bare, integer, name_of};
+use conveyor_sql::ast::{BinaryOperator as Operator, CastKind, Expr};
+use conveyor_sql::tree::{any, bare, integer, name_of};
 
 use self::estimates::Estimator;
 use crate::relation::{Op, Over, Rel, Values};
@@ -66,12 +66,12 @@ fn collect_conditions(rel: &mut Rel, shared: usize, all: &mut Vec<Option<Expr>>)
 /// after:  the same, where 0 is Filter(year = 1 OR year = 2, t)
 /// ```
 fn common_conditions(of_uses: Vec<Option<Expr>>) -> Option<Vec<Expr>> {
-    let any =
+    let either =
         chain(&of_uses.into_iter().collect::<Option<Vec<_>>>().filter(|all| !all.is_empty())?, &Operator::Or);
     Some(
-        ids([&any])
+        ids([&either])
             .into_iter()
-            .filter_map(|id| joins::implied(&any, &[id].into()))
+            .filter_map(|id| joins::implied(&either, &[id].into()))
             .flat_map(|one| factored(&one))
             .collect(),
     )
@@ -209,6 +209,11 @@ impl Optimizer<'_> {
             table => return table.filter(conditions),
         };
         let below = match &mut op {
+            // A join may remove the rows for which a cast fails.
+            Op::Project(values) if has_join(&input) => take_through(
+                &mut conditions,
+                &values.iter().filter(|(_, value)| !any(value, is_strict_cast)).cloned().collect(),
+            ),
             Op::Project(values) => take_through(&mut conditions, values),
             Op::Aggregate { keys, .. } if !has_window(&input) => take_through(&mut conditions, keys),
             Op::Aggregate { .. } => Vec::new(),
@@ -252,6 +257,17 @@ impl Optimizer<'_> {
             }
         }
         union.filter(conditions)
+    }
+}
+
+fn is_strict_cast(node: &Expr) -> bool {
+    matches!(node, Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, .. } if !ids([&**expr]).is_empty())
+}
+
+fn has_join(rel: &Rel) -> bool {
+    match rel {
+        Rel::Unary(input, Op::Project(_) | Op::Filter(_) | Op::Named(_) | Op::Sort(..)) => has_join(input),
+        other => matches!(other, Rel::Join(_)),
     }
 }
 

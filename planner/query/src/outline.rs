@@ -5,8 +5,9 @@ use std::ops::Range;
 
 use conveyor_model::advice::literal;
 use conveyor_sql::ast::{Distinct, Expr, Query, SelectItem, SetExpr, TableFactor, Value};
+use conveyor_sql::script::sample::SAMPLE;
 use conveyor_sql::script::{self, Statement};
-use conveyor_sql::tree::{any, unnamed};
+use conveyor_sql::tree::{any, name_of, unnamed};
 use conveyor_sql::{parse, walk};
 
 use serde_json::Value as Json;
@@ -165,8 +166,10 @@ impl Outline {
 }
 
 fn has_wildcard(body: &SetExpr) -> bool {
-    let is_named =
-        |item: &SelectItem| matches!(item, SelectItem::UnnamedExpr(_) | SelectItem::ExprWithAlias { .. });
+    let is_named = |item: &SelectItem| {
+        matches!(item, SelectItem::UnnamedExpr(_) | SelectItem::ExprWithAlias { .. })
+            && !any(item, |node| matches!(node, Expr::Function(call) if name_of(call) == "columns"))
+    };
     match body {
         SetExpr::Select(select) => select.projection.is_empty() || !select.projection.iter().all(is_named),
         SetExpr::SetOperation { left, right, .. } => has_wildcard(left) || has_wildcard(right),
@@ -185,9 +188,13 @@ fn is_simple(query: &Query) -> bool {
     };
     let SetExpr::Select(select) = &**body else { return false };
     let [from] = &select.from[..] else { return false };
-    let TableFactor::Table { name, args: None, .. } = &from.relation else { return false };
+    let TableFactor::Table { name, args: None, sample: None, .. } = &from.relation else { return false };
     matches!(&name.0[..], [name] if name.as_ident().is_some_and(|name| name.value.eq_ignore_ascii_case("input")))
         && from.joins.is_empty()
+        && select
+            .qualify
+            .as_ref()
+            .is_none_or(|test| !matches!(test, Expr::Function(call) if name_of(call) == SAMPLE))
         && !matches!(select.distinct, Some(Distinct::On(_)))
 }
 

@@ -89,6 +89,8 @@ pub(crate) enum Form {
     Text,
     /// The names and types of its columns.
     Description,
+    /// The same with statistics of their values.
+    Summary,
 }
 
 /// A relation with the names and order of its columns.
@@ -96,6 +98,26 @@ pub(crate) enum Form {
 pub(crate) struct Named {
     pub(crate) rel: Rel,
     pub(crate) columns: Vec<(String, Id)>,
+}
+
+impl Op {
+    /// All its expressions.
+    pub(crate) fn trees(&mut self) -> Vec<&mut Expr> {
+        fn of(values: &mut Values) -> impl Iterator<Item = &mut Expr> {
+            values.iter_mut().map(|(_, tree)| tree)
+        }
+        match self {
+            Self::Filter(conditions) => conditions.iter_mut().collect(),
+            Self::Project(values) => of(values).collect(),
+            Self::Aggregate { keys, calls } => of(keys).chain(of(calls)).collect(),
+            Self::Over(Over { partition, order, calls, .. }) => {
+                order.iter_mut().map(|term| &mut term.expr).chain(partition).chain(of(calls)).collect()
+            }
+            Self::Sort(order, _) => order.iter_mut().map(|term| &mut term.expr).collect(),
+            Self::Unnest(_, list) => vec![list],
+            Self::Named(_) | Self::Window(_) | Self::CheckScalar(..) => Vec::new(),
+        }
+    }
 }
 
 impl Default for Rel {

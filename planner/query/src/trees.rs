@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use conveyor_expr::ExprError;
-use conveyor_sql::ast::{BinaryOperator, Expr, Ident, Value};
+use conveyor_sql::ast::{BinaryOperator, Expr, Ident, LambdaFunction, OneOrManyWithParens, Value};
 use conveyor_sql::functions::CLOCKS;
 use conveyor_sql::parse;
 use conveyor_sql::tree::{any, bare, enclosed, name_of};
@@ -60,6 +60,28 @@ pub(crate) fn id_of(tree: &Expr) -> Option<Id> {
     value.parse().ok()
 }
 
+/// The parameter of a bound lambda. Its prefix keeps it from hiding a column, whatever name that gets in a step.
+pub(crate) fn parameter(name: &Ident) -> Ident {
+    Ident::with_quote_and_span(BOUND, name.span, format!("__{}", name.value))
+}
+
+/// Whether a name is a column or a parameter that is bound already.
+pub(crate) fn is_bound(name: &Ident) -> bool {
+    name.quote_style == Some(BOUND)
+}
+
+/// Gives the parameter that a node declares or uses the quotes of SQL.
+pub(crate) fn name_parameters(node: &mut Expr) {
+    let is_column = id_of(node).is_some();
+    match node {
+        Expr::Lambda(LambdaFunction { params: OneOrManyWithParens::One(only), .. }) => {
+            only.name.quote_style = Some('"')
+        }
+        Expr::Identifier(name) if is_bound(name) && !is_column => name.quote_style = Some('"'),
+        _ => {}
+    }
+}
+
 /// The columns in these trees.
 pub(crate) fn ids<'t>(trees: impl IntoIterator<Item = &'t Expr>) -> Ids {
     let mut all = Ids::new();
@@ -111,11 +133,11 @@ pub(crate) fn truth(value: bool) -> Expr {
 }
 
 pub(crate) fn equal(left: &Expr, right: &Expr) -> Expr {
-    Expr::BinaryOp {
-        left: Box::new(enclosed(left)),
-        op: BinaryOperator::Eq,
-        right: Box::new(enclosed(right)),
-    }
+    compared(left, BinaryOperator::Eq, right)
+}
+
+pub(crate) fn compared(left: &Expr, op: BinaryOperator, right: &Expr) -> Expr {
+    Expr::BinaryOp { left: Box::new(enclosed(left)), op, right: Box::new(enclosed(right)) }
 }
 
 /// The operands of a chain of AND or of OR.

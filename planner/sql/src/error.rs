@@ -248,14 +248,21 @@ fn syntax(message: &str, sql: &str) -> ExprError {
         Some((at, numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
     });
     let wrong = |message: &str| ExprError {
-        help: crate::hints::advice(sql),
+        help: if message.contains(crate::grammar::JSON_PATH) {
+            Some(
+                "for a computed path, write json_extract(json, path) or json_extract_string(json, path)"
+                    .to_owned(),
+            )
+        } else {
+            crate::hints::advice(sql)
+        },
         ..ExprError::new(codes::SYNTAX, first_line(message))
     };
     match place {
         Some((at, line, column)) => wrong(&text[..at]).at(offset_of(sql, line, column)),
         None if text.contains("recursion limit") => {
             ExprError::new(codes::TOO_DEEP, "the expression is nested too deeply")
-                .help("nest at most about 20 levels")
+                .help("nest at most about 48 levels")
         }
         None => wrong(text).at(text.contains("EOF").then_some(sql.len())),
     }

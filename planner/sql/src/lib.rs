@@ -2,11 +2,12 @@
 
 pub mod assignments;
 pub mod codes;
+mod dotted_calls;
 pub mod equivalents;
 pub mod error;
 pub mod functions;
+mod grammar;
 mod hints;
-mod json_operators;
 pub mod parse;
 pub mod restricted;
 pub mod script;

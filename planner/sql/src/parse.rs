@@ -11,15 +11,16 @@ use datafusion_sql::sqlparser::parser::{Parser, ParserError};
 use datafusion_sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
 use crate::codes;
+use crate::dotted_calls::resolved;
 use crate::error::ExprError;
-use crate::json_operators as operators;
+use crate::grammar::{self, Grammar};
 
 /// Maximum text length in bytes.
 const MAX_TEXT: usize = 64 * 1024;
 /// Maximum operators in one text: a chain such as `a + b + c` nests as deeply as it is long.
 const MAX_OPERATORS: usize = 256;
 /// Maximum parenthesis depth; each costs the parser several levels.
-const MAX_PARENTHESES: usize = 20;
+const MAX_PARENTHESES: usize = 48;
 /// Maximum number of alternative parses. `CAST(` or `position(` may start a special form or a function call,
 /// and after an error further in, the parser backtracks through every combination.
 const MAX_WAYS: u64 = 1024;
@@ -28,7 +29,7 @@ const MAX_NAME: usize = 128;
 /// The same in quotes. The header of a survey has whole questions.
 const MAX_QUOTED_NAME: usize = 1024;
 /// The parser's recursion limit.
-const PARSER_LEVELS: usize = 50;
+const PARSER_LEVELS: usize = 110;
 /// Stack for planning, which recurses over the syntax tree with large frames.
 const PLANNING_STACK: usize = 64 * 1024 * 1024;
 const PLANNING_THREAD: &str = "expr-planning";
@@ -75,7 +76,8 @@ pub fn expression(sql: &str) -> Result<ast::Expr, ExprError> {
         .at(offset(sql, at))
         .help(crate::hints::advice(sql).unwrap_or_else(|| "use a lookup for other tables".to_owned())));
     }
-    let built = DFParserBuilder::new(tokens).with_recursion_limit(PARSER_LEVELS).build();
+    let built =
+        DFParserBuilder::new(tokens).with_dialect(&Grammar).with_recursion_limit(PARSER_LEVELS).build();
     let parsed = built.and_then(|mut parser| parser.parse_into_expr());
     let parsed = parsed.map_err(|e| ExprError::planning(&e, sql, &Schema::empty()))?;
     match parsed.alias {
@@ -85,7 +87,7 @@ pub fn expression(sql: &str) -> Result<ast::Expr, ExprError> {
         )
         .at(offset_of_word(sql, &alias.value))
         .help("the column name goes before the expression")),
-        None => Ok(operators::restored(parsed.expr)),
+        None => Ok(resolved(parsed.expr)),
     }
 }
 
@@ -110,7 +112,8 @@ pub fn defaulted_column(sql: &str) -> Option<String> {
 
 /// Parses one SELECT (or another query) and nothing after it.
 pub fn select(sql: &str) -> Result<Box<ast::Query>, ExprError> {
-    let built = DFParserBuilder::new(tokens(sql)?).with_recursion_limit(PARSER_LEVELS).build();
+    let built =
+        DFParserBuilder::new(tokens(sql)?).with_dialect(&Grammar).with_recursion_limit(PARSER_LEVELS).build();
     let parsed = built.and_then(|mut parser| parser.parse_statements());
     let mut parsed = parsed.map_err(|e| ExprError::planning(&e, sql, &Schema::empty()))?;
     let not_one = || {
@@ -119,7 +122,7 @@ pub fn select(sql: &str) -> Result<Box<ast::Query>, ExprError> {
     };
     match (parsed.pop_front(), parsed.is_empty()) {
         (Some(Statement::Statement(statement)), true) => match *statement {
-            ast::Statement::Query(query) => Ok(operators::restored(query)),
+            ast::Statement::Query(query) => Ok(resolved(query)),
             _ => Err(not_one()),
         },
         _ => Err(not_one()),
@@ -130,8 +133,14 @@ pub fn select(sql: &str) -> Result<Box<ast::Query>, ExprError> {
 pub fn order_term(sql: &str) -> Result<ast::OrderByExpr, ExprError> {
     let mut parser = parser(tokens(sql)?);
     let term = parser.parse_order_by_expr().and_then(|term| parser.expect_token(&Token::EOF).map(|_| term));
-    term.map(|term| ast::OrderByExpr { expr: operators::restored(term.expr), ..term })
-        .map_err(|e| syntax(e, sql))
+    term.map(|term| ast::OrderByExpr { expr: resolved(term.expr), ..term }).map_err(|e| syntax(e, sql))
+}
+
+/// Whether SQL has a form that processes before format level 6 cannot parse, such as a lambda.
+pub fn has_new_form(sql: &str) -> bool {
+    let mut tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize().unwrap_or_default();
+    tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
+    grammar::has_new_form(&tokens)
 }
 
 /// Parses an expression that is not in the user's text, so its parts have no places.
@@ -141,7 +150,7 @@ pub(crate) fn generated(sql: &str) -> Result<ast::Expr, ExprError> {
 }
 
 pub(crate) fn parser(tokens: Vec<TokenWithSpan>) -> Parser<'static> {
-    Parser::new(&GenericDialect {}).with_recursion_limit(PARSER_LEVELS).with_tokens_with_locations(tokens)
+    Parser::new(&Grammar).with_recursion_limit(PARSER_LEVELS).with_tokens_with_locations(tokens)
 }
 
 pub(crate) fn syntax(error: ParserError, sql: &str) -> ExprError {
@@ -218,7 +227,7 @@ pub(crate) fn tokens_within(sql: &str, max_operators: usize) -> Result<Vec<Token
     if tokens.iter().all(|t| matches!(t.token, Token::Whitespace(_) | Token::EOF)) {
         return Err(ExprError::new(codes::SYNTAX, "the expression is empty"));
     }
-    operators::as_casts(with_short_forms(with_whole_numbers(tokens)), sql)
+    Ok(with_short_forms(with_whole_numbers(tokens)))
 }
 
 fn is_too_long(name: &str, quote: Option<char>) -> bool {

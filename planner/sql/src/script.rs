@@ -1,6 +1,7 @@
-//! Parses a script: queries, `CREATE VIEW`, `DROP VIEW`, `DESCRIBE`, `SET TimeZone` and `COPY … TO`.
+//! Parses a script: queries, `CREATE VIEW`, `DROP VIEW`, `DESCRIBE`, `SUMMARIZE`, `SET TimeZone` and `COPY … TO`.
 
 pub mod pivot;
+pub mod sample;
 
 use std::ops::Range;
 
@@ -10,13 +11,15 @@ use datafusion_sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::ast::{Ident, Query};
 use crate::codes;
+use crate::dotted_calls::resolved;
 use crate::error::ExprError;
-use crate::json_operators::restored;
+use crate::grammar::JSON_PATH;
 use crate::parse::{self, is_keyword};
 
 /// Most operators of a statement, which bounds the depth of its tree.
 const MAX_OPERATORS: usize = 1500;
 const DESCRIBE: [Keyword; 2] = [Keyword::DESCRIBE, Keyword::DESC];
+const SUMMARIZE: &str = "SUMMARIZE";
 
 /// A statement of a script.
 #[derive(Debug, Clone)]
@@ -27,7 +30,7 @@ pub enum Statement {
     DropView(Ident),
     /// A query, and where `COPY` writes it.
     Query(Box<Query>, Option<Target>),
-    /// Lists the columns of a query.
+    /// Lists the columns of a query, with their statistics if [`is_summary`] holds.
     Describe(Box<Query>),
     /// Sets the time zone of the whole script.
     SetTimeZone(Ident),
@@ -79,7 +82,7 @@ pub fn parse(sql: &str) -> Result<Vec<(Statement, Range<usize>)>, ExprError> {
         let (start, end) =
             (parse::offset(sql, first), parse::offset_of(sql, last.span.end.line, last.span.end.column));
         let mut parser = parse::parser(with_select(&pivot::standard(
-            pivot::standard_unpivot(in_generic_dialect(tokens)),
+            pivot::standard_unpivot(sample::standard(in_generic_dialect(tokens))),
             sql,
         )?))
         .with_options(ParserOptions::new().with_trailing_commas(true));
@@ -88,7 +91,11 @@ pub fn parse(sql: &str) -> Result<Vec<(Statement, Range<usize>)>, ExprError> {
             ExprError {
                 offset: error.offset.filter(|at| Some(*at) < end).or(parse::offset(sql, last)),
                 // The usual hints are for a single expression.
-                help: Some(syntax_help(sql).to_owned()),
+                help: if error.message.contains(JSON_PATH) {
+                    error.help.clone()
+                } else {
+                    Some(syntax_help(sql).to_owned())
+                },
                 ..error
             }
         })?;
@@ -97,7 +104,6 @@ pub fn parse(sql: &str) -> Result<Vec<(Statement, Range<usize>)>, ExprError> {
                 .at(start)
                 .help(match first.token.to_string().to_uppercase().as_str() {
                     "ATTACH" => "a script writes only files: use a sink in a manifest, or see docs/python.md#other-databases for SQLite and MySQL",
-                    "SUMMARIZE" => "DESCRIBE lists the columns; compute their min, max and count with SELECT",
                     _ => "write SELECT or CREATE VIEW name AS SELECT …; a script writes files with COPY (SELECT …) TO 'path'",
                 })
         };
@@ -106,9 +112,16 @@ pub fn parse(sql: &str) -> Result<Vec<(Statement, Range<usize>)>, ExprError> {
     Ok(all)
 }
 
+/// Whether the text of a [`Statement::Describe`] asks for statistics.
+pub fn is_summary(statement: &str) -> bool {
+    statement.get(..SUMMARIZE.len()).is_some_and(|word| word.eq_ignore_ascii_case(SUMMARIZE))
+}
+
 /// Rewrites what the parser lacks: both forms of `ASOF JOIN`, `MATERIALIZED`, and `COPY` or `DESCRIBE` of a table.
 fn in_generic_dialect(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     let (mut all, mut has_match_condition) = (Vec::new(), false);
+    let describes =
+        is_keyword(&tokens[0], &DESCRIBE) || tokens[0].to_string().eq_ignore_ascii_case(SUMMARIZE);
     for (at, token) in tokens.iter().enumerate() {
         let starts_join = tokens.get(at + 1).is_some_and(|next| {
             is_keyword(
@@ -140,8 +153,9 @@ fn in_generic_dialect(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
             && is(Keyword::ON)
         {
             vec![word("AND")]
-        } else if at == 1 && is_keyword(&tokens[0], &DESCRIBE) && (is(Keyword::FROM) || !starts_query(token))
-        {
+        } else if at == 0 && describes {
+            vec![word("DESCRIBE")]
+        } else if at == 1 && describes && (is(Keyword::FROM) || !starts_query(token)) {
             let table = (!is(Keyword::FROM) && !is(Keyword::TABLE)).then(|| token.token.clone());
             [word("FROM")].into_iter().chain(table).collect()
         } else if at == 1 && is_keyword(&tokens[0], &[Keyword::COPY]) && token.token != Token::LParen {
@@ -235,7 +249,7 @@ fn statement(parser: &mut Parser<'_>) -> Result<Option<Statement>, ParserError> 
             parser.parse_parenthesized_column_list(IsOptional::Optional, false)?,
         );
         parser.expect_keyword_is(Keyword::AS)?;
-        Statement::CreateView(name, columns, if_absent, restored(parser.parse_query()?))
+        Statement::CreateView(name, columns, if_absent, resolved(parser.parse_query()?))
     } else if [Keyword::VIEW, Keyword::TABLE]
         .into_iter()
         .any(|kind| parser.parse_keywords(&[Keyword::DROP, kind]))
@@ -244,19 +258,19 @@ fn statement(parser: &mut Parser<'_>) -> Result<Option<Statement>, ParserError> 
         Statement::DropView(parser.parse_identifier()?)
     } else if parser.parse_keyword(Keyword::COPY) {
         parser.expect_token(&Token::LParen)?;
-        let query = restored(parser.parse_query()?);
+        let query = resolved(parser.parse_query()?);
         parser.expect_token(&Token::RParen)?;
         parser.expect_keyword_is(Keyword::TO)?;
         Statement::Query(query, Some(target(parser)?))
     } else if parser.parse_one_of_keywords(&DESCRIBE).is_some() {
-        Statement::Describe(restored(parser.parse_query()?))
+        Statement::Describe(resolved(parser.parse_query()?))
     } else if parser.parse_keywords(&[Keyword::SET, Keyword::TIMEZONE])
         || parser.parse_keywords(&[Keyword::SET, Keyword::TIME, Keyword::ZONE])
     {
         _ = parser.consume_token(&Token::Eq) || parser.parse_keyword(Keyword::TO);
         Statement::SetTimeZone(parser.parse_identifier()?)
     } else if starts_query(&first) {
-        Statement::Query(restored(parser.parse_query()?), None)
+        Statement::Query(resolved(parser.parse_query()?), None)
     } else {
         return Ok(None);
     };
@@ -306,9 +320,17 @@ fn syntax_help(sql: &str) -> &'static str {
     if let Some(help) = crate::hints::for_flink(sql) {
         return help;
     }
-    if sql.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word.eq_ignore_ascii_case("unpivot"))
-    {
+    let has = |wanted: &str| {
+        sql.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word.eq_ignore_ascii_case(wanted))
+    };
+    if has("lambda") {
+        return "only list_transform and list_filter take a lambda, with one parameter; for other functions, use UNNEST";
+    }
+    if has(SUMMARIZE) {
+        return "SUMMARIZE is a whole statement, as in SUMMARIZE 'orders.csv' or SUMMARIZE SELECT …";
+    }
+    if has("unpivot") {
         return "write UNPIVOT t ON a, b INTO NAME n VALUE v; a keyword as a name needs double quotes";
     }
-    "look for a missing comma, parenthesis or semicolon before this; a keyword as a name needs double quotes; USING SAMPLE, EXCLUDE in frames and lambdas are not supported; for a sample, write `ORDER BY md5(concat(id, 'seed')) LIMIT 10` with a unique column"
+    "look for a missing comma, parenthesis or semicolon before this; a keyword as a name needs double quotes; EXCLUDE in frames is not supported"
 }

@@ -4,8 +4,7 @@ use std::fmt::Display;
 use std::ops::ControlFlow;
 
 use crate::ast::{
-    self, BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName,
-    UnaryOperator, Value,
+    self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, UnaryOperator, Value,
 };
 use crate::error::ExprError;
 use crate::walk::{self, Walk, change_each};
@@ -138,6 +137,7 @@ pub fn enclosed(tree: &Expr) -> Expr {
         atom @ (Expr::Identifier(_)
         | Expr::Value(_)
         | Expr::Function(_)
+        | Expr::Lambda(_)
         | Expr::Case { .. }
         | Expr::Cast { .. }) => atom.clone(),
         other => Expr::Nested(Box::new(other.clone())),
@@ -164,23 +164,4 @@ pub fn template(form: &str, parts: &[&Expr]) -> Result<Expr, ExprError> {
         }
     });
     Ok(tree)
-}
-
-/// Corrects the parser, which reads `a IS DISTINCT FROM b AND c` as `a IS DISTINCT FROM (b AND c)`. Inner nodes come first.
-pub(crate) fn correct_precedence(node: &mut Expr) {
-    let (last, is_conjunction) = match node {
-        Expr::IsDistinctFrom(_, last)
-        | Expr::IsNotDistinctFrom(_, last)
-        | Expr::UnaryOp { op: UnaryOperator::Not, expr: last } => (last, false),
-        Expr::BinaryOp { op: BinaryOperator::And, right, .. } => (right, true),
-        _ => return,
-    };
-    if let Expr::BinaryOp { left, op, right } = &**last
-        && (*op == BinaryOperator::Or || (*op == BinaryOperator::And && !is_conjunction))
-    {
-        let (op, right) = (op.clone(), right.clone());
-        *last = left.clone();
-        correct_precedence(node);
-        *node = Expr::BinaryOp { left: Box::new(node.clone()), op, right };
-    }
 }

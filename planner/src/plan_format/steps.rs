@@ -1,6 +1,8 @@
 //! The levels that a planned step needs. They follow from its operation and its SQL, since a query makes steps that no manifest names.
 
-use conveyor_expr::{Expr, Select, has_added_function, has_new_aggregate, uses_json, with_released_zones};
+use conveyor_expr::{
+    Expr, Select, has_added_function, has_new_aggregate, needs_sixth_level, uses_json, with_released_zones,
+};
 use conveyor_model::connector::Registry;
 use conveyor_model::level;
 use conveyor_model::message::{READ_TIME_STEP, TOMBSTONE};
@@ -54,8 +56,11 @@ pub(super) fn of_step(step: &Step, registry: &Registry) -> Added {
         added.push(level::FOURTH, "a window of months");
     }
     let has_sql = ["filter", "compute", "validate", "sql"].contains(&op.keyword()) || windowed.is_some();
-    if op.keyword() == HEAD || has_sql && calls_added_function(&serde_json::json!(op)) {
+    if op.keyword() == HEAD || has_sql && any_text(&serde_json::json!(op), calls_added_function) {
         added.push(level::FIFTH, "this SQL");
+    }
+    if has_sql && any_text(&serde_json::json!(op), needs_sixth_level) {
+        added.push(level::SIXTH, "this SQL");
     }
     if let Ok(Some(remote)) = RemoteStep::of(op)
         && let Some(connector) = registry.lookups.get(remote.connector.as_str())
@@ -83,11 +88,15 @@ pub(super) fn has_json_function(step: &Step) -> bool {
     }
 }
 
-fn calls_added_function(settings: &Value) -> bool {
+fn calls_added_function(text: &str) -> bool {
+    text.contains(['(', '/']) && has_added_function(text)
+}
+
+fn any_text(settings: &Value, test: fn(&str) -> bool) -> bool {
     match settings {
-        Value::String(text) => text.contains(['(', '/']) && has_added_function(text),
-        Value::Array(list) => list.iter().any(calls_added_function),
-        Value::Object(map) => map.values().any(calls_added_function),
+        Value::String(text) => test(text),
+        Value::Array(list) => list.iter().any(|one| any_text(one, test)),
+        Value::Object(map) => map.values().any(|one| any_text(one, test)),
         _ => false,
     }
 }

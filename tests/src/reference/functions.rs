@@ -14,13 +14,9 @@ use conveyor_model::facts::SqlDialect;
 const START: &str = "# Functions\n\nEvery step, condition, query and correction can call these functions, in both editions. The results are those of scripts and of\n\
     edition 2. See also the [aggregate functions](steps/aggregate.md), and [`now()` and `current_date`](../sql.md#days-and-times).\n";
 
-/// They take a lambda, which the parser does not read.
-const NOT_CALLABLE: [&str; 4] = ["array_any_match", "array_filter", "array_first", "array_transform"];
-
 pub(super) fn page() -> Result<String> {
     let (mut text, mut left) = (START.to_owned(), conveyor_expr::function_list());
     let name_of = |syntax: &str| syntax.split(['(', ' ']).next().unwrap_or_default().to_owned();
-    left.retain(|(_, syntax, _)| !NOT_CALLABLE.contains(&name_of(syntax).as_str()));
     for line in include_str!("functions.txt").lines() {
         if line.starts_with('#') {
             writeln!(text, "\n#{line}\n\n| function | meaning | example | result |\n|---|---|---|---|")?;

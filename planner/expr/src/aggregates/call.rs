@@ -290,5 +290,5 @@ fn normalised(tree: &ast::Expr) -> String {
         }
         _ => {}
     });
-    tree.to_string()
+    crate::spaces::without_spaces(&tree.to_string())
 }

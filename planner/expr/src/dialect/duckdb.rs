@@ -1,6 +1,7 @@
 //! The rules in which DuckDB differs from DataFusion, and mostly from PostgreSQL too.
 
 use arrow_schema::DataType;
+use conveyor_model::facts::SqlDialect;
 use conveyor_sql::ast::{
     self, AccessExpr, BinaryOperator as Operator, CastKind, ExactNumberInfo, Expr, Ident, Subscript,
 };
@@ -10,7 +11,9 @@ use conveyor_sql::tree::{any, arguments, bare, integer, name_of, operands, quote
 use super::standard::{decimal_type, mixed_operands};
 use super::zone::TimeType;
 use super::{Result, Translator};
+use crate::interval::clock_in_words;
 use crate::kernels::is_canonical;
+use crate::spaces::SPACES;
 use crate::synonyms;
 
 impl Translator<'_> {
@@ -32,6 +35,13 @@ impl Translator<'_> {
             // The parser gives it the low precedence of an exclusive or.
             Expr::BinaryOp { op: Operator::BitwiseXor, .. } => {
                 return Err(refused("`^`", None, "write power(x, y) or xor(x, y)"));
+            }
+            Expr::BinaryOp { op, .. } if is_bitwise(op) => group_from_left(node),
+            Expr::Interval(of)
+                if let Some(text) =
+                    string(&of.value).filter(|text| text.contains(':') && of.leading_field.is_none()) =>
+            {
+                *of.value = quoted(&clock_in_words(text))
             }
             other => {
                 if let Some(same) = synonyms::computed_interval(other)? {
@@ -76,6 +86,15 @@ impl Translator<'_> {
                 self.cast(node)
             }
             Expr::Cast { .. } => self.cast(node),
+            Expr::Trim { trim_where, trim_what: what @ None, trim_characters: characters @ None, .. }
+                if self.dialect.sql() == SqlDialect::DuckDb =>
+            {
+                match trim_where {
+                    Some(_) => *what = Some(Box::new(quoted(SPACES))),
+                    None => *characters = Some(vec![quoted(SPACES)]),
+                }
+                Ok(())
+            }
             Expr::BinaryOp { left, op: Operator::StringConcat, right } => {
                 [left, right].into_iter().try_for_each(|side| self.print(side))
             }
@@ -93,6 +112,20 @@ impl Translator<'_> {
             {
                 template(&form, &[root]).map(|part| *node = part)
             }
+            Expr::CompoundFieldAccess { access_chain, .. } => {
+                for access in access_chain {
+                    if let AccessExpr::Subscript(Subscript::Slice {
+                        lower_bound,
+                        upper_bound,
+                        stride: None,
+                    }) = access
+                    {
+                        lower_bound.get_or_insert(template("1", &[])?);
+                        upper_bound.get_or_insert(template("-1", &[])?);
+                    }
+                }
+                Ok(())
+            }
             // The file source reads nested JSON as structs.
             Expr::BinaryOp { left, op: Operator::Arrow | Operator::LongArrow, .. }
                 if self.type_of(left)?.is_nested() =>
@@ -106,6 +139,9 @@ impl Translator<'_> {
     fn call(&self, node: &mut Expr) -> Result<()> {
         let Expr::Function(call) = &*node else { return Ok(()) };
         match (name_of(call).replace("array_", "list_").as_str(), &arguments(call).unwrap_or_default()[..]) {
+            (name @ ("ltrim" | "rtrim"), [text]) if self.dialect.sql() == SqlDialect::DuckDb => {
+                *node = template(&format!("{name}($1, $2)"), &[text, &quoted(SPACES)])?
+            }
             ("sha256", _) => wrap(node, "encode($1, 'hex')")?,
             // That is how the other dialect gets the digits, so it must not encode them again.
             ("encode", [digits, format])
@@ -223,6 +259,32 @@ impl Translator<'_> {
             .zip(types)
             .filter(|(_, of)| is_narrow && of.is_decimal())
             .try_for_each(|(one, _)| wrap(one, "CAST($1 AS REAL)"))
+    }
+}
+
+fn is_bitwise(op: &Operator) -> bool {
+    use Operator::{BitwiseAnd, BitwiseOr, PGBitwiseShiftLeft, PGBitwiseShiftRight};
+    matches!(op, BitwiseAnd | BitwiseOr | PGBitwiseShiftLeft | PGBitwiseShiftRight)
+}
+
+/// Makes `a | b & c` mean `(a | b) & c`. Stored plans give these operators different precedences, so the parser must too.
+fn group_from_left(node: &mut Expr) {
+    while let Expr::BinaryOp { left, op, right } = &*node
+        && let Expr::BinaryOp { left: middle, op: later, right: last } = &**right
+        && is_bitwise(later)
+    {
+        let first = Expr::BinaryOp { left: left.clone(), op: op.clone(), right: middle.clone() };
+        *node = Expr::BinaryOp {
+            left: Box::new(Expr::Nested(first.into())),
+            op: later.clone(),
+            right: last.clone(),
+        };
+    }
+    // In the printed text, a looser operator on the left needs parentheses.
+    if let Expr::BinaryOp { left, .. } = node
+        && matches!(&**left, Expr::BinaryOp { op, right, .. } if is_bitwise(op) && matches!(&**right, Expr::BinaryOp { op, .. } if is_bitwise(op)))
+    {
+        **left = Expr::Nested(left.clone());
     }
 }
 

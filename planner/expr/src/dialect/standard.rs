@@ -51,6 +51,12 @@ impl Translator<'_> {
                     ("power" | "pow" | "log" | "sqrt", _) => operands(node)
                         .into_iter()
                         .try_for_each(|number| wrap(number, "CAST($1 AS DOUBLE)"))?,
+                    ("avg" | "mean" | "median", [time])
+                        if let Some([to, from]) = as_number(&type_of(time)?) =>
+                    {
+                        wrap(operands(node).remove(0), to)?;
+                        wrap(node, from)?
+                    }
                     ("sum", [flag]) if type_of(flag)? == DataType::Boolean => {
                         operands(node).into_iter().try_for_each(|flag| wrap(flag, "CAST($1 AS BIGINT)"))?
                     }
@@ -127,6 +133,22 @@ pub(super) fn mixed_operands(node: &mut Expr) -> Vec<&mut Expr> {
         }
         _ => Vec::new(),
     }
+}
+
+/// The forms that turn a time or a duration into microseconds, and their mean back.
+fn as_number(of: &DataType) -> Option<[&'static str; 2]> {
+    let of_time = "arrow_cast(arrow_cast($1, 'Timestamp(Microsecond, None)'), 'Int64')";
+    Some(match of {
+        DataType::Duration(_) => [
+            "arrow_cast(arrow_cast($1, 'Duration(Microsecond)'), 'Int64')",
+            "arrow_cast(CAST($1 AS BIGINT), 'Duration(Microsecond)')",
+        ],
+        DataType::Timestamp(_, Some(_)) => [of_time, "to_timestamp_micros(CAST(round($1) AS BIGINT))"],
+        DataType::Timestamp(..) | DataType::Date32 => {
+            [of_time, "to_local_time(to_timestamp_micros(CAST(round($1) AS BIGINT)))"]
+        }
+        _ => return None,
+    })
 }
 
 /// Whether an interval may have a part of a day.

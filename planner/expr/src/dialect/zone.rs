@@ -53,6 +53,11 @@ impl Zone {
     pub(super) fn local(&self, instant: &str) -> Option<String> {
         Some(local(instant, self.name()?))
     }
+
+    /// The SQL for the instant of a date or a local time.
+    pub(super) fn instant(&self, local: &str) -> String {
+        instant(local, self.name().unwrap_or("UTC"))
+    }
 }
 
 fn local(instant: &str, zone: &str) -> String {
@@ -158,6 +163,14 @@ impl Translator<'_> {
             Expr::InList { expr, list, .. } if self.is_instant(expr)? => {
                 list.iter_mut().try_for_each(|one| self.to_instant(one, zone))
             }
+            Expr::InList { expr, list, .. } => {
+                self.mix([&mut **expr].into_iter().chain(list).collect(), zone)
+            }
+            Expr::Case { operand: Some(value), conditions, .. } => {
+                let tested = conditions.iter_mut().map(|when| &mut when.condition);
+                self.mix([&mut **value].into_iter().chain(tested).collect(), zone)?;
+                self.mix(mixed_operands(node), zone)
+            }
             Expr::Function(call) => {
                 match (name_of(call).as_str(), &arguments(call).unwrap_or_default()[..]) {
                     ("date_part" | "datepart", [part, _]) if unit(part) != "epoch" => {
@@ -179,6 +192,9 @@ impl Translator<'_> {
                             _ => instant(&format!("date_trunc($1, {local})"), zone),
                         };
                         template(&form, all).map(|start| *node = start)
+                    }
+                    ("nullif", [value, _]) | ("lag" | "lead", [value, _, _]) if self.is_instant(value)? => {
+                        operands(node).pop().into_iter().try_for_each(|last| self.to_instant(last, zone))
                     }
                     _ => self.mix(mixed_operands(node), zone),
                 }
@@ -211,7 +227,7 @@ impl Translator<'_> {
 }
 
 /// Whether an interval is elapsed time, as `24 hours` is, and not a step in the calendar, as `1 day` is.
-fn counts_hours(interval: &Expr) -> bool {
+pub fn counts_hours(interval: &Expr) -> bool {
     has_hours(interval)
         || !["day", "week", "month", "year"]
             .iter()

@@ -24,13 +24,42 @@ impl Fraction {
     }
 
     /// A float is a mean or a quotient of decimals. Its first 15 digits are free of the errors of its computation.
+    /// Unless they end in zeros, it may be a repeating decimal such as 10 / 3.
     fn of(values: &ArrayRef, row: usize) -> Option<Self> {
         if let DataType::Decimal128(_, scale) = values.data_type() {
             return Self::new(values.as_primitive::<Decimal128Type>().value(row), -i32::from(*scale));
         }
-        let text = format!("{:.14e}", values.as_primitive::<Float64Type>().value(row)).replace('.', "");
+        let float = values.as_primitive::<Float64Type>().value(row);
+        let text = format!("{float:.14e}").replace('.', "");
         let (digits, exponent) = text.split_once('e')?;
-        Self::new(digits.parse().ok()?, exponent.parse::<i32>().ok()? - 14)
+        let simple = Some(float).filter(|_| !digits.ends_with("00")).and_then(Self::simplest);
+        simple.or_else(|| Self::new(digits.parse().ok()?, exponent.parse::<i32>().ok()? - 14))
+    }
+
+    /// The first convergent of a float's continued fraction that equals it within its rounding errors.
+    /// `None` if that has so many digits that it could be a coincidence.
+    fn simplest(float: f64) -> Option<Self> {
+        const SCALE: f64 = (1_u128 << 80) as f64;
+        const MOST: i128 = 10_i128.pow(13);
+        let magnitude = Some(float.abs()).filter(|magnitude| (1e-8..1e12).contains(magnitude))?;
+        let mut rest = [(magnitude * SCALE) as i128, SCALE as i128];
+        let (mut before, mut last) = ([0, 1], [1, 0]);
+        while rest[1] > 0 {
+            let term = (rest[0] / rest[1]).min(MOST);
+            rest = [rest[1], rest[0] % rest[1]];
+            let next = [0, 1].map(|part| term * last[part] + before[part]);
+            if next[0].max(1).checked_mul(next[1])? >= MOST {
+                break;
+            }
+            if (next[0] as f64 / next[1] as f64 - magnitude).abs() <= magnitude * 1e-15 {
+                return Some(Self(
+                    i256::from_i128(next[0] * float.signum() as i128),
+                    i256::from_i128(next[1]),
+                ));
+            }
+            before = std::mem::replace(&mut last, next);
+        }
+        None
     }
 
     fn apply(self, operator: char, other: Self) -> Option<Self> {

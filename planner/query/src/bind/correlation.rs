@@ -1,5 +1,5 @@
-//! Moves a subquery's conditions on the outer query up, until they can be those of a join. A column of the outer query that is left
-//! inside is refused when it is lowered.
+//! Moves a subquery's conditions on the outer query up, until they can be those of a join. That needs no second pass over the outer
+//! query, and works in streams. A job makes a dependent join of all other subqueries.
 
 use conveyor_sql::ast::Expr;
 use conveyor_sql::tree::{bare, template};
@@ -10,6 +10,30 @@ use crate::relation::{Kind, Op, Rel, Values};
 use crate::trees::{Id, Ids, Result, column, correlated, ids, sides, substituted};
 
 impl Binder<'_> {
+    /// The conditions that join a subquery to the outer query. `None` if it needs a dependent join, and then it is unchanged.
+    /// `is_used` is false if only the existence of its rows matters.
+    pub(super) fn joining_conditions(
+        &mut self,
+        rel: &mut Rel,
+        first: Id,
+        is_one_group: bool,
+        is_used: bool,
+    ) -> Result<Option<Vec<Expr>>> {
+        if self.steps.is_stream() || self.outer_columns(rel).is_empty() {
+            return self.decorrelate(rel, first, is_one_group).map(Some);
+        }
+        let mut moved = rel.clone();
+        let Ok(on) = self.decorrelate(&mut moved, first, is_one_group) else { return Ok(None) };
+        let checked = match &mut moved {
+            Rel::Unary(input, Op::Project(_)) if !is_used => input,
+            whole => whole,
+        };
+        Ok(self.outer_columns(checked).is_empty().then(|| {
+            *rel = moved;
+            on
+        }))
+    }
+
     /// Takes out the conditions on columns before `first`, which belong to outer queries. With `is_one_group`, the relation is an
     /// aggregate whose row the caller makes up if no group matches.
     ///
@@ -17,7 +41,7 @@ impl Binder<'_> {
     /// before: Aggregate(avg(v), Filter(t.k = outer.k, t))
     /// after:  Aggregate(by k, avg(v), t), and it returns k = outer.k
     /// ```
-    pub(super) fn decorrelate(&mut self, rel: &mut Rel, first: Id, is_one_group: bool) -> Result<Vec<Expr>> {
+    fn decorrelate(&mut self, rel: &mut Rel, first: Id, is_one_group: bool) -> Result<Vec<Expr>> {
         let take_outer = |from: &mut Vec<Expr>| {
             Vec::from_iter(from.extract_if(.., |tree| ids([&*tree]).first().is_some_and(|id| *id < first)))
         };

@@ -2,14 +2,17 @@
 
 use conveyor_expr::dialect::clock;
 use conveyor_expr::synonyms;
-use conveyor_sql::ast::{AccessExpr, BinaryOperator, Expr, FunctionArguments, Ident, Subscript, Value};
+use conveyor_sql::ast::{
+    AccessExpr, BinaryOperator, Expr, FunctionArguments, Ident, LambdaFunction, LambdaFunctionParameter,
+    OneOrManyWithParens, Subscript, Value,
+};
 use conveyor_sql::tree::{arguments, bare, enclosed, name_of, string, template};
 use conveyor_sql::walk::try_change;
 
-use super::scope::Scope;
+use super::scope::{Column, Scope};
 use super::subquery::{Use, membership};
 use super::{Binder, postgres};
-use crate::trees::{Result, id_of, refused, replace};
+use crate::trees::{Result, id_of, is_bound, parameter, refused, replace};
 
 fn member(name: &Ident) -> AccessExpr {
     AccessExpr::Subscript(Subscript::Index {
@@ -30,6 +33,9 @@ impl Binder<'_> {
             clock::replace(node, || Ok(scope.read_time()))?;
             *node = match &mut *node {
                 bound if id_of(bound).is_some() => return Ok(()),
+                Expr::Identifier(name) if is_bound(name) => return Ok(()),
+                Expr::Lambda(lambda) => return self.lambda(lambda, scope),
+                Expr::Function(call) if name_of(call) == "columns" => self.set_columns_aside(call, scope)?,
                 Expr::Identifier(name) => self.path(std::slice::from_ref(name), Vec::new(), scope)?,
                 Expr::CompoundIdentifier(path) => self.path(path, Vec::new(), scope)?,
                 Expr::CompoundFieldAccess { root, access_chain } => self.access(root, access_chain, scope)?,
@@ -40,15 +46,11 @@ impl Binder<'_> {
                 Expr::InSubquery { expr, subquery, negated } => {
                     membership(expr, self.set_aside(subquery, Use::In(!*negated), scope)?)
                 }
-                Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. }
-                    if let Expr::Subquery(query) = bare(right) =>
-                {
-                    membership(left, self.set_aside(query, Use::In(true), scope)?)
+                Expr::AnyOp { left, compare_op, right, .. } if let Expr::Subquery(query) = bare(right) => {
+                    membership(left, self.quantified(query, compare_op, true, scope)?)
                 }
-                Expr::AllOp { left, compare_op: BinaryOperator::NotEq, right }
-                    if let Expr::Subquery(query) = bare(right) =>
-                {
-                    membership(left, self.set_aside(query, Use::In(false), scope)?)
+                Expr::AllOp { left, compare_op, right } if let Expr::Subquery(query) = bare(right) => {
+                    membership(left, self.quantified(query, compare_op, false, scope)?)
                 }
                 other if let Some(error) = self.unsupported(other) => return Err(error),
                 interval if let Some(same) = synonyms::computed_interval(interval)? => same,
@@ -65,6 +67,23 @@ impl Binder<'_> {
             Ok(())
         })?;
         Ok(tree)
+    }
+
+    fn lambda(&mut self, lambda: &mut LambdaFunction, scope: &Scope<'_>) -> Result<()> {
+        if let OneOrManyWithParens::One(LambdaFunctionParameter { name, .. }) = &mut lambda.params
+            && !is_bound(name)
+        {
+            let written = name.value.clone();
+            *name = parameter(name);
+            let own = Column {
+                table: None,
+                name: written,
+                value: Expr::Identifier(name.clone()),
+                is_hidden: false,
+            };
+            *lambda.body = self.expression(&lambda.body, &Scope::new(vec![own], scope))?;
+        }
+        Ok(())
     }
 
     /// Release 0.3.0 expanded functions here, and not when it lowered them. That decides the text of a step, by which its state is found.
@@ -92,19 +111,11 @@ impl Binder<'_> {
 
     fn unsupported(&self, node: &Expr) -> Option<conveyor_expr::ExprError> {
         let (what, help) = match node {
-            Expr::AnyOp { right, .. } | Expr::AllOp { right, .. }
-                if matches!(bare(right), Expr::Subquery(_)) =>
-            {
-                ("this comparison with ANY or ALL", "compare with the subquery's min() or max()")
-            }
             Expr::AnyOp { .. } | Expr::AllOp { .. } => {
                 ("ANY or ALL of a list", "write list_contains(list, x), or IN (…)")
             }
             // The parser gives it the low precedence of an exclusive or.
             Expr::BinaryOp { op: BinaryOperator::BitwiseXor, .. } => ("`^`", "write power(x, y)"),
-            Expr::Function(call) if name_of(call).eq_ignore_ascii_case("COLUMNS") => {
-                ("COLUMNS", "list the columns")
-            }
             Expr::Function(call) if matches!(call.args, FunctionArguments::Subquery(_)) => {
                 ("a subquery as a list", "write (SELECT array_agg(x ORDER BY y) FROM …)")
             }
@@ -130,7 +141,7 @@ impl Binder<'_> {
     fn access(&self, root: &Expr, chain: &[AccessExpr], scope: &Scope<'_>) -> Result<Expr> {
         let mut access_chain = Vec::new();
         let mut path = match root {
-            Expr::Identifier(name) if id_of(root).is_none() => vec![name.clone()],
+            Expr::Identifier(name) if !is_bound(name) => vec![name.clone()],
             Expr::CompoundIdentifier(path) => path.clone(),
             _ => Vec::new(),
         };

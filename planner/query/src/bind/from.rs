@@ -1,21 +1,23 @@
 //! Binds `FROM`: tables, windows, UNNEST and joins.
 
 use conveyor_expr::{ExprError, nearest};
+use conveyor_model::facts::SqlDialect;
 use conveyor_model::windows::{WINDOW_END, WINDOW_START};
 use conveyor_sql::ast::{
     self, BinaryOperator, Expr, Ident, JoinConstraint, JoinOperator as Operator, TableAlias, TableFactor,
-    TableWithJoins,
+    TableFunctionArgs, TableWithJoins,
 };
 use conveyor_sql::codes;
-use conveyor_sql::tree::{call_of, template, unnamed};
+use conveyor_sql::tree::{template, unnamed};
 use serde_json::json;
 
 use super::Binder;
+use super::sample::Sample;
 use super::scope::{Column, Scope, find, unknown};
 use crate::outline::{SERIES, TableName, WINDOWS};
 use crate::relation::{Join, Kind, Named, Op, Rel, Window};
 use crate::steps::Table;
-use crate::trees::{Offset, Result, column, equal, id_of, refused, split, truth};
+use crate::trees::{Id, Offset, Result, column, equal, id_of, refused, split, truth};
 use conveyor_expr::interval::{length, period};
 
 /// A relation, and the names of its columns.
@@ -33,24 +35,59 @@ impl Binder<'_> {
                 .for_each(super::postgres::without_lateral);
         }
         for TableWithJoins { relation, joins } in &from {
+            let first = self.names.len();
+            let beside =
+                self.lateral_scope(relation, all.as_ref().map_or(&[], |(_, columns)| columns), outer);
             let mut next = match (relation, &mut all) {
                 (TableFactor::UNNEST { .. }, before @ Some(_)) => {
                     self.unnest(before.take().unwrap_or_default(), relation, outer)?
                 }
-                _ => self.factor(relation, outer)?,
+                _ => self.factor(relation, &beside)?,
             };
             for join in joins {
                 next = self.join(next, join, outer)?;
             }
             match &mut all {
                 Some((rel, columns)) => {
-                    rel.join(Kind::Inner, next.0, Vec::new(), self.place(relation));
+                    let on = self.lateral_conditions(rel, &mut next.0, first, self.place(relation))?;
+                    rel.join(Kind::Inner, next.0, on, self.place(relation));
                     columns.extend(next.1);
                 }
                 None => all = Some(next),
             }
         }
         all.map_or_else(|| Ok((self.one_row()?, Vec::new())), Ok)
+    }
+
+    /// The names that a table can use, given the columns of the tables before it. DuckDB needs no `LATERAL` for those.
+    fn lateral_scope<'s>(&self, table: &TableFactor, before: &[Column], outer: &'s Scope<'_>) -> Scope<'s> {
+        let is_lateral = match table {
+            TableFactor::Derived { lateral, .. } => {
+                *lateral || self.steps.dialect().sql() == SqlDialect::DuckDb
+            }
+            TableFactor::Function { .. }
+            | TableFactor::UNNEST { .. }
+            | TableFactor::Table { args: Some(_), .. } => true,
+            _ => false,
+        };
+        Scope::new(if is_lateral { before.to_vec() } else { Vec::new() }, outer)
+    }
+
+    /// The conditions that join a table to those before it, if it uses their columns. Its own columns begin at `first`.
+    fn lateral_conditions(
+        &mut self,
+        before: &mut Rel,
+        table: &mut Rel,
+        first: Id,
+        at: Offset,
+    ) -> Result<Vec<Expr>> {
+        if self.outer_columns(table).is_disjoint(&before.columns()) {
+            return Ok(Vec::new());
+        }
+        match self.joining_conditions(table, first, false, true)? {
+            Some(on) => Ok(on),
+            None => self.make_independent(before, table, false, at),
+        }
     }
 
     fn place(&self, table: &TableFactor) -> Offset {
@@ -64,21 +101,41 @@ impl Binder<'_> {
     }
 
     pub(super) fn factor(&mut self, table: &TableFactor, outer: &Scope<'_>) -> Result<Tables> {
+        let mut found = self.whole_factor(table, outer)?;
+        if let TableFactor::Table { sample: Some(sample), .. }
+        | TableFactor::Derived { sample: Some(sample), .. } = table
+        {
+            let unclear =
+                || refused("this sample", self.place(table), "write TABLESAMPLE 10% or TABLESAMPLE 10 ROWS");
+            let sample = Sample::of_table(sample).ok_or_else(unclear)?;
+            self.sample(&mut found.0, &sample)?;
+        }
+        Ok(found)
+    }
+
+    fn whole_factor(&mut self, table: &TableFactor, outer: &Scope<'_>) -> Result<Tables> {
         self.count_part()?;
         let refuse = |clause, help| Err(self.text.refuse(clause, help));
         match table {
-            TableFactor::Table { name, alias, args: Some(args), with_ordinality: false, .. }
+            TableFactor::Table {
+                name,
+                alias,
+                args: Some(TableFunctionArgs { args, .. }),
+                with_ordinality: false,
+                ..
+            }
+            | TableFactor::Function { name, alias, args, with_ordinality: false, .. }
                 if let Some(name) =
                     SERIES.into_iter().find(|known| name.to_string().eq_ignore_ascii_case(known))
-                    && let Some(bounds) = unnamed(&args.args) =>
+                    && let Some(bounds) = unnamed(args) =>
             {
-                self.series(name, &bounds, alias.as_ref(), outer)
+                self.series(name, &bounds, outer)
+                    .and_then(|found| self.aliased(found, alias.as_ref(), Some(name)))
             }
             TableFactor::Table {
                 name: function,
                 alias,
                 args,
-                sample: None,
                 version: None,
                 with_ordinality: false,
                 partitions,
@@ -96,7 +153,7 @@ impl Binder<'_> {
                 }
                 self.aliased(found, alias.as_ref(), Some(name.stem()))
             }
-            TableFactor::Derived { lateral: false, subquery, alias, sample: None } => {
+            TableFactor::Derived { subquery, alias, .. } => {
                 let found = self.query(subquery, outer)?;
                 self.aliased(found, alias.as_ref(), None)
             }
@@ -106,10 +163,9 @@ impl Binder<'_> {
             TableFactor::UNNEST { .. } => {
                 self.one_row().and_then(|one| self.unnest((one, Vec::new()), table, outer))
             }
-            TableFactor::Derived { lateral: true, .. } | TableFactor::Function { .. } => refuse(
-                "LATERAL",
-                "join with a query that groups or ranks by the key, or write UNNEST without it",
-            ),
+            TableFactor::Function { .. } => {
+                refuse("LATERAL with this function", "write a subquery, UNNEST, range or generate_series")
+            }
             TableFactor::Pivot { alias, .. } => {
                 self.pivot(table, outer).and_then(|found| self.aliased(found, alias.as_ref(), None))
             }
@@ -125,23 +181,6 @@ impl Binder<'_> {
                 "write a table or a subquery, with at most an alias",
             )),
         }
-    }
-
-    fn series(
-        &mut self,
-        name: &str,
-        bounds: &[&Expr],
-        alias: Option<&TableAlias>,
-        outer: &Scope<'_>,
-    ) -> Result<Tables> {
-        let call = call_of(name, bounds)?;
-        let (mut rel, mut list, id) = (self.one_row()?, self.expression(&call, outer)?, self.fresh(name));
-        self.attach(&mut rel, &mut list)?;
-        self.aliased(
-            Named { rel: rel.then(Op::Unnest(id, Box::new(list))), columns: vec![(name.to_owned(), id)] },
-            alias,
-            Some(name),
-        )
     }
 
     fn aliased(&self, mut table: Named, alias: Option<&TableAlias>, own: Option<&str>) -> Result<Tables> {
@@ -283,7 +322,11 @@ impl Binder<'_> {
             return self.unnest((left, columns), &join.relation, outer);
         }
         let is_swapped = matches!(join.join_operator, Operator::Right(_) | Operator::RightOuter(_));
-        let ((mut right, mut added), mut on) = (self.factor(&join.relation, outer)?, Vec::new());
+        let can_be_lateral = !is_swapped && kind != Kind::Full && !join.global;
+        let beside = self.lateral_scope(&join.relation, if can_be_lateral { &columns } else { &[] }, outer);
+        let first = self.names.len();
+        let ((mut right, mut added), mut on) = (self.factor(&join.relation, &beside)?, Vec::new());
+        let lateral = self.lateral_conditions(&mut left, &mut right, first, at)?;
         let merged = merged_names(constraint, &columns, &added);
         for name in &merged {
             let index = |of: &[Column]| {
@@ -309,6 +352,7 @@ impl Binder<'_> {
         if let JoinConstraint::On(condition) = constraint {
             on = split(&self.expression(condition, &scope)?, &BinaryOperator::And);
         }
+        on.extend(lateral);
         if is_swapped {
             std::mem::swap(&mut left, &mut right);
         }

@@ -1,7 +1,7 @@
 //! Moves aggregates and window functions out of expressions, into the operators that compute them.
 
 use conveyor_expr::ExprError;
-use conveyor_sql::ast::{Expr, WindowType};
+use conveyor_sql::ast::{Expr, FunctionArgumentClause, FunctionArguments, WindowFrameUnits, WindowType};
 use conveyor_sql::codes;
 use conveyor_sql::functions::OVER_ROWS;
 use conveyor_sql::tree::{any, name_of, normalized};
@@ -50,7 +50,17 @@ impl Binder<'_> {
     /// Refuses a call that relies on the order of a subquery, which DuckDB and PostgreSQL keep in practice.
     fn check_order(&self, rel: &Rel, node: &Expr) -> Result<()> {
         let Expr::Function(call) = node else { return Ok(()) };
-        let (name, text) = (name_of(call), node.to_string());
+        let name = name_of(call);
+        let window = call
+            .over
+            .as_ref()
+            .and_then(|over| if let WindowType::WindowSpec(own) = over { Some(own) } else { None });
+        let counts_rows = window
+            .and_then(|own| own.window_frame.as_ref())
+            .is_some_and(|frame| frame.units == WindowFrameUnits::Rows);
+        let has_order = window.is_some_and(|own| !own.order_by.is_empty())
+            || !call.within_group.is_empty()
+            || matches!(&call.args, FunctionArguments::List(list) if list.clauses.iter().any(|one| matches!(one, FunctionArgumentClause::OrderBy(_))));
         let by_order = ["row_number", "ntile", "lag", "lead", "list", "group_concat"]
             .contains(&name.as_str())
             || name.ends_with("agg")
@@ -58,15 +68,11 @@ impl Binder<'_> {
         match rel {
             Rel::Shared(at, ..) => self.check_order(&self.shared[*at], node),
             Rel::Unary(input, Op::Project(_) | Op::Filter(_) | Op::Named(_)) => self.check_order(input, node),
-            Rel::Unary(_, Op::Sort(..))
-                if (by_order || text.contains("ROWS ")) && !text.contains("ORDER BY") =>
-            {
-                Err(refused(
-                    "relying on the order of a subquery",
-                    self.text.place(node),
-                    "write ORDER BY inside this call, or its OVER",
-                ))
-            }
+            Rel::Unary(_, Op::Sort(..)) if (by_order || counts_rows) && !has_order => Err(refused(
+                "relying on the order of a subquery",
+                self.text.place(node),
+                "write ORDER BY inside this call, or its OVER",
+            )),
             _ => Ok(()),
         }
     }
@@ -112,7 +118,15 @@ impl Binder<'_> {
         let known = Vec::from_iter(
             keys.iter().filter(|(_, tree)| !ids([tree]).is_empty()).map(|(id, tree)| (normalized(tree), *id)),
         );
+        // As a whole item, a constant key is null in the sets that lack it.
+        let constants =
+            Vec::from_iter(keys.iter().filter(|(_, key)| sets.len() > 1 && ids([key]).is_empty()).cloned());
         for tree in trees {
+            if let Some((id, _)) = constants.iter().find(|(_, key)| key == tree) {
+                *tree = column(*id);
+                done.push(tree.clone());
+                continue;
+            }
             try_change(tree, |node| {
                 let normal = normalized(node);
                 if let Some((_, id)) = known.iter().find(|(key, _)| *key == normal) {

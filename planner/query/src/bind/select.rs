@@ -4,8 +4,8 @@ use conveyor_expr::ExprError;
 use conveyor_model::facts::SqlDialect;
 use conveyor_sql::ast::{
     BinaryOperator, Distinct, ExcludeSelectItem, Expr, GroupByExpr, Ident, NamedWindowExpr, OrderBy,
-    OrderByExpr, OrderByKind, Select, SelectItem, SelectItemQualifiedWildcardKind, WildcardAdditionalOptions,
-    WindowSpec, WindowType,
+    OrderByExpr, OrderByKind, RenameSelectItem, Select, SelectItem, SelectItemQualifiedWildcardKind,
+    WildcardAdditionalOptions, WindowSpec, WindowType,
 };
 use conveyor_sql::codes;
 use conveyor_sql::tree::{any, arguments, bare, integer, name_of};
@@ -13,7 +13,8 @@ use conveyor_sql::walk::try_change;
 
 use super::grouping_sets::Sets;
 use super::groups::{is_aggregate, is_over};
-use super::scope::{Column, Scope, unknown};
+use super::sample::Sample;
+use super::scope::{Column, Scope, find, unknown};
 use super::{Binder, postgres};
 use crate::relation::{Named, Op, Rel};
 use crate::trees::{Result, column, id_of, ids, refused, split};
@@ -41,6 +42,11 @@ impl Binder<'_> {
     ) -> Result<Selected> {
         self.check_clauses(select)?;
         let (mut rel, columns) = self.tables(&select.from, outer)?;
+        let sample = Sample::of_query(select.qualify.as_ref());
+        if let Some(sample) = &sample {
+            self.sample(&mut rel, sample)?;
+        }
+        let qualify = select.qualify.as_ref().filter(|_| sample.is_none());
         let mut scope = Scope::new(columns, outer);
         let all = [SelectItem::Wildcard(WildcardAdditionalOptions::default())];
         for item in if select.projection.is_empty() { &all[..] } else { &select.projection } {
@@ -48,9 +54,11 @@ impl Binder<'_> {
             scope.aliases.extend(items);
         }
         let [filter, having, qualify] =
-            [&select.selection, &select.having, &select.qualify].map(|clause| match clause {
+            [select.selection.as_ref(), select.having.as_ref(), qualify].map(|clause| match clause {
                 Some(tree) => {
-                    Ok(split(&self.with_windows(tree, Some(select), &scope)?, &BinaryOperator::And))
+                    let conditions =
+                        split(&self.with_windows(tree, Some(select), &scope)?, &BinaryOperator::And);
+                    self.expanded_conditions(conditions)
                 }
                 None => Result::Ok(Vec::new()),
             });
@@ -95,7 +103,8 @@ impl Binder<'_> {
                 refused("ORDER BY a column that SELECT DISTINCT lacks", error.offset, "select it too")
             })?;
         } else if !distinct_on.is_empty() {
-            self.keep_first(&mut rel, distinct_on, &order, 0, Some(1), false)?;
+            let inherited = order.is_empty().then(|| self.inherited_order(&mut rel)).flatten();
+            self.keep_first(&mut rel, distinct_on, inherited.as_ref().unwrap_or(&order), 0, Some(1), false)?;
         }
         Ok(Selected { rel, items, order })
     }
@@ -152,6 +161,9 @@ impl Binder<'_> {
                     other => other.to_string(),
                 };
                 let bound = self.with_windows(&postgres::as_column(tree), Some(select), scope)?;
+                if let Some(copies) = self.expanded(&bound, None)? {
+                    return Ok(copies);
+                }
                 let own = scope
                     .columns
                     .iter()
@@ -165,7 +177,8 @@ impl Binder<'_> {
             }
             other => return Err(refused(&format!("`{other}`"), None, "list the columns")),
         };
-        Ok(vec![(name, self.with_windows(tree, Some(select), scope)?)])
+        let bound = self.with_windows(tree, Some(select), scope)?;
+        Ok(self.expanded(&bound, Some(&name))?.unwrap_or_else(|| vec![(name, bound)]))
     }
 
     /// The columns of `*` after a path, which is empty or names a table or a struct.
@@ -182,7 +195,7 @@ impl Binder<'_> {
         let help =
             format!("select the fields by name, as `{}.field`; DESCRIBE lists them", path[path.len() - 1]);
         let fields = self.fields(&value, false).ok_or_else(|| {
-            refused("`.*` after a column that is not a stored struct", self.text.of(&path[0]), &help)
+            refused("`.*` after a column that is not known to be a struct", self.text.of(&path[0]), &help)
         })?;
         Ok(fields
             .into_iter()
@@ -197,8 +210,10 @@ impl Binder<'_> {
         scope: &Scope<'_>,
     ) -> Result<Vec<(String, Expr)>> {
         let mut columns = self.starred(path, scope)?;
-        if options.opt_ilike.is_some() || options.opt_rename.is_some() || options.opt_alias.is_some() {
-            return Err(self.text.refuse("RENAME, ILIKE or AS after *", "write * EXCLUDE (a), a AS b"));
+        if options.opt_ilike.is_some() || options.opt_alias.is_some() {
+            return Err(self
+                .text
+                .refuse("ILIKE or AS after *", "write COLUMNS('pattern'), or * RENAME (a AS b)"));
         }
         let excluded = match &options.opt_exclude {
             Some(ExcludeSelectItem::Single(name)) => std::slice::from_ref(name),
@@ -230,7 +245,19 @@ impl Binder<'_> {
                 None => columns.retain(|column| !is_meant(column)),
             }
         }
-        Ok(columns.into_iter().map(|column| (column.name, column.value)).collect())
+        let renamed = match &options.opt_rename {
+            Some(RenameSelectItem::Single(one)) => std::slice::from_ref(one),
+            Some(RenameSelectItem::Multiple(all)) => all,
+            None => &[],
+        };
+        let mut items =
+            Vec::from_iter(columns.iter().map(|column| (column.name.clone(), column.value.clone())));
+        for one in renamed {
+            let at = find(&columns, None, &one.ident, self.text)?;
+            let at = at.ok_or_else(|| unknown(&columns, std::slice::from_ref(&one.ident), self.text))?;
+            items[at].0.clone_from(&one.alias.value);
+        }
+        Ok(items)
     }
 
     /// Binds an expression, with the definitions of the windows that it names.

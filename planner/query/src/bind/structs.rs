@@ -1,15 +1,20 @@
 //! Expands a struct into its fields: `address.*`, `unnest(address)` and `unnest(items, recursive := true)`.
 //!
-//! Expressions are typed only when they are lowered. So this works for the stored columns of a table and their parts, whose types are known.
+//! Expressions are typed only when they are lowered. So this works for the stored columns of a table, and for what a SELECT computes from
+//! them without an aggregate or a union.
 
-use arrow::datatypes::DataType;
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType, Field, Schema};
+use conveyor_expr::dialect::Translator;
 use conveyor_sql::ast::{AccessExpr, Expr, FunctionArguments, Ident, Subscript};
-use conveyor_sql::tree::{arguments, bare, call_of, name_of, string, unnamed};
+use conveyor_sql::tree::{arguments, bare, call_of, name_of, string, text, unnamed};
+use conveyor_sql::walk::change_each;
 
 use super::Binder;
 use super::expression::member_of;
 use super::scope::Scope;
-use crate::trees::{Result, id_of};
+use crate::trees::{Result, column, id_of, ids, name_parameters};
 
 type Items = Vec<(String, Expr)>;
 
@@ -56,13 +61,34 @@ impl Binder<'_> {
         }
     }
 
+    /// As [`Self::stored_type`], but it also compiles an expression whose columns have known types.
+    fn computed_type(&self, tree: &Expr) -> Option<DataType> {
+        match (self.stored_type(tree), bare(tree)) {
+            (Some(stored), _) => return Some(stored),
+            (_, Expr::Identifier(_)) => return self.computed_type(self.definitions.get(&id_of(tree)?)?),
+            (_, Expr::Function(call)) if name_of(call) == "unnest" => {
+                return element(self.computed_type(arguments(call)?.first()?)?);
+            }
+            _ => {}
+        }
+        let field = |id| Some(Field::new(format!("c{id}"), self.computed_type(&column(id))?, true));
+        let schema = Arc::new(Schema::new(ids([tree]).into_iter().map(field).collect::<Option<Vec<_>>>()?));
+        let mut named = tree.clone();
+        change_each(&mut named, |node| match id_of(node) {
+            Some(id) => *node = Expr::Identifier(Ident::new(format!("c{id}"))),
+            None => name_parameters(node),
+        });
+        Translator::new(self.steps.dialect(), &schema).tree(&mut named, self.text.0).ok()?;
+        Some(conveyor_expr::Expr::compile(&text(&named), &schema).ok()?.data_type().clone())
+    }
+
     pub(super) fn element_type(&self, list: &Expr) -> Option<DataType> {
         element(self.stored_type(list)?)
     }
 
     /// The fields of a bound expression, if it is known to be a struct.
     pub(super) fn fields(&self, value: &Expr, is_recursive: bool) -> Option<Items> {
-        let DataType::Struct(fields) = self.stored_type(value)? else { return None };
+        let DataType::Struct(fields) = self.computed_type(value)? else { return None };
         let items = fields.iter().flat_map(|field| {
             let part = member_of(value, &Ident::new(field.name()));
             let inner = is_recursive.then(|| self.fields(&part, true)).flatten();
@@ -73,15 +99,11 @@ impl Binder<'_> {
 
     /// The columns of an item of a SELECT, if it unnests a struct.
     pub(super) fn unnested_fields(&mut self, item: &Expr, scope: &Scope<'_>) -> Result<Option<Items>> {
-        let Some((
-            operand @ (Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::CompoundFieldAccess { .. }),
-            is_recursive,
-        )) = unnested(item)
-        else {
+        let Some((operand, is_recursive)) = unnested(item) else {
             return Ok(None);
         };
         let mut value = self.expression(operand, scope)?;
-        if is_recursive && self.element_type(&value).is_some() {
+        if is_recursive && self.computed_type(&value).and_then(element).is_some() {
             value = call_of("unnest", &[&value])?;
         }
         Ok(self.fields(&value, is_recursive))

@@ -1,14 +1,15 @@
 //! Turns the subqueries of expressions into joins. Until then, a column stands for each.
 
 use conveyor_sql::ast::{BinaryOperator, Expr, LimitClause, Query, UnaryOperator};
-use conveyor_sql::tree::{any, bare, enclosed, integer, name_of, template};
+use conveyor_sql::tree::{any, bare, enclosed, integer, template};
 use conveyor_sql::walk::try_change;
 
 use super::Binder;
+use super::dependent::is_count;
 use super::scope::Scope;
 use crate::relation::{Kind, Op, Rel};
 use crate::trees::{
-    Id, Ids, Offset, Result, chain, column, equal, id_of, ids, refused, sides, substituted, truth,
+    Id, Ids, Offset, Result, chain, column, compared, id_of, ids, refused, sides, substituted, truth,
 };
 
 /// With whether it is not negated.
@@ -20,11 +21,21 @@ pub(super) enum Use {
 }
 
 #[derive(Clone)]
+struct Dependence {
+    columns: Ids,
+    is_one_group: bool,
+}
+
+#[derive(Clone)]
 pub(super) struct Subquery {
     usage: Use,
     /// Without the conditions on columns of the outer query, which are in `on`.
     rel: Rel,
     on: Vec<Expr>,
+    /// Set until a dependent join has freed `rel` from the outer query.
+    dependence: Option<Dependence>,
+    /// How IN compares its operand with the rows. ANY and ALL have other operators than `=`.
+    comparison: BinaryOperator,
     /// Its items, over the result of the join.
     values: Vec<Expr>,
     /// The column that counts the rows of a scalar subquery that may have several.
@@ -53,7 +64,6 @@ fn over_one_group(rel: &Rel, value: &Expr) -> Result<Option<(Rel, Expr)>> {
             &template("CASE WHEN $1 THEN $2 END", &[&chain(having, &BinaryOperator::And), value])?,
         ),
         Op::Aggregate { keys, calls } if keys.is_empty() => {
-            let is_count = |call: &Expr| matches!(call, Expr::Function(call) if name_of(call).contains("count") || name_of(call) == "approx_distinct");
             let zeros = calls
                 .iter()
                 .filter(|(_, call)| is_count(call))
@@ -92,17 +102,72 @@ impl Binder<'_> {
                 (rows, *value, is_one_group) = (Some(count), column(only), true);
             }
         }
-        let (on, id) = (self.decorrelate(&mut rel, first, is_one_group)?, self.fresh(""));
-        let rel = self.share(rel);
-        self.subqueries.insert(id, Subquery { usage, rel, on, values, rows, at, joined: None });
+        let on = self.joining_conditions(&mut rel, first, is_one_group, !matches!(usage, Use::Exists(_)))?;
+        let dependence =
+            on.is_none().then(|| Dependence { columns: self.outer_columns(&mut rel), is_one_group });
+        let (id, rel, on) = (self.fresh(""), self.share(rel), on.unwrap_or_default());
+        let comparison = BinaryOperator::Eq;
+        self.subqueries
+            .insert(id, Subquery { usage, rel, on, dependence, comparison, values, rows, at, joined: None });
         Ok(column(id))
+    }
+
+    /// Binds the subquery of `value op ANY (…)`. `value op ALL (…)` is the negation of that with the opposite operator.
+    pub(super) fn quantified(
+        &mut self,
+        query: &Query,
+        op: &BinaryOperator,
+        is_any: bool,
+        scope: &Scope<'_>,
+    ) -> Result<Expr> {
+        use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+        let opposite = [[Eq, NotEq], [NotEq, Eq], [Lt, GtEq], [GtEq, Lt], [Gt, LtEq], [LtEq, Gt]];
+        let Some([_, opposite]) = opposite.into_iter().find(|[own, _]| own == op) else {
+            return Err(refused(
+                &format!("`{op}` with ANY or ALL"),
+                self.start_of(&query.body),
+                "write EXISTS",
+            ));
+        };
+        let found = self.set_aside(query, Use::In(is_any), scope)?;
+        let [key, extreme] = [""; 2].map(|name| self.fresh(name));
+        let subquery =
+            id_of(&found).and_then(|id| self.subqueries.get_mut(&id)).expect("it was just set aside");
+        subquery.comparison = if is_any { op.clone() } else { opposite };
+        // Only the extreme value matters, and whether there are nulls.
+        if let ([value], [], None) = (&subquery.values[..], &subquery.on[..], &subquery.dependence)
+            && !matches!(op, Eq | NotEq)
+        {
+            let call = template(
+                if matches!(subquery.comparison, Gt | GtEq) { "min($1)" } else { "max($1)" },
+                &[value],
+            )?;
+            let keys = vec![(key, template("$1 IS NULL", &[value])?)];
+            subquery.rel.push(Op::Aggregate { keys, calls: vec![(extreme, call)] });
+            subquery.values = vec![column(extreme)];
+        }
+        Ok(found)
+    }
+
+    /// A subquery in the form in which it can be joined to this relation.
+    fn joinable(&mut self, id: Id, rel: &mut Rel) -> Result<Subquery> {
+        let mut subquery = self.subqueries[&id].clone();
+        if let Some(Dependence { is_one_group, .. }) = subquery.dependence.take() {
+            subquery.on = self.make_independent(rel, &mut subquery.rel, is_one_group, subquery.at)?;
+            subquery.rel = self.share(subquery.rel);
+        }
+        Ok(subquery)
     }
 
     /// The columns of a tree, with those of its subqueries' conditions.
     pub(super) fn reads(&self, tree: &Expr) -> Ids {
+        let of_subquery = |subquery: &Subquery| match &subquery.dependence {
+            Some(dependence) => dependence.columns.clone(),
+            None => ids(&subquery.on),
+        };
         ids([tree])
             .into_iter()
-            .flat_map(|id| self.subqueries.get(&id).map_or([id].into(), |subquery| ids(&subquery.on)))
+            .flat_map(|id| self.subqueries.get(&id).map_or([id].into(), of_subquery))
             .collect()
     }
 
@@ -133,14 +198,14 @@ impl Binder<'_> {
                 Expr::UnaryOp { op: UnaryOperator::Not, expr } => (&**expr, false),
                 test => (test, true),
             };
-            let found = self.subquery_of(test).map(|(id, operands)| (self.subqueries[&id].clone(), operands));
-            let Some((subquery @ Subquery { usage: Use::Exists(holds) | Use::In(holds), .. }, mut operands)) =
-                found
-            else {
+            let found =
+                self.subquery_of(test).map(|(id, operands)| (id, self.subqueries[&id].usage, operands));
+            let Some((id, Use::Exists(holds) | Use::In(holds), mut operands)) = found else {
                 self.attach(rel, &mut condition)?;
                 rel.push(Op::Filter(vec![condition]));
                 continue;
             };
+            let subquery = self.joinable(id, rel)?;
             let on = self.matching(rel, &subquery, &mut operands)?;
             rel.join(
                 if holds == wanted { Kind::Semi } else { Kind::Anti },
@@ -165,13 +230,13 @@ impl Binder<'_> {
     pub(super) fn attach(&mut self, rel: &mut Rel, tree: &mut Expr) -> Result<()> {
         try_change(tree, |node| {
             let Some((id, mut operands)) = self.subquery_of(node) else { return Ok(()) };
-            let subquery = self.subqueries[&id].clone();
+            let joined = self.subqueries[&id].joined.as_ref();
+            if let Some(value) = joined.filter(|value| ids([*value]).is_subset(&rel.columns())) {
+                *node = enclosed(value);
+                return Ok(());
+            }
+            let subquery = self.joinable(id, rel)?;
             let value = match subquery.usage {
-                _ if let Some(joined) =
-                    subquery.joined.as_ref().filter(|value| ids([*value]).is_subset(&rel.columns())) =>
-                {
-                    joined.clone()
-                }
                 Use::Scalar => {
                     rel.join(Kind::Left, subquery.rel, subquery.on, subquery.at);
                     subquery.rows.into_iter().for_each(|rows| rel.push(Op::CheckScalar(rows, subquery.at)));
@@ -197,6 +262,13 @@ impl Binder<'_> {
 
     /// The conditions under which a row of the subquery makes IN or EXISTS true.
     fn matching(&mut self, rel: &mut Rel, subquery: &Subquery, operands: &mut [Expr]) -> Result<Vec<Expr>> {
+        if operands.len() > 1 && subquery.comparison != BinaryOperator::Eq {
+            return Err(refused(
+                "ANY or ALL with several columns",
+                subquery.at,
+                "write EXISTS or NOT EXISTS",
+            ));
+        }
         if !operands.is_empty() && operands.len() != subquery.values.len() {
             return Err(refused(
                 &format!("comparing {} value(s) with {} columns", operands.len(), subquery.values.len()),
@@ -208,7 +280,7 @@ impl Binder<'_> {
         Ok(operands
             .iter()
             .zip(&subquery.values)
-            .map(|(ours, theirs)| equal(ours, theirs))
+            .map(|(ours, theirs)| compared(ours, subquery.comparison.clone(), theirs))
             .chain(subquery.on.iter().cloned())
             .collect())
     }

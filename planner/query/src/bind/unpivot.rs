@@ -1,11 +1,7 @@
 //! Binds UNPIVOT.
 
-use conveyor_sql::ast::{
-    Array, Expr, ExprWithAlias, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, NullInclusion,
-    TableFactor, WildcardAdditionalOptions,
-};
+use conveyor_sql::ast::{Array, Expr, ExprWithAlias, Ident, NullInclusion, TableFactor};
 use conveyor_sql::tree::{bare, name_of, quoted, string, template};
-use regex::Regex;
 
 use super::Binder;
 use super::expression::member_of;
@@ -42,9 +38,6 @@ impl Binder<'_> {
                 values.push(tree);
             }
         }
-        if values.is_empty() {
-            return Err(self.text.refuse("UNPIVOT of no column", "DESCRIBE lists the columns of the table"));
-        }
         let (used, pair) = (ids(&values), self.fresh(&value.value));
         let [names, values] = [names, values].map(|elem| Expr::Array(Array { elem, named: false }));
         rel.push(Op::Unnest(pair, Box::new(template("arrays_zip($1, $2)", &[&names, &values])?)));
@@ -63,18 +56,8 @@ impl Binder<'_> {
         let unclear = refused("this entry of UNPIVOT", self.text.place(entry), HELP);
         if let Expr::Function(call) = bare(entry)
             && name_of(call) == "columns"
-            && let FunctionArguments::List(list) = &call.args
-            && let [FunctionArg::Unnamed(which)] = &list.args[..]
         {
-            let all = self.wildcard(&[], &WildcardAdditionalOptions::default(), scope)?;
-            return match which {
-                FunctionArgExpr::Wildcard => Ok(all),
-                FunctionArgExpr::WildcardWithOptions(options) => self.wildcard(&[], options, scope),
-                FunctionArgExpr::Expr(pattern) if let Some(Ok(pattern)) = string(pattern).map(Regex::new) => {
-                    Ok(all.into_iter().filter(|(name, _)| pattern.is_match(name)).collect())
-                }
-                _ => Err(unclear),
-            };
+            return Ok(self.chosen(call, scope)?.columns);
         }
         let as_name = string(entry).map(|name| Expr::Identifier(Ident::new(name)));
         let value = self.expression(as_name.as_ref().unwrap_or(entry), scope)?;

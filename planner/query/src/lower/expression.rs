@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::datatypes::{DataType, SchemaRef};
 use conveyor_expr::dialect::{Translator, Zone};
-use conveyor_expr::{ExprError, keys};
+use conveyor_expr::{ExprError, without_spaces};
 use conveyor_model::hash::fnv1a;
-use conveyor_model::types::type_name;
 use conveyor_sql::ast::{Expr, Ident, Value};
 use conveyor_sql::codes;
 use conveyor_sql::tree::{bare, is_keyword, template, text};
@@ -14,42 +13,21 @@ use conveyor_sql::walk::try_change;
 use serde_json::Map;
 
 use super::{Lowering, Rows, ungrouped};
-use crate::trees::{Id, Result, column, correlated, each, id_of};
+use crate::trees::{Id, Result, column, correlated, each, id_of, name_parameters};
 
 /// Longer SQL is hashed to name its column.
 const MAX_NAME: usize = 60;
 
 /// A name after this SQL that is not `taken`. State is found by such names, so they change when the SQL does.
 pub(super) fn unused_name(sql: &str, taken: &mut BTreeSet<String>) -> String {
+    let sql = without_spaces(sql);
     let name = if sql.len() > MAX_NAME {
-        format!("value_{:016x}", fnv1a(sql))
+        format!("value_{:016x}", fnv1a(&sql))
     } else {
         sql.replace(['"', '\\'], "")
     };
     let mut names = std::iter::once(name.clone()).chain((2..).map(|number| format!("{name}_{number}")));
     names.find(|name| taken.insert(name.clone())).expect("the numbers do not end")
-}
-
-/// The type that values of both can be compared and mixed in, or else their names.
-pub(super) fn common_type(a: &DataType, b: &DataType) -> std::result::Result<DataType, String> {
-    match (a, b) {
-        _ if a.equals_datatype(b)
-            && (a == b || matches!(a, DataType::List(item) if !item.data_type().is_nested())) =>
-        {
-            Ok(a.clone())
-        }
-        (DataType::Null, other) | (other, DataType::Null) => Ok(other.clone()),
-        (DataType::Date32, time @ DataType::Timestamp(..))
-        | (time @ DataType::Timestamp(..), DataType::Date32) => Ok(time.clone()),
-        (DataType::Timestamp(a, zone), DataType::Timestamp(b, other)) => {
-            Ok(DataType::Timestamp(*a.max(b), zone.clone().or(other.clone())))
-        }
-        _ => match keys::common_type(a, b) {
-            Some(DataType::Decimal256(_, scale)) if scale <= 38 => Ok(DataType::Decimal128(38, scale)),
-            common => common
-                .ok_or_else(|| format!("{} on one side and {} on the other", type_name(a), type_name(b))),
-        },
-    }
 }
 
 pub(super) fn compile(tree: &Expr, schema: &SchemaRef) -> Result<DataType> {
@@ -105,6 +83,7 @@ impl Lowering<'_> {
     fn with_names(&self, rows: &Rows, tree: &Expr) -> Result<Expr> {
         let mut tree = bare(tree).clone();
         try_change(&mut tree, |node| {
+            name_parameters(node);
             let is_pending = rows.pending_bound(node).is_some();
             let (Some(id), Expr::Identifier(column)) = (id_of(node), &mut *node) else { return Ok(()) };
             if is_pending {

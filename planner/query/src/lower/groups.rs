@@ -112,6 +112,9 @@ impl Lowering<'_> {
         let (bounds, partition): (Vec<_>, Vec<_>) =
             over.partition.iter().cloned().partition(|tree| rows.pending_bound(tree).is_some());
         let key = self.columns(&mut rows, &partition)?;
+        if let Some(parts) = self.with_local_frames(&rows, over)? {
+            return self.rel(&parts, needed);
+        }
         let mut taken = self.taken_names(&rows);
         if let Some((limit @ ..=MAX_TOP, ties)) =
             over.limit.filter(|_| !ids(terms(&over.order)).is_empty() && !self.is_by_arrival(&rows, over))

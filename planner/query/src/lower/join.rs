@@ -13,7 +13,7 @@ use conveyor_sql::codes;
 use conveyor_sql::tree::{bare, template};
 use serde_json::{Value, json};
 
-use super::expression::{common_type, unused_name};
+use super::expression::unused_name;
 use super::keyless::RIGHT_BOUNDS;
 use super::{BOUNDS, Lowering, Rows};
 use crate::relation::{Join, Kind, Op, Rel};
@@ -51,7 +51,11 @@ impl Lowering<'_> {
                     .for_each(|(all, key)| all.push(key));
             }
         }
-        let mut settings = self.times(join, [&mut left, &mut right], &mut rest)?;
+        let mut settings = if join.is_as_of {
+            self.as_of(join, [&mut left, &mut right], &std::mem::take(&mut rest))?
+        } else {
+            self.within(join, [&left, &right])
+        };
         if keys[0].is_empty() {
             let only_exists = matches!(join.kind, Kind::Semi | Kind::Anti) && ids(&rest).is_subset(&own);
             if !(only_exists || join.is_as_of || join.left.is_single() || join.right.is_single()) {
@@ -114,15 +118,16 @@ impl Lowering<'_> {
                 .at(self.text.place(both[0]))
                 .help("CAST one of them")
         };
-        let common = common_type(&a, &b).map_err(mismatch)?;
+        let common = self.key_type(&a, &b).map_err(mismatch)?;
         let form = match common {
             _ if !is_null_safe => "$1",
             DataType::Boolean => "$1 IS TRUE",
             _ if common.is_numeric() => "coalesce($1, 0)",
             _ => "coalesce(CAST($1 AS VARCHAR), '')",
         };
-        let [left, right] = both
-            .map(|side| template(form, &[&if a == b { side.clone() } else { cast(Some(side), &common)? }]));
+        let [left, right] = [(both[0], &a), (both[1], &b)].map(|(side, of)| {
+            template(form, &[&if a == b { side.clone() } else { self.converted(side, of, &common)? }])
+        });
         Ok([left?, right?])
     }
 

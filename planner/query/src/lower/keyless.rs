@@ -1,11 +1,10 @@
 //! Joins without an equality between their sides. In general, they get a constant key and test every pair. Bands and alternatives of equalities do better.
 
 use arrow::datatypes::DataType;
-use conveyor_expr::dialect::cast;
 use conveyor_sql::ast::{BinaryOperator, Expr, Value};
 use conveyor_sql::tree::template;
 
-use super::expression::common_type;
+use super::casts::common_type;
 use super::join_times::inequalities;
 use super::{Lowering, Rows};
 use crate::relation::{Join, Kind, Op, Rel};
@@ -67,9 +66,7 @@ impl Lowering<'_> {
             .filter(|_| types[0] == types[1] || !types.contains(&DataType::Float32))?;
         let [first, second] = [0, 1].map(|side| match &common {
             _ if types[side] == common => Ok(both[side].clone()),
-            // This cast knows the pipeline's time zone.
-            DataType::Timestamp(_, Some(_)) => template("CAST($1 AS TIMESTAMPTZ)", &[both[side]]),
-            _ => cast(Some(both[side]), &common),
+            _ => self.converted(both[side], &types[side], &common),
         });
         Some([first.ok()?, second.ok()?])
     }

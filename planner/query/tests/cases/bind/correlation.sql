@@ -1,4 +1,4 @@
--- Conditions on the outer query move up to the join.
+-- Conditions on the outer query move up to the join. Where they cannot, a job makes a dependent join.
 
 -- An equality becomes a key of the aggregate.
 SELECT (SELECT max(z) FROM c WHERE j + 1 = k AND x > 0) AS n FROM a
@@ -54,28 +54,92 @@ SELECT x FROM a WHERE EXISTS (FROM (FROM b WHERE y = x) JOIN (FROM c WHERE z = a
 
 -- It cannot leave an input that a join pads with nulls.
 SELECT x FROM a WHERE EXISTS (FROM b LEFT JOIN (FROM c WHERE z = x) USING (j))
---> error[unsupported] at 1:66: this use of an outer query's column in a subquery is not supported
---> help: compare it with `=` in the WHERE of the subquery directly inside it; or write a join, or a window function
+--> from a
+--> compute coalesce(x, 0)
+--> join semi where(x IS NOT DISTINCT FROM x_2) on(coalesce(x, 0): coalesce(x, 0)_2) select(x: x_2)
+-->   from b
+-->   compute 0
+-->   join inner on(0) select(x)
+-->     from a
+-->     aggregate key(x)  => $1
+-->     compute 0
+-->   compute coalesce(x, 0)
+-->   join left where(x IS NOT DISTINCT FROM x_2) on(j, coalesce(x, 0)) select(x: x_2)
+-->     from c
+-->     join inner on(z: x) select(x)
+-->       from $1
+-->     compute coalesce(x, 0)
+-->   compute coalesce(x, 0)_2: coalesce(x, 0)
+--> select x
 
 SELECT x FROM a WHERE EXISTS (FROM (FROM b WHERE y = x) FULL JOIN c USING (j))
---> error[unsupported] at 1:54: this use of an outer query's column in a subquery is not supported
---> help: compare it with `=` in the WHERE of the subquery directly inside it; or write a join, or a window function
+--> from a
+--> compute coalesce(x, 0)
+--> join semi where(x IS NOT DISTINCT FROM "coalesce(x, x_2)") on(coalesce(x, 0): coalesce(coalesce(x, x_2), 0)) select(coalesce(x, x_2))
+-->   from b
+-->   join inner on(y: x) select(x)
+-->     from a
+-->     aggregate key(x)  => $1
+-->   compute j_2: j, coalesce(x, 0)
+-->   join full where(x IS NOT DISTINCT FROM x_2) on(j_2: j, coalesce(x, 0)) select(x: x_2)
+-->     from c
+-->     compute 0
+-->     join inner on(0) select(x)
+-->       from $1
+-->       compute 0
+-->     compute coalesce(x, 0)
+-->   compute coalesce(x, x_2)
+-->   compute coalesce("coalesce(x, x_2)", 0)
+--> select x
 
--- Nor the versions of an ASOF join.
+-- Nor the versions of an ASOF join, which takes no key whose nulls are equal.
 SELECT x FROM a WHERE EXISTS (FROM clicks ASOF JOIN (FROM visits WHERE w = x) ON t >= u)
---> error[unsupported] at 1:76: this use of an outer query's column in a subquery is not supported
---> help: compare it with `=` in the WHERE of the subquery directly inside it; or write a join, or a window function
+--> error[unsupported] at 1:54: this condition of an ASOF join is not supported
+--> help: write equalities, and one comparison such as left.time >= right.time
 
 -- An inequality cannot be a key.
 SELECT (SELECT max(z) FROM c WHERE j < k) FROM a
---> error[unsupported] at 1:36: this use of an outer query's column in a subquery is not supported
---> help: compare it with `=` in the WHERE of the subquery directly inside it; or write a join, or a window function
+--> from a
+--> compute coalesce(k, 0)
+--> join left where(k IS NOT DISTINCT FROM k_2) on(coalesce(k, 0)) select(k: k_2, max(z))
+-->   from c
+-->   compute 0
+-->   join inner where(j < k) on(0) select(k)
+-->     from a
+-->     aggregate key(k)
+-->     compute 0
+-->   aggregate key(k) compute(max(z))
+-->   compute coalesce(k, 0)
+--> select (SELECT max(z) FROM c WHERE j < k): max(z)
 
 -- With a key, this aggregate would lose its row for an empty input.
 FROM a WHERE x IN (SELECT count(*) FROM c WHERE j = k)
---> error[unsupported] at 1:49: this use of an outer query's column in a subquery is not supported
---> help: compare it with `=` in the WHERE of the subquery directly inside it; or write a join, or a window function
+--> from a
+--> compute coalesce(k, 0)
+--> join semi where(k IS NOT DISTINCT FROM k_2) on(x: coalesce(count(*), 0), coalesce(k, 0): coalesce(k, 0)_2) select(k: k_2)
+-->   from a
+-->   aggregate key(k)  => $1
+-->   compute coalesce(k, 0)
+-->   join left where(k IS NOT DISTINCT FROM k_2) on(coalesce(k, 0)) select(count(*), k: k_2)
+-->     from c
+-->     join inner on(j: k) select(k)
+-->       from $1
+-->     aggregate key(k) compute(count(*))
+-->     compute coalesce(k, 0)
+-->   compute coalesce("count(*)", 0)
+-->   compute coalesce(k, 0)_2: coalesce(k, 0)
+--> select k, x, s
 
 SELECT (SELECT max(z + x) FROM c) FROM a
---> error[unsupported] at 1:24: this use of an outer query's column in a subquery is not supported
---> help: compare it with `=` in the WHERE of the subquery directly inside it; or write a join, or a window function
+--> from a
+--> compute coalesce(x, 0)
+--> join left where(x IS NOT DISTINCT FROM x_2) on(coalesce(x, 0)) select(max(z + x), x: x_2)
+-->   from c
+-->   compute 0
+-->   join inner on(0) select(x)
+-->     from a
+-->     aggregate key(x)
+-->     compute 0
+-->   aggregate key(x) compute(max(z + x))
+-->   compute coalesce(x, 0)
+--> select (SELECT max(z + x) FROM c): max(z + x)

@@ -44,16 +44,23 @@ SELECT k ^ 2 FROM a
 --> help: write power(x, y)
 
 FROM a WHERE x > ANY (SELECT y FROM b)
---> error[unsupported] at 1:14: this comparison with ANY or ALL is not supported
---> help: compare with the subquery's min() or max()
+--> from a
+--> compute 0
+--> join semi where(x > "min(y)") on(0) select(min(y))
+-->   from b
+-->   compute y IS NULL
+-->   aggregate key(y IS NULL) compute(min(y))
+-->   compute 0
+--> select k, x, s
 
 FROM docs WHERE k > ALL (l)
 --> error[unsupported] at 1:17: ANY or ALL of a list is not supported
 --> help: write list_contains(list, x), or IN (…)
 
 SELECT rank() OVER (ORDER BY COLUMNS('k')) FROM a
---> error[unsupported] at 1:30: COLUMNS is not supported
---> help: list the columns
+--> from a
+--> over orderBy(k) compute(rank(): rank() OVER ())
+--> select k: rank()
 
 SELECT ARRAY(SELECT y FROM b) FROM a
 --> error[unsupported] at 1:8: a subquery as a list is not supported

@@ -91,12 +91,16 @@ FROM a RIGHT SEMI JOIN b USING (k)
 --> help: write INNER, LEFT, RIGHT, FULL, SEMI, ANTI or ASOF JOIN
 
 FROM a, LATERAL (SELECT y FROM b WHERE b.k = a.k)
---> error[unsupported] at 1:9: LATERAL is not supported
---> help: join with a query that groups or ranks by the key, or write UNNEST without it
+--> from a
+--> join inner on(k) select(y)
+-->   from b
+--> select k, x, s, y
 
 FROM a TABLESAMPLE (10 PERCENT)
---> error[unsupported] at 1:6: `a TABLESAMPLE (10 PERCENT)` is not supported
---> help: write a table or a subquery, with at most an alias
+--> from a
+--> over compute(row_number())
+--> filter left(md5(concat("row_number()", ' ', '0')), 8) <= '19999999'
+--> select k, x, s
 
 FROM a MATCH_RECOGNIZE (PATTERN (up) DEFINE up AS x > 1)
 --> error[unsupported] at 1:8: MATCH_RECOGNIZE is not supported
@@ -120,8 +124,20 @@ SELECT e FROM docs JOIN LATERAL unnest(l) AS u (e) ON true
 
 -- A left join would keep empty lists, so it is no plain UNNEST.
 SELECT e FROM docs LEFT JOIN unnest(l) AS u (e) ON true
---> error[unknown-column] at 1:37: there is no column `l`
---> help: the columns here include 
+--> from docs
+--> compute coalesce(CAST(l AS VARCHAR), '')
+--> join left where(true AND l IS NOT DISTINCT FROM l_2) on(coalesce(CAST(l AS VARCHAR), '')) select(l: l_2, unnest)
+-->   from docs
+-->   filter false
+-->   aggregate compute(rows: count(*))
+-->   compute 0
+-->   join inner on(0) select(l)
+-->     from docs
+-->     aggregate key(l)
+-->     compute 0
+-->   sql SELECT "l", UNNEST(l) AS "unnest" FROM input
+-->   compute coalesce(CAST(l AS VARCHAR), '')
+--> select e: unnest
 
 -- UNNEST keeps the event time too.
 SELECT unnest([k, v]) AS e FROM clicks

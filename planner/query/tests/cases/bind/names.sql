@@ -126,12 +126,12 @@ SELECT other.* FROM a
 --> help: the tables here include a
 
 SELECT * RENAME (k AS n) FROM a
---> error[unsupported]: RENAME, ILIKE or AS after * is not supported
---> help: write * EXCLUDE (a), a AS b
+--> from a
+--> select n: k, x, s
 
 SELECT * ILIKE 'k%' FROM a
---> error[unsupported]: RENAME, ILIKE or AS after * is not supported
---> help: write * EXCLUDE (a), a AS b
+--> error[unsupported] at 1:10: ILIKE or AS after * is not supported
+--> help: write COLUMNS('pattern'), or * RENAME (a AS b)
 
 SELECT k AS (m, n) FROM a
 --> error[unsupported]: `k AS (m, n)` is not supported
@@ -185,5 +185,5 @@ SELECT e.* FROM docs, unnest(parts) AS u (e)
 --> select p: unnest['p']
 
 SELECT x.* FROM a
---> error[unsupported] at 1:8: `.*` after a column that is not a stored struct is not supported
+--> error[unsupported] at 1:8: `.*` after a column that is not known to be a struct is not supported
 --> help: select the fields by name, as `x.field`; DESCRIBE lists them

@@ -62,12 +62,12 @@ UNPIVOT b ON COLUMNS('^[ky]')
 --> select j, name: unnest['1'], value: unnest['2']
 
 UNPIVOT b ON COLUMNS('nothing')
---> error[unsupported] at 1:1: UNPIVOT of no column is not supported
+--> error[unknown-column] at 1:14: this call of COLUMNS matches no column
 --> help: DESCRIBE lists the columns of the table
 
 UNPIVOT b ON COLUMNS(1)
---> error[unsupported] at 1:14: this entry of UNPIVOT is not supported
---> help: write UNPIVOT t ON a, b INTO NAME n VALUE v; after ON, COLUMNS(* EXCLUDE (id)) and COLUMNS('pattern') work too
+--> error[unsupported] at 1:14: this call of COLUMNS is not supported
+--> help: write COLUMNS(*), COLUMNS(* EXCLUDE (id)), COLUMNS('pattern') or COLUMNS(['a', 'b']), in SELECT or WHERE
 
 UNPIVOT b ON j + y
 --> error[unsupported] at 1:14: this entry of UNPIVOT is not supported

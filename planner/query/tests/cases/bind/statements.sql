@@ -99,7 +99,7 @@ SELECT k INTO other FROM a
 -- The parser refuses this one.
 SELECT k, x EXCLUDE (x) FROM a
 --> error[syntax] at 1:13: Expected: end of statement, found: EXCLUDE
---> help: look for a missing comma, parenthesis or semicolon before this; a keyword as a name needs double quotes; USING SAMPLE, EXCLUDE in frames and lambdas are not supported; for a sample, write `ORDER BY md5(concat(id, 'seed')) LIMIT 10` with a unique column
+--> help: look for a missing comma, parenthesis or semicolon before this; a keyword as a name needs double quotes; EXCLUDE in frames is not supported
 
 SELECT k FROM docs LATERAL VIEW explode(l) e AS n
 --> error[unsupported] at 1:20: LATERAL VIEW is not supported

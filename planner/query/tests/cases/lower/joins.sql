@@ -145,16 +145,32 @@ SELECT w FROM clicks ASOF JOIN visits ON t >= u
 --> select w
 
 FROM clicks ASOF JOIN visits ON t > u
---> error[unsupported] at 1:23: this condition of an ASOF join is not supported
---> help: write equalities, and one comparison left.time >= right.time
+--> from clicks
+--> filter to_timestamp_micros(order_key(t) - 1) IS NOT NULL
+--> compute to_timestamp_micros(order_key(t) - 1)
+--> compute 0
+--> join inner asOf(true) eventTime(to_timestamp_micros(order_key(t) - 1): to_timestamp_micros(order_key(u))) on(0) select(k: k_2, u, w)
+-->   from visits
+-->   filter to_timestamp_micros(order_key(u)) IS NOT NULL
+-->   compute to_timestamp_micros(order_key(u))
+-->   compute 0
+--> select k, v, t, k_1: k_2, w, u
 
 FROM clicks ASOF JOIN visits ON t <= u
---> error[unsupported] at 1:23: this condition of an ASOF join is not supported
---> help: write equalities, and one comparison left.time >= right.time
+--> from clicks
+--> filter to_timestamp_micros(-order_key(t)) IS NOT NULL
+--> compute to_timestamp_micros(-order_key(t))
+--> compute 0
+--> join inner asOf(true) eventTime(to_timestamp_micros(-order_key(t)): to_timestamp_micros(-order_key(u))) on(0) select(k: k_2, u, w)
+-->   from visits
+-->   filter to_timestamp_micros(-order_key(u)) IS NOT NULL
+-->   compute to_timestamp_micros(-order_key(u))
+-->   compute 0
+--> select k, v, t, k_1: k_2, w, u
 
 FROM clicks ASOF JOIN visits ON t >= u AND v < w
 --> error[unsupported] at 1:23: this condition of an ASOF join is not supported
---> help: write equalities, and one comparison left.time >= right.time
+--> help: write equalities, and one comparison such as left.time >= right.time
 
 -- Bounds on both event times become `within`.
 -- with: stream

@@ -196,7 +196,7 @@ SELECT s FROM a FULL JOIN c ON k = j OR x = z
 
 SELECT v FROM clicks ASOF JOIN visits ON (v = w OR clicks.k = w) AND t >= u
 --> error[unsupported] at 1:32: this condition of an ASOF join is not supported
---> help: write equalities, and one comparison left.time >= right.time
+--> help: write equalities, and one comparison such as left.time >= right.time
 
 -- Not in a stream.
 -- with: stream

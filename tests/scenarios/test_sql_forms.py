@@ -1,0 +1,77 @@
+"""Implicit casts, calendars, lambdas, dependent joins, samples and summaries against DuckDB."""
+
+import csv
+import io
+
+import pytest
+from answers import difference
+from expressions import TABLE
+from rigs import ROOT
+from sql_scripts import script
+
+QUERIES = [line.rstrip(";") for line in (ROOT / "tests/scenarios/forms.sql").read_text().splitlines() if line and not line.startswith("--")]
+VIEW = "CREATE VIEW t AS FROM 't.parquet'; CREATE VIEW o AS FROM t;\n"
+
+
+@pytest.fixture(autouse=True)
+def table(db):
+    db.execute(f"COPY ({TABLE}) TO 't.parquet'; {VIEW}")
+
+
+def rows(job, sql):
+    done = script(job, VIEW + sql)
+    assert done.returncode == 0, done.stderr
+    return list(csv.DictReader(io.StringIO(done.stdout)))
+
+
+@pytest.mark.parametrize("zone", ["UTC", "America/New_York", "Asia/Kolkata"])
+def test_each_form_gives_duckdbs_rows(zone, job, db):
+    start = f"SET TimeZone = '{zone}';\n"
+    db.execute(start)
+    queries = QUERIES if zone == "UTC" else [sql for sql in QUERIES if {"z", "day", "TIMESTAMPTZ"} & set(sql.translate(str.maketrans("(),.:", "     ")).split())]
+    done = script(job, start + VIEW + "".join(f"COPY ({sql}) TO 'out/{n}.parquet';\n" for n, sql in enumerate(queries)))
+    assert done.returncode == 0, done.stderr
+    found = {sql: difference(db.sql(f"FROM 'out/{n}.parquet'").fetchall(), db.sql(sql).fetchall()) for n, sql in enumerate(queries)}
+    assert not any(found.values()), "\n".join(f"{why}: {sql}" for sql, why in found.items() if why)
+
+
+def test_a_quotient_from_a_subquery_is_rounded_exactly(job):
+    rates = "WITH rates AS (SELECT cents, (cents / 100)::DECIMAL(9, 2) / 30 AS daily FROM range(1, 6001) r(cents))"
+    wrong = "round(daily * 15, 2)::DECIMAL(9, 2) * 100 <> (cents + 1) // 2 OR floor(daily * 3000) <> cents"
+    assert rows(job, f"{rates} SELECT count(*) FILTER ({wrong}) AS wrong FROM rates") == [{"wrong": "0"}]
+
+
+def test_a_join_removes_the_rows_whose_cast_would_fail(job):
+    texts = "(SELECT id, n, if(n = 1, 'bad', id::VARCHAR) AS x FROM t)"
+    joined = f"SELECT CAST(x AS INT) AS x FROM {texts} JOIN (SELECT DISTINCT n FROM t WHERE id = 1) USING (n)"
+    assert rows(job, f"SELECT sum(x) AS total FROM ({joined}) WHERE x > 15") == [{"total": "38"}]
+
+
+def test_a_row_that_fails_in_a_lambda_is_a_dead_letter(job):
+    job.add([{"n": 1, "l": ["1", "2"]}, {"n": 2, "l": ["x"]}, {"n": 3, "l": []}])
+    job.define(steps=[{"compute": {"l": "list_transform(l, x -> x::INT / 2 + n)"}}], edition=2).run()
+    assert {row["n"]: row["l"] for row in job.rows()} == {1: [1.5, 2], 3: []} and len(job.dead_letters()) == 1
+
+
+@pytest.mark.parametrize(("clause", "least", "most"), [
+    ("USING SAMPLE 50", 50, 50), ("USING SAMPLE reservoir(50 ROWS) REPEATABLE (3)", 50, 50), ("TABLESAMPLE 10% (bernoulli)", 150, 250),
+    ("WHERE range % 2 = 0 USING SAMPLE 10 PERCENT", 60, 140),
+])
+def test_a_sample_has_its_size_and_covers_the_table(clause, least, most, job):
+    chosen = [int(row["range"]) for row in rows(job, f"SELECT * FROM range(2000) {clause}")]
+    assert least <= len(set(chosen)) == len(chosen) <= most and min(chosen) < 300 and max(chosen) > 1700
+
+
+def test_another_seed_gives_another_sample(job):
+    first, again, other = (rows(job, f"SELECT id FROM t USING SAMPLE 5 ROWS (reservoir, {seed}) ORDER BY id") for seed in (1, 1, 2))
+    assert first == again != other
+
+
+def test_a_summary_has_duckdbs_columns_and_exact_figures(job, db):
+    ours, theirs = rows(job, "SUMMARIZE t"), db.sql("SUMMARIZE t")
+    assert list(ours[0]) == theirs.columns
+    for own, other in zip(ours, (dict(zip(theirs.columns, row, strict=True)) for row in theirs.fetchall()), strict=True):
+        exact = ["column_name", "column_type", "min", "max", "count", "null_percentage"]
+        assert [own[name] for name in exact] == [str(other[name]) for name in exact]
+        assert [own[name] == "" for name in ("avg", "std", "q50")] == [other[name] is None for name in ("avg", "std", "q50")], own
+    assert [(row["column_name"], row["q50"]) for row in rows(job, "SUMMARIZE SELECT id, [n] AS l, i > 0 AS b FROM t")] == [("id", "11"), ("l", ""), ("b", "")]

@@ -23,8 +23,8 @@ mod standard;
 mod types;
 mod zone;
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 
 use arrow_schema::{DataType, SchemaRef};
 use conveyor_model::advice::literal;
@@ -108,7 +108,7 @@ pub struct Translator<'a> {
     /// Every type that a rule has asked for was known.
     is_complete: bool,
     /// The types that rules have asked for, by the text of their expressions.
-    types: RefCell<BTreeMap<String, Result<DataType>>>,
+    types: Mutex<BTreeMap<String, Result<DataType>>>,
 }
 
 impl<'a> Translator<'a> {
@@ -122,7 +122,7 @@ impl<'a> Translator<'a> {
             quotients: BTreeSet::new(),
             warnings: Vec::new(),
             is_complete: true,
-            types: RefCell::default(),
+            types: Mutex::default(),
         }
     }
 

@@ -248,14 +248,7 @@ fn syntax(message: &str, sql: &str) -> ExprError {
         Some((at, numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
     });
     let wrong = |message: &str| ExprError {
-        help: if message.contains(crate::grammar::JSON_PATH) {
-            Some(
-                "for a computed path, write json_extract(json, path) or json_extract_string(json, path)"
-                    .to_owned(),
-            )
-        } else {
-            crate::hints::advice(sql)
-        },
+        help: crate::hints::advice(sql),
         ..ExprError::new(codes::SYNTAX, first_line(message))
     };
     match place {

@@ -12,8 +12,9 @@ use datafusion_sql::sqlparser::tokenizer::Token;
 
 type Parsed = Result<Expr, ParserError>;
 
-/// Begins the error for a JSON operator without a constant path.
-pub(crate) const JSON_PATH: &str = "a key in single quotes or an index after the JSON operator";
+/// What a JSON operator expects.
+const JSON_PATH: &str =
+    "a key in single quotes or an index (for a computed path, write json_extract(json, path))";
 
 #[derive(Debug)]
 pub(crate) struct Grammar;

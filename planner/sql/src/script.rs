@@ -13,7 +13,6 @@ use crate::ast::{Ident, Query};
 use crate::codes;
 use crate::dotted_calls::resolved;
 use crate::error::ExprError;
-use crate::grammar::JSON_PATH;
 use crate::parse::{self, is_keyword};
 
 /// Most operators of a statement, which bounds the depth of its tree.
@@ -91,11 +90,7 @@ pub fn parse(sql: &str) -> Result<Vec<(Statement, Range<usize>)>, ExprError> {
             ExprError {
                 offset: error.offset.filter(|at| Some(*at) < end).or(parse::offset(sql, last)),
                 // The usual hints are for a single expression.
-                help: if error.message.contains(JSON_PATH) {
-                    error.help.clone()
-                } else {
-                    Some(syntax_help(sql).to_owned())
-                },
+                help: Some(syntax_help(sql).to_owned()),
                 ..error
             }
         })?;

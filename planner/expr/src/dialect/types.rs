@@ -1,6 +1,7 @@
 //! Finds the types that the rules of the translator ask for. A part that has been typed is not compiled again with the whole.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, MutexGuard, PoisonError};
 
 use arrow_schema::{DataType, Field, Schema, SchemaRef};
 use conveyor_model::step::NamedExpr;
@@ -19,6 +20,10 @@ fn is_plain(of: &DataType) -> bool {
 }
 
 impl Translator<'_> {
+    fn known_types(&self) -> MutexGuard<'_, BTreeMap<String, Result<DataType>>> {
+        self.types.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn type_of(&self, tree: &Expr) -> Result<DataType> {
         match bare(tree) {
             Expr::Identifier(name) if let Ok(field) = self.schema.field_with_name(&name.value) => {
@@ -28,11 +33,11 @@ impl Translator<'_> {
             literal if integer(literal).is_some() => Ok(DataType::Int64),
             tree => {
                 let sql = text(tree);
-                let known = self.types.borrow().get(&sql).cloned();
+                let known = self.known_types().get(&sql).cloned();
                 known.unwrap_or_else(|| {
                     let found =
                         self.type_by_parts(tree).map_or_else(|| self.compiled_type(tree, self.schema), Ok);
-                    self.types.borrow_mut().insert(sql, found.clone());
+                    self.known_types().insert(sql, found.clone());
                     found
                 })
             }
@@ -41,7 +46,7 @@ impl Translator<'_> {
 
     /// The type of a tree in which a column stands for each part that has been typed. `None` if the whole must be compiled.
     fn type_by_parts(&self, tree: &Expr) -> Option<DataType> {
-        if self.types.borrow().is_empty() || any(tree, |node| matches!(node, Expr::Lambda(_))) {
+        if self.known_types().is_empty() || any(tree, |node| matches!(node, Expr::Lambda(_))) {
             return None;
         }
         let (mut short, mut added) = (tree.clone(), Vec::new());
@@ -50,7 +55,7 @@ impl Translator<'_> {
             if matches!(
                 part,
                 Expr::Function(_) | Expr::Case { .. } | Expr::Cast { .. } | Expr::BinaryOp { .. }
-            ) && let Some(Ok(of)) = self.types.borrow().get(&text(part))
+            ) && let Some(Ok(of)) = self.known_types().get(&text(part))
                 && is_plain(of)
                 && any(part, |node| matches!(node, Expr::Identifier(_)))
             {

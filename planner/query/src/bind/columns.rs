@@ -98,7 +98,7 @@ impl Binder<'_> {
             || used.iter().any(|id| self.subqueries.contains_key(id))
         {
             return Err(refused(
-                "COLUMNS beside a subquery or another choice of columns",
+                "COLUMNS with a subquery or another choice of columns",
                 first.at,
                 "list the columns",
             ));

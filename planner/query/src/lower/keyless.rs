@@ -66,6 +66,8 @@ impl Lowering<'_> {
             .filter(|_| types[0] == types[1] || !types.contains(&DataType::Float32))?;
         let [first, second] = [0, 1].map(|side| match &common {
             _ if types[side] == common => Ok(both[side].clone()),
+            // The columns of released plans are named after this text.
+            DataType::Timestamp(_, Some(_)) => template("CAST($1 AS TIMESTAMPTZ)", &[both[side]]),
             _ => self.converted(both[side], &types[side], &common),
         });
         Some([first.ok()?, second.ok()?])

@@ -11,7 +11,7 @@ SELECT COLUMNS('none') FROM a
 --> help: DESCRIBE lists the columns of the table
 
 SELECT COLUMNS(['k']) + COLUMNS(['x']) FROM a
---> error[unsupported] at 1:8: COLUMNS beside a subquery or another choice of columns is not supported
+--> error[unsupported] at 1:8: COLUMNS with a subquery or another choice of columns is not supported
 --> help: list the columns
 
 SELECT count(*) FROM a ORDER BY COLUMNS(*)

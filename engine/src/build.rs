@@ -43,6 +43,7 @@ use crate::task::Shared;
 use crate::task::dead_letters::DeadLetterOutput;
 use crate::task::held_rows::HeldRows;
 use crate::task::read_limit::ReadLimit;
+use crate::task::quiet::QuietTimer;
 use crate::task::sink::{Output, SinkOutput, named};
 use crate::task::source::SourceTask;
 use crate::task::source::dropped::DroppedValues;
@@ -218,7 +219,8 @@ impl Builder<'_> {
                     subtasks.any(|subtask| !self.part.tasks.contains(&TaskId { node: from, subtask }))
                 });
                 let merge = (node.steps.is_empty() && node.output == NodeOutput::Edges).then_some(meter);
-                let task = StageTask { worker, inlets, remote, whole: false, from_afar, merge };
+                let quiet = QuietTimer::new(topology::timeout_of_versions(self.plan(), id));
+                let task = StageTask { worker, inlets, remote, whole: false, from_afar, merge, quiet };
                 Ok(Task::Stage(Box::new(task)))
             }
             Some((source, mut opened)) => {

@@ -1,7 +1,7 @@
 //! The error codes of this crate. They are stable: scripts rely on them.
 
 pub(crate) use conveyor_model::codes::*;
-pub(crate) use conveyor_operators::codes::{LATE, RESULT_OUTDATED, STATE_NOT_WRITTEN};
+pub(crate) use conveyor_operators::codes::{LATE, LATER_RUN_REFUSED, RESULT_OUTDATED, STATE_NOT_WRITTEN};
 
 /// A change failed before `table`, or the target rejected a row of its result, so an outdated row would stay. (input)
 pub(crate) const CHANGE_LOST: &str = "change-lost";
@@ -23,8 +23,6 @@ pub(crate) const EVENT_TIME_AHEAD: &str = "event-time-ahead";
 pub(crate) const FUNCTION_FAILED: &str = "function-failed";
 /// A group or the whole input of a Python step is larger than `maxInputBytes`. (exhausted)
 pub(crate) const FUNCTION_INPUT: &str = "function-input";
-/// The job cannot combine or separate the rows of this run and earlier ones. `--reset` starts over. (input)
-pub(crate) const LATER_RUN_REFUSED: &str = "later-run-refused";
 /// Late rows cannot be selected. (failed)
 pub(crate) const LATE_ROWS: &str = "late-rows";
 /// A committed epoch names no checkpoint manifest. (failed)

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use conveyor_model::connector::Registry;
 use conveyor_model::facts::NodeFact;
 use conveyor_model::manifest::Manifest;
-use conveyor_model::plan::{Node, NodeOutput, Plan, Port, SinkPlan};
+use conveyor_model::plan::{Mode, Node, NodeOutput, Plan, Port, SinkPlan};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::relational::is_script;
-use conveyor_model::runs::{Input, LaterRuns, Output, Role, Roles, WriteMode};
+use conveyor_model::runs::{Input, LaterRuns, Output, Role, Roles, WriteMode, write_mode};
 use conveyor_model::step::Step;
 use conveyor_model::{Error, NodeId, Result, level};
 
@@ -22,6 +22,7 @@ use crate::codes;
 use crate::member::Portion;
 use crate::operator::{BuildContext, Operator, StepInfo};
 use crate::operators::{Upserts, check_lookups, may_repeat};
+use crate::topology::{has_windows, reaches};
 
 const START_OVER: &str = "if the sources still have all input, `--reset` reads it again (remove appended output first); \
                           or set `laterRuns: separate`, with which each run uses only its own rows";
@@ -159,9 +160,28 @@ impl Continuation {
                 return Err(refused(why));
             }
             Some(_) => {}
-            None => plan.nodes.iter().try_for_each(|node| all.discard_obsolete(node))?,
+            None => {
+                plan.nodes.iter().try_for_each(|node| all.discard_obsolete(node))?;
+                all.complete_windows(plan, registry);
+            }
         }
         Ok(all)
+    }
+
+    /// Lets a stream continue from the windows that a job has kept, if it only upserts them. It then writes all of them again,
+    /// the last ones with their further rows. So the steps after them start empty.
+    fn complete_windows(&mut self, plan: &Plan, registry: &Registry) {
+        let cannot_repeat = |node: &Node| {
+            is_join(node) || write_mode(plan, node, registry).is_some_and(|mode| mode != WriteMode::Upsert)
+        };
+        let ids = |node: &Node| Vec::from_iter(node.steps.iter().map(|step| step.id.clone()));
+        for node in plan.nodes.iter().filter(|node| plan.mode == Mode::Streaming && has_windows(node)) {
+            if self.past(node).inputs.contains(&Input::Kept) && !reaches(plan, node.id, cannot_repeat) {
+                let later = plan.nodes.iter().filter(|later| reaches(plan, node.id, |of| of.id == later.id));
+                self.discarded.extend(later.flat_map(ids));
+                self.discarded.remove(&node.steps[0].id);
+            }
+        }
     }
 
     fn past(&self, node: &Node) -> Past {
@@ -217,7 +237,16 @@ impl Continuation {
         }
         let (role, past) = (self.roles.get(node.id), self.past(node));
         let facts = match self.behaviour(&part.plan, node) {
-            Behaviour::Ordinary => Vec::new(),
+            Behaviour::Ordinary => {
+                let may_repeat_windows = match part.plan.mode {
+                    Mode::Job => role.output() == Output::FullResult,
+                    Mode::Streaming => self.setting == Some(LaterRuns::Separate),
+                };
+                if let Some((_, first)) = operators.first_mut().filter(|_| !may_repeat_windows) {
+                    first.set_mode(part.plan.mode);
+                }
+                Vec::new()
+            }
             Behaviour::WritesFullResult(sink) => {
                 if role.write_mode == WriteMode::Upsert {
                     operators.extend(written::build(node, sink, part, registry, context)?);

@@ -6,6 +6,7 @@
 mod answer;
 mod call_size;
 mod groups;
+mod tombstones;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use conveyor_model::connector::Registry;
 use conveyor_model::credit::cost;
+use conveyor_model::message::TOMBSTONE;
 use conveyor_model::step::Step;
 use conveyor_model::transform::{Answer, CallError, Limits, RemoteStep, Transform, TransformContext};
 use conveyor_model::waits::Waiting;
@@ -23,6 +25,7 @@ use tracing::Instrument as _;
 use self::answer::Numbering;
 use self::call_size::CallSize;
 use self::groups::Groups;
+use self::tombstones::WithTombstones;
 use crate::batch_size::BatchSizer;
 use crate::chain::Flow;
 use crate::codes;
@@ -171,7 +174,7 @@ impl Remote {
             Error::runtime(codes::PLAN_MISMATCH, "the step's input lacks a column that it reads").because(e)
         };
         let reads = remote.reads.iter().map(|column| step.input.index_of(column).map_err(lacking));
-        let reads = reads.collect::<Result<Vec<_>>>()?;
+        let mut reads = reads.collect::<Result<Vec<_>>>()?;
         let context = TransformContext {
             pipeline: shared.plan.pipeline.clone(),
             name: step.name.as_str().into(),
@@ -182,7 +185,13 @@ impl Remote {
             subtask,
             clock: shared.clock.clone(),
         };
-        let transform = connector.open(context).await?;
+        let returned = context.output.clone();
+        let mut transform = connector.open(context).await?;
+        if step.output.index_of(TOMBSTONE).is_ok() {
+            let reads = std::mem::replace(&mut reads, Vec::from_iter(0..step.input.fields().len()));
+            let output = step.output.clone();
+            transform = Arc::new(WithTombstones { service: transform, reads, returned, output });
+        }
         let limits = transform.limits();
         let limits = Limits { calls: limits.calls.max(1), rows: limits.rows.max(1), ..limits };
         let per = functions::per(&remote.config);

@@ -5,6 +5,7 @@
 
 pub(crate) mod dead_letters;
 pub(crate) mod held_rows;
+pub(crate) mod quiet;
 pub(crate) mod read_limit;
 pub(crate) mod sink;
 pub(crate) mod sink_retry;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::time::Duration;
 
 use arrow::datatypes::DataType;
 use conveyor_model::changes::Migration;
@@ -36,12 +37,24 @@ pub(crate) fn joins_by_time(node: &Node) -> bool {
         .is_some_and(|join: Join| join.times.is_some() && join.retention.by_watermark)
 }
 
+fn is_as_of(node: &Node) -> bool {
+    let times = settings(node, Join::KEYWORD).and_then(|join: Join| join.times);
+    times.is_some_and(|times| matches!(times.condition, TimeCondition::AsOf { .. }))
+}
+
+/// For an as-of join of a stream, the longest `idleTimeout` among the sources of its right input.
+pub(crate) fn timeout_of_versions(plan: &Plan, task: TaskId) -> Option<Duration> {
+    let node = plan.node(task.node);
+    if plan.mode != Mode::Streaming || !is_as_of(node) || !joins_by_time(node) {
+        return None;
+    }
+    let right = upstream(plan, task).into_iter().filter(|channel| channel.port == Port::Right);
+    let timeout = |source: TaskId| plan.node(source.node).source()?.event_time.as_ref()?.idle_timeout_ms;
+    right.flat_map(|channel| channel.sources).filter_map(timeout).max().map(Duration::from_millis)
+}
+
 /// Whether all that a source's watermark decides is when as-of joins have enough of its rows as their right input.
 pub(crate) fn feeds_only_versions(plan: &Plan, from: NodeId) -> bool {
-    let is_as_of = |node: &Node| {
-        let times = settings(node, Join::KEYWORD).and_then(|join: Join| join.times);
-        times.is_some_and(|times| matches!(times.condition, TimeCondition::AsOf { .. }))
-    };
     reaches(plan, from, has_windows)
         && plan.outputs(from).filter(|edge| reaches(plan, edge.to, has_windows)).all(|edge| {
             match plan.node(edge.to) {

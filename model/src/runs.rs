@@ -323,8 +323,8 @@ fn reaches(plan: &Plan, registry: &Registry) -> Vec<Reach> {
     all
 }
 
-/// `None` without a sink, and for standard output, which shows whatever the other sinks need.
-fn write_mode(plan: &Plan, node: &Node, registry: &Registry) -> Option<WriteMode> {
+/// How a node's sink writes. `None` without a sink, and for standard output, which shows whatever the other sinks need.
+pub fn write_mode(plan: &Plan, node: &Node, registry: &Registry) -> Option<WriteMode> {
     let NodeOutput::Sink(sink) = &node.output else { return None };
     let connector = registry.sinks.get(sink.connector.as_str()).filter(|sink| !sink.takes_stdout())?;
     // A key of a topic or an API may only order rows. It identifies them if it has the key of their groups.

@@ -18,9 +18,9 @@ use crate::objects::Objects;
 use crate::steps::operation;
 use crate::{codes, edits};
 
-/// Stores the setting, if it is not empty, with the steps that it applies to. Only `lenient` applies to streams.
+/// Stores the setting, if it is not empty, with the steps that it applies to. Only `lenient` and `separate` apply to streams.
 pub(crate) fn store(plan: &mut Plan, setting: &str) {
-    if setting.is_empty() || plan.mode != Mode::Job && setting != "lenient" {
+    if setting.is_empty() || plan.mode != Mode::Job && !["lenient", "separate"].contains(&setting) {
         return;
     }
     for step in plan.nodes.iter_mut().flat_map(|node| &mut node.steps).filter(|step| step.folds_rows()) {

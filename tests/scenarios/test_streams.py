@@ -6,6 +6,7 @@ import os
 import random
 import re
 import subprocess
+import sys
 import time
 from datetime import datetime
 
@@ -366,7 +367,11 @@ def test_a_tombstone_passes_the_steps_that_would_reject_its_nulls(taker, broker,
     for currency in "GBP", "EUR":
         rates.send(None, key=currency, timestamp=milliseconds(10))
     (job.folder / "zones.csv").write_text("place_zone,area\n1,west\n")
+    (job.folder / "check.py").write_text("def check(batch):\n    assert batch['rate'].null_count == 0\n    return batch\n")
     steps = [
+        {"python": {"file": "check.py", "function": "check", "python": sys.executable}},
+        {"dedupe": {"key": ["currency", "ts"]}},
+        {"rate_limit": {"rowsPerSecond": 1000}},
         {"validate": {"rules": ["rate IS NOT NULL"]}},
         {"parse": {"column": "note", "format": "json", "fields": {"by": "string"}}},
         {"flatten": {"columns": ["place"]}},
@@ -374,7 +379,7 @@ def test_a_tombstone_passes_the_steps_that_would_reject_its_nulls(taker, broker,
     ]
     if taker == "join":
         send_orders(topic, [5, 15])
-        printed = drain(priced(job, topic, rates.source(), {}, [*steps, {"dedupe": {"key": ["currency", "ts"]}}]), "--final")
+        printed = drain(priced(job, topic, rates.source(), {}, steps), "--final")
         assert job.numbers() == [5]
     else:
         rates.send({"currency": "USD", "rate": 7, "ts": at(11), "note": "{}", "place": {"zone": 1}}, key="USD")
@@ -382,6 +387,101 @@ def test_a_tombstone_passes_the_steps_that_would_reject_its_nulls(taker, broker,
         printed = drain(stream(job, rates.source(), out.sink(key="area", tombstoneColumn="gone"), steps=steps))
         assert json.loads(out.records()[-1].value())["total"] == 7
     assert "warning" not in printed and not job.dead_letters()
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("MESSAGE_SEEDS", "1"))))
+def test_tombstones_keep_their_order_around_a_function_that_drops_and_fails_rows(seed, broker, job):
+    draw, topic, out, current, bad = random.Random(seed), Topic(broker[0], partitions=3), Topic(broker[0]), {}, 0
+    function = "def keep(batch):\n    df = batch.to_pandas()\n    assert not (df.n % 50 == 49).any()\n    return df.assign(twice=df.n * 2)[df.n % 7 != 6]\n"
+    (job.folder / "keep.py").write_text(function)
+    python = {"file": "keep.py", "function": "keep", "python": sys.executable}
+    steps = [{"python": python}, {"dedupe": {"key": ["n"]}}, {"table": {"key": ["id"]}}]
+    stream(job, topic.source(), out.sink(key="id", tombstoneColumn="gone"), steps=steps).spec["dlq"]["maxRatio"] = 1
+    for n in range(300):
+        key, is_delete = draw.choice("abcdefghijkl"), n > 0 and draw.random() < 0.4
+        topic.send(None if is_delete else {"id": key, "n": n}, key=key)
+        bad += not is_delete and n % 50 == 49
+        if is_delete or n % 7 != 6 and n % 50 != 49:
+            current[key] = None if is_delete else n * 2
+        if n % 150 == 149:
+            process = job.start()
+            time.sleep(draw.uniform(0.5, 3))
+            process.kill()
+            process.wait()
+            drain(job)
+    last = {record.key().decode(): record.value() and json.loads(record.value())["twice"] for record in out.records()}
+    assert {key: last.get(key) for key in current} == current and len(job.dead_letters()) == bad
+
+
+@pytest.mark.parametrize("quiet", [{"idleTimeout": "1s"}, {"maxLag": "1s"}])
+def test_an_as_of_join_writes_its_newest_row_when_the_versions_are_quiet(quiet, broker, topic, job):
+    def now():
+        return datetime.now().astimezone().isoformat()
+
+    rates = Topic(broker[0])
+    rates.send({"currency": "EUR", "rate": 2, "ts": now()}, key="EUR")
+    topic.send({"n": 0, "currency": "EUR", "ts": now()})
+    priced(job, topic, rates.source(), {})
+    for source in job.spec["sources"][1 if "idleTimeout" in quiet else 0 :]:
+        source["eventTime"] = {"column": "ts", **quiet}
+    job.start()
+    job.until(lambda: job.numbers() == [0])
+    rates.send({"currency": "EUR", "rate": 3, "ts": now()}, key="EUR")
+    topic.send({"n": 1, "currency": "EUR", "ts": now()})
+    job.until(lambda: job.numbers() == [0, 1])
+    job.kill()
+    drain(job, "--final")
+    assert sorted((row["n"], row["rate"]) for row in job.rows()) == [(0, 2), (1, 3)]
+
+
+def backfill(job, topic, window, sink=None):
+    """Counts the rows of 9:00 to 10:10 as a job, and makes it a stream."""
+    topic.send_all([{"k": "a", "ts": at(minute)} for minute in (0, 5, 60, 70)])
+    steps = [{"aggregate": {"key": ["k"], "window": window, "compute": {"n": "count(*)"}}}]
+    stream(job, topic.source() | {"eventTime": {"column": "ts"}}, sink, steps=steps, mode="job", laterRuns="incremental").run()
+    job.spec["mode"] = "streaming"
+
+
+@pytest.mark.parametrize("window", [{"size": "1h"}, {"gap": "30m"}])
+@pytest.mark.parametrize("advice", ["--reset", "laterRuns: separate"])
+def test_a_stream_stops_before_it_writes_the_last_window_of_a_job_again(window, advice, topic, job):
+    backfill(job, topic, window)
+    topic.send({"k": "a", "ts": at(80)})
+    job.fails(f"`{advice}`", "run", "--drain-when-idle", "1s", "--final")
+    assert job.numbers() == [2, 2]
+    if advice == "--reset":
+        target = job.folder / "complete"
+        job.spec["sink"]["file"]["path"] = f"{target}/"
+        drain(job, "--final", advice)
+        assert sorted(json.loads(line)["n"] for file in target.glob("*.ndjson") for line in file.read_text().splitlines()) == [2, 3]
+    else:
+        job.spec["laterRuns"] = "separate"
+        drain(job, "--final")
+        assert job.numbers() == [1, 2, 2]
+
+
+def test_a_stream_continues_a_job_whose_last_window_was_complete(topic, job):
+    backfill(job, topic, {"size": "1h"})
+    topic.send({"k": "a", "ts": at(120)})
+    drain(job, "--final")
+    assert job.numbers() == [1, 2, 2]
+
+
+def test_a_stream_completes_the_last_window_that_a_job_has_upserted(broker, topic, job):
+    out = Topic(broker[0])
+    backfill(job, topic, {"size": "1h"}, out.sink(keyColumns=["k", "window_start"]))
+    topic.send_all([{"k": "a", "ts": at(minute)} for minute in (80, 120)])
+    drain(job)
+    assert sorted({record.key(): json.loads(record.value())["n"] for record in out.records()}.values()) == [2, 3]
+
+
+def test_a_stream_that_is_drained_keeps_its_last_window_open(topic, job):
+    topic.send_all([{"ts": at(minute)} for minute in (0, 5, 60, 70)])
+    steps = [{"aggregate": {"window": {"size": "1h"}, "compute": {"n": "count(*)"}}}]
+    drain(stream(job, topic.source() | {"eventTime": {"column": "ts"}}, steps=steps))
+    topic.send_all([{"ts": at(minute)} for minute in (80, 120)])
+    drain(job)
+    assert job.numbers() == [2, 3]
 
 
 def test_a_tombstone_with_another_key_than_the_join_is_a_dead_letter(broker, topic, job, other):

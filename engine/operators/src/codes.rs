@@ -30,6 +30,8 @@ pub(crate) const KEY_TYPE: &str = "key-type";
 pub(crate) const KEY_VALUE_SEPARATORS: &str = "key-value-separators";
 /// The row's event time is too far behind the watermark or newer rows. (row)
 pub const LATE: &str = "late";
+/// The pipeline cannot combine or separate the rows of this run and earlier ones. `--reset` starts over. (input)
+pub const LATER_RUN_REFUSED: &str = "later-run-refused";
 /// The lookup table lacks a required column. (input)
 pub(crate) const LOOKUP_COLUMN_MISSING: &str = "lookup-column-missing";
 /// Several lookup rows share a key. Make it unique, extend `on`, or set `onMany: all`. (input)

@@ -379,6 +379,14 @@ impl Operator for Join {
         Ok(())
     }
 
+    /// Joins all left rows with the versions so far. The watermark stays, so no row becomes late and none expires.
+    fn on_quiet(&mut self, _: &mut Emitter) -> Result<()> {
+        as_of::prepare(i64::MAX, &mut self.sides, &mut self.store)?;
+        let due = self.due(Watermark::MAX).into_iter();
+        self.work.extend(due.map(|(side, run, entry)| Work::Release { side, run, entry, horizon: i64::MAX }));
+        Ok(())
+    }
+
     fn keep_input(&mut self, role: Role, setting: Option<LaterRuns>) {
         self.start_keeping(role, setting);
     }

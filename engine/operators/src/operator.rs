@@ -9,7 +9,7 @@ use std::time::Duration;
 use arrow::array::BooleanArray;
 use bytes::Bytes;
 use conveyor_model::dead_letter::RowError;
-use conveyor_model::plan::Port;
+use conveyor_model::plan::{Mode, Port};
 use conveyor_model::relational::RETRACTION;
 use conveyor_model::runs::{LaterRuns, Role};
 use conveyor_model::secret::Secrets;
@@ -109,6 +109,16 @@ pub trait Operator: Send {
 
     /// Tells a step with two inputs which of them to keep for a job's later runs. Called before its state is restored.
     fn keep_input(&mut self, _role: Role, _setting: Option<LaterRuns>) {}
+
+    /// Tells a step with windows whether it is part of a job or a stream, unless a stream may write a job's windows again.
+    #[doc(hidden)]
+    fn set_mode(&mut self, _mode: Mode) {}
+
+    /// The right input of an as-of join is idle, and neither input has had a row for its `idleTimeout`.
+    #[doc(hidden)]
+    fn on_quiet(&mut self, _out: &mut Emitter) -> Result<()> {
+        Ok(())
+    }
 
     /// Tells a step with two inputs that one of them is complete. Called only in a rebuild, which no later run adds rows to.
     #[doc(hidden)]

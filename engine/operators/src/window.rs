@@ -2,6 +2,7 @@
 
 pub(crate) mod assign;
 pub(crate) mod identity;
+pub(crate) mod job_end;
 pub(crate) mod panes;
 pub(crate) mod time;
 pub(crate) mod upserts;

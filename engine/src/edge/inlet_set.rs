@@ -96,6 +96,11 @@ impl InletSet {
         poll_fn(|context| self.poll(context)).await
     }
 
+    /// Whether the right input of a join has timed out, and no rows can wait behind a barrier.
+    pub(crate) fn has_right_timed_out(&self) -> bool {
+        self.aligning.is_none() && self.times.has_right_timed_out()
+    }
+
     /// Cancels the alignment of `epoch` and all earlier epochs.
     pub(crate) fn abort(&mut self, epoch: Epoch) {
         self.void = self.void.max(epoch);

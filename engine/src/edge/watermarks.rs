@@ -64,6 +64,12 @@ impl InputWatermarks {
         (Watermark::of_all(inputs), any)
     }
 
+    /// Whether the right input of a join is idle, and does not hold back the left one.
+    pub(super) fn has_right_timed_out(&self) -> bool {
+        let right = &self.inputs[1];
+        !right.holds_when_idle && !right.groups.iter().any(|group| self.of_group(group).1)
+    }
+
     fn of_group(&self, group: &[usize]) -> (Watermark, bool) {
         let channels = group.iter().map(|&at| self.channels[at]);
         let is_active = channels.clone().any(|c| !c.idle && !c.over);

@@ -4,6 +4,7 @@ use conveyor_model::plan::Port;
 use conveyor_model::{Batch, Result, RowCounters, Watermark};
 use futures::FutureExt;
 
+use super::quiet::QuietTimer;
 use super::worker::{SourceProgress, Worker};
 use crate::edge::combine::counted_rows;
 use crate::edge::inlet_set::{Arrival, InletSet};
@@ -22,6 +23,7 @@ pub(crate) struct StageTask {
     pub(crate) from_afar: bool,
     /// Its meter, if it has neither steps nor a sink.
     pub(crate) merge: Option<StageMeter>,
+    pub(crate) quiet: QuietTimer,
 }
 
 impl StageTask {
@@ -50,7 +52,7 @@ impl StageTask {
         }
     }
 
-    /// The next arrival, or `None` on a control loop update. Flushes buffered rows before waiting.
+    /// The next arrival, or `None` on a control loop update or after a quiet period. Flushes buffered rows before waiting.
     async fn next(&mut self) -> Result<Option<Next>> {
         if let Some(arrival) = input(&mut self.inlets, &mut self.remote).now_or_never() {
             return arrival.map(Some);
@@ -62,11 +64,19 @@ impl StageTask {
             return arrival.map(Some);
         }
         self.worker.flush().await?;
-        // Both are cancel-safe: the set keeps what it took, and the newest progress is read again.
+        // All are cancel-safe: the set keeps what it took, and the newest progress is read again.
         tokio::select! {
             biased;
             arrival = input(&mut self.inlets, &mut self.remote) => arrival.map(Some),
             () = self.worker.progress_changed() => Ok(None),
+            () = self.quiet.expired() => {
+                if self.inlets.has_right_timed_out() {
+                    self.worker.quiet().await?;
+                } else {
+                    self.quiet.restart();
+                }
+                Ok(None)
+            }
         }
     }
 
@@ -110,6 +120,7 @@ impl StageTask {
         match arrival {
             Arrival::Data(port, mut batch) => {
                 self.count_input(port, &batch);
+                self.quiet.restart();
                 if let Some(merge) = &self.merge {
                     batch = merge.pass(batch);
                 }

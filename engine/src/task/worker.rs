@@ -308,6 +308,14 @@ impl Worker {
         self.output.set_idle(idle).await
     }
 
+    /// Lets an as-of join emit the rows that wait for its watermark.
+    pub(crate) async fn quiet(&mut self) -> Result<()> {
+        self.shared.touch();
+        self.signal(|operator, out| operator.on_quiet(out)).await?;
+        // That output has made the channels active.
+        if self.idle { self.set_idle(true).await } else { Ok(()) }
+    }
+
     /// Flushes buffered rows.
     pub(crate) async fn flush(&mut self) -> Result<()> {
         let mut ready = Vec::new();

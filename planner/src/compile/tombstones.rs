@@ -12,6 +12,7 @@ use conveyor_model::changes::{CHANGE, TIME};
 use conveyor_model::message::{self, Edits, KEY, READ_TIME_STEP, TIMESTAMP, TOMBSTONE, Tombstones};
 use conveyor_model::relational::TABLE;
 use conveyor_model::step::Op;
+use conveyor_model::transform::RemoteStep;
 
 use super::Catalog;
 use super::flow::{Kind, Port, Vertex, both, consumers, upstream};
@@ -84,7 +85,7 @@ pub(super) fn pass_on(
             continue;
         }
         let is_obstacle =
-            |vertex: &&Vertex| of_source(vertex).map_or(!passes_deletes(vertex, taker), |own| own != deletes);
+            |vertex: &&Vertex| of_source(vertex).map_or(!passes_deletes(vertex, deletes, source), |own| own != deletes);
         if let Some(obstacle) = path.iter().map(|vertex| &flow[*vertex]).find(is_obstacle) {
             warn_of_obstacle(taker, obstacle, deletes, diags);
             continue;
@@ -129,7 +130,8 @@ fn warn_of_obstacle(taker: &Vertex, obstacle: &Vertex, deletes: Deletes, diags: 
 }
 
 /// Whether a step gives one row for a row of nulls, and can pass further columns on.
-fn passes_deletes(vertex: &Vertex, taker: &Vertex) -> bool {
+fn passes_deletes(vertex: &Vertex, deletes: Deletes, source: &Vertex) -> bool {
+    let has = |vertex: &Vertex, column| vertex.schema.index_of(column).is_ok();
     match &vertex.kind {
         Kind::Op(
             Op::Filter { .. }
@@ -142,8 +144,12 @@ fn passes_deletes(vertex: &Vertex, taker: &Vertex) -> bool {
             | Op::Parse(_)
             | Op::Flatten(_),
         ) => true,
-        // They can change the order of a key's rows, which only a join restores from their times.
-        Kind::Op(op) if ["dedupe", "rate_limit"].contains(&op.keyword()) => taker.is_as_of_join(),
+        // Before a `table` they have the parallelism that keeps the order of a key's rows.
+        Kind::Op(op) if ["dedupe", "rate_limit"].contains(&op.keyword()) => true,
+        // The engine passes tombstones around a service. Changes are ordinary rows, whose kind and time it must return.
+        Kind::Op(op) if op.keyword() == RemoteStep::KEYWORD => {
+            deletes != Deletes::Changes || has(vertex, CHANGE) && has(vertex, TIME) == has(source, TIME)
+        }
         Kind::Op(op) => op.keyword() == READ_TIME_STEP || Edits::of(op).is_some(),
         Kind::Pass => true,
         Kind::Source(_) | Kind::Sink(_) => false,

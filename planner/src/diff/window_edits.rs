@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Edge, Mode, Node, NodeInput, Plan, Port};
+use conveyor_model::runs::LaterRuns;
 use conveyor_model::step::Step;
 use conveyor_model::windows::Emit;
 
@@ -20,6 +21,8 @@ const REPLACES: &str =
     "it starts without the rows read so far, but with the watermark of the step that it replaces";
 const CLOSES_DIFFERENTLY: &str = "its windows now close in another way, so a window that was already written can be \
                                   written again, with only the later rows";
+const CONTINUES_JOB: &str = "the job may have written its last windows before they were complete; \
+                             the stream upserts them again, and otherwise stops if it gets further rows for them";
 
 impl PlanDiff {
     /// Says which steps can write partial or repeated results, given the last epoch that was committed.
@@ -54,6 +57,11 @@ impl PlanDiff {
             let by_watermark = |step: &Step| Windowed::of(&step.op).map(|step| step.by_watermark());
             if state.verdict == StateVerdict::Drop || window(before) != window(step) {
                 add_note(state, STARTS_EMPTY);
+            } else if (old.mode, new.mode) == (Mode::Job, Mode::Streaming)
+                && matches!(window(step), Some((Some(_), Emit::Final)))
+                && LaterRuns::of(new) != Some(LaterRuns::Separate)
+            {
+                add_note(state, CONTINUES_JOB);
             } else if old.mode != new.mode || by_watermark(before) != by_watermark(step) {
                 add_note(state, CLOSES_DIFFERENTLY);
             }

@@ -1,6 +1,8 @@
 //! A remote transform: a step whose key is a connector, and whose rows a user's service computes.
 
+use arrow_schema::{FieldRef, Schema};
 use conveyor_model::connector::{Descriptor, Purpose};
+use conveyor_model::message::{KEY, TIMESTAMP, TOMBSTONE};
 use conveyor_model::transform::RemoteStep;
 use serde_json::Value as Json;
 
@@ -56,11 +58,16 @@ impl Operation for RemoteStep {
         for column in &self.reads {
             input.field(column)?;
         }
-        Ok(self.output.clone())
+        let passed = tombstone_columns(input.schema);
+        if passed.is_empty() {
+            return Ok(self.output.clone());
+        }
+        Ok(Schema::new(Vec::from_iter(self.output.fields().iter().cloned().chain(passed))).into())
     }
 
-    fn needs(&self, columns: &mut BTreeSet<String>, _: &SchemaRef) {
-        *columns = self.reads.iter().cloned().collect();
+    fn needs(&self, columns: &mut BTreeSet<String>, input: &SchemaRef) {
+        let passed = tombstone_columns(input).into_iter().map(|field| field.name().clone());
+        *columns = self.reads.iter().cloned().chain(passed).collect();
     }
 
     fn describe(&self) -> String {
@@ -70,4 +77,10 @@ impl Operation for RemoteStep {
         });
         format!("{} {{{}}}, sending {}", self.connector, list(settings), self.reads.join(", "))
     }
+}
+
+/// The hidden columns that pass a service together with tombstones.
+fn tombstone_columns(input: &Schema) -> Vec<FieldRef> {
+    let names = [KEY, TOMBSTONE, TIMESTAMP].into_iter().filter(|_| input.index_of(TOMBSTONE).is_ok());
+    names.filter_map(|name| Some(input.fields().find(name)?.1.clone())).collect()
 }

@@ -11,6 +11,7 @@ use arrow::array::{AsArray as _, BooleanArray, Int64Array, RecordBatch, UInt32Ar
 use arrow::compute::{concat_batches, take_arrays};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef};
 use bytes::Bytes;
+use conveyor_model::plan::Mode;
 use conveyor_model::step::Step;
 use conveyor_model::step_status::StepStatus;
 use conveyor_model::windows::TimeColumn;
@@ -24,6 +25,7 @@ use crate::event_time::{has_nanos, nanos, nanos_at};
 use crate::layout::{conform, kernel};
 use crate::operator::{BuildContext, Emitter, Operator};
 use crate::state::{Changes, HashRange, StateKind, StepState, trim};
+use crate::window::job_end::JobEnd;
 use crate::window::time::EventTimes;
 
 /// The kind of state that lists fragments: key, cell and due time. Nothing in a chunk is due before its slot.
@@ -41,6 +43,7 @@ pub(super) struct Sessions {
     due: SchemaRef,
     fragments: Fragments,
     open: Open,
+    job_end: JobEnd,
 }
 
 #[derive(Clone, Copy)]
@@ -83,6 +86,7 @@ impl Sessions {
             due,
             fragments: Fragments::new(state, compiled.aggregates.calls()),
             open: Open { sessions: 0, newest: Span::EMPTY.last },
+            job_end: JobEnd::default(),
             compiled: Arc::new(compiled),
         })
     }
@@ -245,9 +249,14 @@ impl Sessions {
 }
 
 impl Operator for Sessions {
+    fn set_mode(&mut self, mode: Mode) {
+        self.job_end = JobEnd(Some(mode));
+    }
+
     fn on_batch(&mut self, batch: Batch, out: &mut Emitter) -> Result<()> {
-        let (batch, _) =
+        let (batch, times) =
             self.times.admit(batch, self.fragments.state.watermark(), |time, mark| time < mark, out)?;
+        self.job_end.check(&self.fragments.state, times.iter().copied())?;
         let compiled = self.compiled.clone();
         let added = arguments::feed(compiled.aggregates.calls(), batch, out, |rows, operands| {
             self.add(rows, operands)
@@ -300,6 +309,7 @@ impl Operator for Sessions {
             ended.iter().flatten().filter(|[start, _]| *start <= present).map(|[_, end]| *end).max()
         {
             self.fragments.state.keep_closed(end.saturating_add(self.has_nanos.into()));
+            self.job_end.record(&mut self.fragments.state, end);
         }
         if self.first_due().is_none() {
             // Only tombstones are left.

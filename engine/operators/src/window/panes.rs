@@ -14,13 +14,14 @@ use std::collections::BTreeMap;
 use arrow::array::{AsArray, RecordBatch, UInt32Array};
 use arrow::datatypes::Int64Type;
 use bytes::Bytes;
-use conveyor_model::plan::Port;
+use conveyor_model::plan::{Mode, Port};
 use conveyor_model::step::Step;
 use conveyor_model::step_status::StepStatus;
 use conveyor_model::windows::{Emit, Grouping};
 use conveyor_model::{Batch, Error, Result, Watermark};
 
 use super::assign::{Bounds, Windows};
+use super::job_end::JobEnd;
 use super::time::EventTimes;
 use super::upserts::Upserts;
 use crate::codes;
@@ -128,6 +129,7 @@ pub(crate) struct Panes<F: Fold> {
     state: StepState,
     /// All windows that end at or before it are written.
     closed: Watermark,
+    job_end: JobEnd,
     /// The results being emitted.
     pass: Option<Pass<F::Table>>,
     /// The open windows, until a pane is added or a window closes.
@@ -157,6 +159,7 @@ impl<F: Fold> Panes<F> {
             growth: BTreeMap::new(),
             state: StepState::new(form, kinds, grouping.retention.max_bytes, context)?,
             closed: Watermark::MIN,
+            job_end: JobEnd::default(),
             pass: None,
             open: Cell::new(None),
         })
@@ -323,6 +326,12 @@ impl<F: Fold> Operator for Panes<F> {
         self.fold.set_upserts(upserts);
     }
 
+    fn set_mode(&mut self, mode: Mode) {
+        if self.times.is_some() && self.grouping.emit == Emit::Final {
+            self.job_end = JobEnd(Some(mode));
+        }
+    }
+
     fn on_batch(&mut self, batch: Batch, out: &mut Emitter) -> Result<()> {
         self.on_input(Port::Main, batch, out)
     }
@@ -334,6 +343,7 @@ impl<F: Fold> Operator for Panes<F> {
         } else {
             self.assign(batch, out)?
         };
+        self.job_end.check(&self.state, parts.iter().map(|(pane_end, _)| pane_end.saturating_sub(1)))?;
         for (pane, rows) in parts {
             assert!(pane > self.state.watermark().0, "rows have reached a closed pane");
             self.add(port, pane, rows, out)?;

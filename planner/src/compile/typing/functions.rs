@@ -4,7 +4,7 @@ use conveyor_expr::dialect::Zone;
 use conveyor_model::connector::Surroundings;
 use conveyor_model::functions::{self, SORTED};
 use conveyor_model::plan::Mode;
-use conveyor_model::relational::SORT;
+use conveyor_model::relational::{SORT, TABLE};
 use serde_json::Value as Json;
 
 use super::{Typing, Union};
@@ -75,6 +75,18 @@ impl Typing<'_> {
     fn needs_origins(&self) -> bool {
         let has_event_time = self.graph.sources.iter().any(|source| source.event_time.is_some());
         let mut sinks = self.graph.sinks.iter().filter_map(|sink| sink.def.connector.as_ref());
-        has_event_time || sinks.any(|sink| (self.sink_abilities(sink).sends_identities)(&sink.config))
+        has_event_time
+            || sinks.any(|sink| (self.sink_abilities(sink).sends_identities)(&sink.config))
+            || self.applies_tombstones()
+    }
+
+    /// Whether a `table` may get tombstones, which must keep their place among a function's results.
+    fn applies_tombstones(&self) -> bool {
+        let mut sources = self.graph.sources.iter().filter_map(|source| source.connector.as_ref());
+        self.graph.steps.iter().any(|step| step.kind == TABLE)
+            && sources.any(|source| {
+                let connector = self.catalog.registry.sources.get(source.name.as_str());
+                connector.and_then(|of| (of.descriptor().abilities.reads_records)(&source.config)).is_some()
+            })
     }
 }

@@ -86,8 +86,11 @@ impl<F: Fold> Panes<F> {
             self.pass = Some(pass);
             return Ok(());
         }
-        if self.closes_by_watermark() && bounds.start <= self.state.present() {
-            self.state.keep_closed(bounds.end);
+        if bounds.start <= self.state.present() {
+            self.job_end.record(&mut self.state, bounds.end);
+            if self.closes_by_watermark() {
+                self.state.keep_closed(bounds.end);
+            }
         }
         self.kinds.iter().for_each(|&kind| self.state.remove_slots(kind, i64::MIN..=next.start));
         while let Some(growth) = self.growth.first_entry().filter(|growth| *growth.key() <= next.start) {

@@ -79,6 +79,10 @@ impl StepWindows {
         let waits_for = oldest_end_us.filter(|_| by_watermark(step)).and_then(|_| slowest(plan, node, epoch));
         let help = match &waits_for {
             None => "windows close when the job has read all its input",
+            Some(awaited) if has_idle_timeout(plan, &awaited.source) => {
+                "windows close when newer rows arrive there, or when it has been quiet for its `idleTimeout` and another input is ahead. \
+                 With `maxLag` in its `eventTime`, they follow the clock"
+            }
             Some(_) => {
                 "windows close when newer rows arrive there. If it stays quiet, set `idleTimeout` in its `eventTime` to \
                  follow the other inputs, or `maxLag` to follow the clock"
@@ -117,6 +121,12 @@ impl fmt::Display for StepWindows {
         write!(f, "; the watermark ({watermark}) waits for the source `{source}`")?;
         split.iter().try_for_each(|split| write!(f, ", split `{split}`"))
     }
+}
+
+fn has_idle_timeout(plan: &Plan, name: &str) -> bool {
+    let mut times =
+        plan.sources().filter(|(_, source)| source.name == name).flat_map(|(_, source)| &source.event_time);
+    times.any(|time| time.idle_timeout_ms.is_some())
 }
 
 /// Whether the step closes windows before the end of input.

@@ -39,6 +39,18 @@ pub fn has_kept(manifest: &Manifest, node: &str, port: Port) -> bool {
     manifest.facts().has(node, kept_fact(port))
 }
 
+/// Whether a node of a stream continues from the windows that a job has kept at a commit. It does if it only upserts them.
+#[doc(hidden)]
+pub fn completes_windows(manifest: &Manifest, plan: &Plan, node: &Node, registry: &Registry) -> bool {
+    let cannot_repeat = |node: &Node| {
+        is_join(node) || write_mode(plan, node, registry).is_some_and(|mode| mode != WriteMode::Upsert)
+    };
+    plan.mode == Mode::Streaming
+        && has_windows(node)
+        && has_kept(manifest, &node.name, Port::Main)
+        && !reaches(plan, node.id, cannot_repeat)
+}
+
 /// What the last commit says of an `aggregate`, `top` or `join`.
 #[derive(Debug, Clone, Copy, Default)]
 struct Past {
@@ -162,26 +174,19 @@ impl Continuation {
             Some(_) => {}
             None => {
                 plan.nodes.iter().try_for_each(|node| all.discard_obsolete(node))?;
-                all.complete_windows(plan, registry);
+                let continued =
+                    plan.nodes.iter().filter(|node| completes_windows(manifest, plan, node, registry));
+                continued.for_each(|node| all.keep_windows(plan, node.id));
             }
         }
         Ok(all)
     }
 
-    /// Lets a stream continue from the windows that a job has kept, if it only upserts them. It then writes all of them again,
-    /// the last ones with their further rows. So the steps after them start empty.
-    fn complete_windows(&mut self, plan: &Plan, registry: &Registry) {
-        let cannot_repeat = |node: &Node| {
-            is_join(node) || write_mode(plan, node, registry).is_some_and(|mode| mode != WriteMode::Upsert)
-        };
-        let ids = |node: &Node| Vec::from_iter(node.steps.iter().map(|step| step.id.clone()));
-        for node in plan.nodes.iter().filter(|node| plan.mode == Mode::Streaming && has_windows(node)) {
-            if self.past(node).inputs.contains(&Input::Kept) && !reaches(plan, node.id, cannot_repeat) {
-                let later = plan.nodes.iter().filter(|later| reaches(plan, node.id, |of| of.id == later.id));
-                self.discarded.extend(later.flat_map(ids));
-                self.discarded.remove(&node.steps[0].id);
-            }
-        }
+    /// Keeps the state of a node that [`completes_windows`]. It writes all its windows again, so the steps after it start empty.
+    fn keep_windows(&mut self, plan: &Plan, node: NodeId) {
+        let later = plan.nodes.iter().filter(|later| reaches(plan, node, |of| of.id == later.id));
+        self.discarded.extend(later.flat_map(|later| &later.steps).map(|step| step.id.clone()));
+        self.discarded.remove(&plan.node(node).steps[0].id);
     }
 
     fn past(&self, node: &Node) -> Past {

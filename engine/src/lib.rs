@@ -57,7 +57,7 @@ pub use dead_letter_rows::carries_dead_letters;
 pub use error_ratio::COUNTED_EXACTLY;
 pub use failpoints::FAILPOINTS;
 pub use inbox_rows::InboxRows;
-pub use later_runs::has_kept;
+pub use later_runs::{completes_windows, has_kept};
 #[doc(hidden)]
 pub use member::MemberContext as Place;
 pub use member::{MemberContext, Portion, work};

@@ -434,6 +434,14 @@ def test_an_as_of_join_writes_its_newest_row_when_the_versions_are_quiet(quiet, 
     assert sorted((row["n"], row["rate"]) for row in job.rows()) == [(0, 2), (1, 3)]
 
 
+def test_the_advice_for_waiting_rows_does_not_ask_for_a_timeout_that_is_set(broker, topic, job):
+    rates = Topic(broker[0])
+    rates.send({"currency": "EUR", "rate": 2, "ts": at(0)})
+    send_orders(topic, [5])
+    priced(job, topic, rates.source(), {}).spec["sources"][1]["eventTime"] = {"column": "ts", "idleTimeout": "1h"}
+    assert "quiet for its `idleTimeout`" in drain(job)
+
+
 def backfill(job, topic, window, sink=None):
     """Counts the rows of 9:00 to 10:10 as a job, and makes it a stream."""
     topic.send_all([{"k": "a", "ts": at(minute)} for minute in (0, 5, 60, 70)])
@@ -471,7 +479,7 @@ def test_a_stream_completes_the_last_window_that_a_job_has_upserted(broker, topi
     out = Topic(broker[0])
     backfill(job, topic, {"size": "1h"}, out.sink(keyColumns=["k", "window_start"]))
     topic.send_all([{"k": "a", "ts": at(minute)} for minute in (80, 120)])
-    drain(job)
+    assert "only the rows of this run" not in drain(job)
     assert sorted({record.key(): json.loads(record.value())["n"] for record in out.records()}.values()) == [2, 3]
 
 

@@ -10,7 +10,6 @@ use conveyor_epoch::step_ratio;
 use conveyor_model::connector::Registry;
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::Plan;
-use conveyor_model::runs::Roles;
 use conveyor_model::{Error, PipelineId, Result};
 use conveyor_sidecar::Clients;
 use parking_lot::Mutex;
@@ -119,7 +118,7 @@ impl PipelineRun {
         };
         let is_later_run = node.log.read(&self.id).await?.is_some_and(|state| state.committed.is_some());
         self.current.lock().is_later_run = is_later_run;
-        let had_finished = last_epoch(node, &plan).await?.is_some_and(|epoch| epoch.finished);
+        let earlier = last_epoch(node, &plan).await?.filter(|epoch| epoch.finished);
         let (log, close) = (node.log.clone(), resources.close.clone());
         let done =
             run_final(plan.clone(), version, log, components, config, metrics, shutdown, close).await?;
@@ -127,8 +126,8 @@ impl PipelineRun {
         if (done.finished || done.drained)
             && let Some(epoch) = last_epoch(node, &plan).await?
         {
-            let roles = Roles::of(&plan, resources.registry);
-            self.current.lock().windows = Windows::new(&plan, &roles, &done, &epoch, had_finished);
+            self.current.lock().windows =
+                Windows::new(&plan, resources.registry, &done, &epoch, earlier.as_ref());
         }
         if done.finished
             && plan.facts().ratio_of_step

@@ -1,8 +1,9 @@
 //! What the summary of a run says about `aggregate`, `top` and `join`.
 
 use conveyor_api::windows::StepWindows;
-use conveyor_engine::Summary;
+use conveyor_engine::{Summary, completes_windows};
 use conveyor_model::Result;
+use conveyor_model::connector::Registry;
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::Plan;
 use conveyor_model::runs::{Output, Roles};
@@ -32,16 +33,19 @@ pub(super) async fn last_epoch(node: &Node, plan: &Plan) -> Result<Option<Manife
 }
 
 impl Windows {
-    /// For a run that has committed `epoch`. `had_finished` says that an earlier one had read its input to the end.
+    /// For a run that has committed `epoch`. `earlier` is the last epoch before it, if that had read its input to the end.
     pub(super) fn new(
         plan: &Plan,
-        roles: &Roles,
+        registry: &Registry,
         run: &Summary,
         epoch: &Manifest,
-        had_finished: bool,
+        earlier: Option<&Manifest>,
     ) -> Self {
-        let nodes =
-            plan.nodes.iter().zip(&run.nodes).filter(|(_, ran)| had_finished && ran.counters.folded > 0);
+        let roles = Roles::of(plan, registry);
+        let nodes = plan.nodes.iter().zip(&run.nodes).filter(|(node, ran)| {
+            ran.counters.folded > 0
+                && earlier.is_some_and(|earlier| !completes_windows(earlier, plan, node, registry))
+        });
         let own_rows_only = nodes
             .filter(|(node, _)| {
                 roles.get(node.id).output() == Output::NewRows && !roles.get(node.id).keeps_input()

@@ -280,12 +280,16 @@ impl Extension {
     /// # Errors
     /// `plan-mismatch` if they have another form.
     pub fn settings<T: DeserializeOwned>(&self) -> Result<T> {
-        let mut settings = self.settings.clone();
-        if let Some(all) = settings.as_object_mut() {
-            // They are read on their own.
-            all.retain(|key, _| ![crate::runs::SETTING, ONLY, INCREMENTAL, FIRST].contains(&key.as_str()));
-        }
-        T::deserialize(settings).map_err(|error| {
+        let separate = [crate::runs::SETTING, ONLY, INCREMENTAL, FIRST];
+        let read = match self.settings.as_object() {
+            Some(all) if separate.iter().any(|key| all.contains_key(*key)) => {
+                let mut own = all.clone();
+                own.retain(|key, _| !separate.contains(&key.as_str()));
+                T::deserialize(serde_json::Value::Object(own))
+            }
+            _ => T::deserialize(&self.settings),
+        };
+        read.map_err(|error| {
             Error::runtime(codes::PLAN_MISMATCH, format!("the settings of `{}` cannot be read", self.keyword))
                 .because(error)
                 .help("compile the plan again with this version")

@@ -6,7 +6,7 @@ use conveyor_model::plan::{Delivery, Mode};
 use conveyor_model::relational::Incremental;
 use conveyor_model::runs::WriteMode;
 use conveyor_model::step::{NamedExpr, Op};
-use conveyor_model::windows::Emit;
+use conveyor_model::windows::{Emit, Join};
 
 use super::Typing;
 use crate::codes;
@@ -27,7 +27,9 @@ impl Typing<'_> {
     fn updating(&self, ports: &[Port]) -> Vec<usize> {
         let mut found = upstream(&self.flow, ports, |vertex| !vertex.op().is_some_and(Op::is_stateful));
         found.retain(|v| {
-            self.flow[*v].windowed().is_some_and(|step| {
+            // The settings of a join hold a schema, which is slow to read.
+            let vertex = Some(&self.flow[*v]).filter(|vertex| !vertex.is(Join::KEYWORD));
+            vertex.and_then(|vertex| vertex.windowed()).is_some_and(|step| {
                 step.grouping().is_some_and(|of| of.emit == Emit::Updates && of.window.is_none())
             })
         });

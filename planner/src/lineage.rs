@@ -203,22 +203,15 @@ pub(crate) fn state_origins(plan: &Plan) -> Result<BTreeMap<(String, String), BT
     Ok(all)
 }
 
-/// Whether an expression has a keyword or function that can give a value although an operand is null.
-fn handles_null(sql: &str) -> bool {
-    const WORDS: [&str; 11] =
-        ["case", "is", "if", "coalesce", "ifnull", "nvl", "nvl2", "greatest", "least", "concat", "concat_ws"];
-    // Quoted names of columns may contain such words.
-    let mut words =
-        sql.split('"').step_by(2).flat_map(|part| part.split(|c: char| !c.is_alphanumeric() && c != '_'));
-    words.any(|word| WORDS.contains(&word.to_lowercase().as_str()))
-}
-
 /// One of these output columns of a step that later steps filter, join, order or aggregate by, or whose null they turn into a value.
 pub(crate) fn deciding_column(plan: &Plan, step: &str, columns: &[&String]) -> Result<Option<String>> {
     let mut uses = Vec::new();
     let nodes = trace(plan, |visited, _, output| {
         if let Op::Compute { columns } = &visited.op {
-            let names = columns.iter().filter(|column| handles_null(&column.expr)).map(|column| &column.name);
+            let names = columns
+                .iter()
+                .filter(|column| !conveyor_expr::propagates_null(&column.expr, &visited.input))
+                .map(|column| &column.name);
             uses.extend(output.of(names).unwrap_or_default().list());
         }
         for column in columns.iter().filter(|_| visited.id == step) {

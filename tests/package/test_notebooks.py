@@ -88,8 +88,7 @@ def test_strptime_of_a_date_that_the_source_has_parsed():
 @pytest.mark.parametrize(
     "query, advice",
     [
-        ("SELECT c.* FROM (SELECT {'d': max(a.b)} AS c FROM t)", "by name"),
-        ("SELECT unnest({'d': max(a.b)}) FROM t", "by name"),
+        ("SELECT unnest((SELECT {'d': max(a.b)} FROM t))", "by name"),
         ("FROM (UNPIVOT t ON a INTO n)", "INTO NAME"),
         ("FROM t POSITIONAL JOIN t u", "row_number"),
     ],

@@ -86,3 +86,13 @@ SELECT id, w FROM o LEFT JOIN unnest(string_split(s, ' ')) u(w) ON true;
 SELECT n FROM o GROUP BY n HAVING sum(i) > (SELECT avg(i) FROM t u WHERE u.n < o.n);
 SELECT o.id, p.id FROM o JOIN t p ON p.n = o.n WHERE (SELECT count(*) FROM t u WHERE u.id BETWEEN o.id AND p.id) = 5;
 SELECT id, (SELECT count(*) FROM t u WHERE u.s > o.s AND u.day <> o.day AND u.f < o.f AND (u.i > 0) = (o.i > 0)) FROM o;
+
+-- Lambdas with an index, aggregates of lists, and the names of types
+SELECT id, list_transform([n, id, NULL], lambda x, i: x * i + id), list_filter([n, id, 7], lambda x, i: x > i) FROM t;
+SELECT id, list_transform(range(1, len([n, id]) + 1), lambda x: x * id), list_aggregate([n, id], 'max'), list_count([n, NULL]) FROM t;
+SELECT typeof(z), typeof(day), typeof([id::BIGINT]), typeof(id / 2) FROM t;
+SELECT unnest(pair) FROM (SELECT {'n': n, 'rows': count(*), 'place': rank() OVER (ORDER BY n)} AS pair FROM t GROUP BY n UNION ALL SELECT {'n': n, 'rows': count(*), 'place': count(*)} FROM t GROUP BY n);
+SELECT a.id, b.id FROM t a JOIN (SELECT id, id || '.0' AS x FROM t) b ON a.id = b.x;
+
+-- The units of an interval are not taken from the names of columns
+SELECT id, (z + hours * INTERVAL 30 DAY)::VARCHAR, (INTERVAL 200 DAY + z)::VARCHAR, (z - INTERVAL '200 days 2 hours')::VARCHAR FROM (SELECT id, z, id AS hours FROM t);

@@ -26,6 +26,11 @@ class Queries(random.Random):
         return [None if self.random() < 0.15 else value for value in values]
 
     def number(self, t: str) -> str:
+        if not self.for_changes and self.random() < 0.12:
+            return self.pick(
+                f"({t}.v).abs()", f"{t}.s.length()", f"len([n FOR n IN [{t}.k, {t}.v, 4] IF n > 3])", f"list_transform([{t}.k, 1], lambda n: n + {t}.v)[1]",
+                f"CASE WHEN {t}.v > 3 THEN {t}.k ELSE '2' END", f"length('Q' || {t}.k + 5)",
+            )
         return self.pick(f"{t}.k", f"{t}.v", f"{t}.k", f"{t}.v", f"{t}.v % 3", f"coalesce({t}.k, 0)", f"{t}.k + {t}.v", f"CASE WHEN {t}.v > 3 THEN {t}.k END")
 
     def comparison(self) -> str:
@@ -34,6 +39,8 @@ class Queries(random.Random):
     def condition(self, t: str) -> str:
         if self.random() < 0.25:
             return f"{self.pick('', '', 'NOT ')}({self.condition(t)} {self.pick('AND', 'OR', 'OR')} {self.condition(t)})"
+        if not self.for_changes and self.random() < 0.1:
+            return self.pick(f"{t}.k::VARCHAR = {t}.v", f"{t}.k = '3'", f"({t}.v > 2) = 't'", f"{t}.k NOTNULL", f"{t}.s.upper().contains('B')")
         usual = f"{self.number(t)} {self.comparison()} {self.randrange(6)}"
         return self.pick(usual, usual, f"{t}.k IS NULL", f"{t}.v IS NOT NULL", f"{t}.s LIKE 'a%'", f"{t}.d BETWEEN 0.25 AND 4", f"{t}.k NOT IN (1, 2)")
 
@@ -164,5 +171,7 @@ class Queries(random.Random):
             *[(inner, False)] * 2,
             (f"SELECT * FROM ({inner}) x ORDER BY {self.order()}", True),
             (f"SELECT k, {call} AS r, sum(v) / count(*) AS q FROM ({inner}) x GROUP BY ALL ORDER BY 1 DESC", True),
+            (f"SELECT {self.pick('max', 'count')}(COLUMNS({self.pick('*', repr('^[kv]$'), '* EXCLUDE (s)')})) FROM ({inner}) x", False),
+            (f"SELECT unnest({{'a': k, 'b': s}}), d FROM ({inner}) x", False),
             (f"SELECT k, v, {window} OVER (PARTITION BY k ORDER BY v) AS r FROM ({inner}) x", False),
         ])

@@ -6,20 +6,12 @@ import time
 
 import pytest
 from answers import difference
-from queries import COLUMNS, Queries
+from queries import Queries
 from rigs import ROOT, SEED, until
 from sql_scripts import script
+from sql_tables import plain_tables, seeded_queries, varied_tables
 
 BATCH = 10
-
-
-def tables(db, dice):
-    for name, rows in {"a": 30, "b": 12, "c": dice.choice([0, 0, 1, 3])}.items():
-        db.execute(f"CREATE TABLE {name} ({COLUMNS})")
-        for _ in range(rows):
-            db.executemany(f"INSERT INTO {name} VALUES (?, ?, ?, ?)", [dice.row()] * dice.choice([1, 1, 1, 2]))
-        db.execute(f"COPY {name} TO '{name}.parquet'")
-    return "".join(f"CREATE VIEW {name} AS FROM '{name}.parquet';\n" for name in "abc")
 
 
 def compare(job, db, views, queries, *flags):
@@ -29,15 +21,24 @@ def compare(job, db, views, queries, *flags):
     assert not any(found.values()), "\n".join(f"{why}: {sql}" for sql, why in found.items() if why)
 
 
+def pretend_memory(job, monkeypatch, kibibytes):
+    (job.folder / "proc").mkdir()
+    (job.folder / "proc/meminfo").write_text(f"MemTotal: {kibibytes} kB\n")
+    monkeypatch.setenv("CONVEYOR_MACHINE_ROOT", str(job.folder))
+
+
 @pytest.mark.parametrize("seed", range(SEED, SEED + int(os.environ.get("SQL_QUERIES", 40)) // BATCH))
-def test_seeded_queries(seed, job, db):
+def test_seeded_queries(seed, job, db, monkeypatch):
+    if seed % 4 == 0:
+        # State spills to disk.
+        pretend_memory(job, monkeypatch, 4)
     dice = Queries(seed, list("aaabbc"))
-    compare(job, db, tables(db, dice), [dice.report() for _ in range(BATCH)], "--parallelism", str(1 + seed % 3))
+    compare(job, db, varied_tables(db, dice).statements(), seeded_queries(dice, BATCH), "--parallelism", str(1 + seed % 3))
 
 
 def test_written_queries(job, db):
     lines = [line for line in (ROOT / "tests/scenarios/written.sql").read_text().splitlines() if line and not line.startswith("--")]
-    compare(job, db, tables(db, Queries(1, [])), [(sql.rstrip(";"), False) for sql in lines])
+    compare(job, db, plain_tables(db, Queries(1, [])), [(sql.rstrip(";"), False) for sql in lines])
 
 
 def test_bands_and_alternatives_do_not_test_every_pair(job, db):
@@ -96,9 +97,7 @@ def test_a_sort_of_several_times_its_memory(job, db, monkeypatch):
     """State gets a quarter of the process's memory."""
     memory, samples = 256, []
     rows = memory * 1024 * int(os.environ.get("SORT_TIMES", 3)) // 4
-    (job.folder / "proc").mkdir()
-    (job.folder / "proc/meminfo").write_text(f"MemTotal: {memory * 1024} kB\n")
-    monkeypatch.setenv("CONVEYOR_MACHINE_ROOT", str(job.folder))
+    pretend_memory(job, monkeypatch, memory * 1024)
     db.execute(f"COPY (SELECT range * 7919 % {rows} AS n, repeat(md5(n::text), 32) AS text FROM range({rows})) TO 'in.parquet' (ROW_GROUP_SIZE 4096)")
     steps = [{"sort": ["n DESC"]}, {"sql": "SELECT n, substr(text, 1, 32) AS text FROM input"}]
     run = job.define({"file": {"path": "in.parquet"}}, {"file": {"path": "out.parquet"}}, steps=steps, parallelism=1).start()

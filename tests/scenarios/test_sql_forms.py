@@ -2,6 +2,8 @@
 
 import csv
 import io
+from datetime import datetime, timedelta
+from itertools import pairwise
 
 import pytest
 from answers import difference
@@ -75,3 +77,16 @@ def test_a_summary_has_duckdbs_columns_and_exact_figures(job, db):
         assert [own[name] for name in exact] == [str(other[name]) for name in exact]
         assert [own[name] == "" for name in ("avg", "std", "q50")] == [other[name] is None for name in ("avg", "std", "q50")], own
     assert [(row["column_name"], row["q50"]) for row in rows(job, "SUMMARIZE SELECT id, [n] AS l, i > 0 AS b FROM t")] == [("id", "11"), ("l", ""), ("b", "")]
+
+
+def test_a_frame_of_days_in_a_stream_has_the_days_of_the_zone(job, db):
+    """Each run ends in or near an hour that Berlin repeats or skips, or a day after it."""
+    sql = "SELECT n, sum(n) OVER (ORDER BY t RANGE INTERVAL 1 DAY PRECEDING) AS total FROM input"
+    times = [start + timedelta(minutes=20 * step) for start in (datetime(2026, 3, 28), datetime(2026, 10, 24)) for step in range(200)]
+    job.define({"file": {"path": "in/*.ndjson"}, "eventTime": {"column": "t"}}, steps=[{"sql": sql}], mode="streaming", edition=2, timeZone="Europe/Berlin")
+    for first, end in pairwise([0, 148, 150, 276, 277, 279, 350, 400]):
+        job.add({"n": n, "t": f"{times[n].isoformat()}Z"} for n in range(first, end))
+        job.run("run", "--drain-when-idle", "300ms", *["--final"] * (end == 400))
+    db.execute("SET TimeZone = 'Europe/Berlin'; CREATE VIEW input AS SELECT n, t::TIMESTAMPTZ AS t FROM read_json('in/*.ndjson', columns = {n: 'INT', t: 'TEXT'})")
+    expected = db.sql("SELECT x.n, sum(y.n) FROM input x JOIN input y ON y.t BETWEEN x.t - INTERVAL 1 DAY AND x.t GROUP BY x.n").fetchall()
+    assert not difference([(row["n"], row["total"]) for row in job.rows()], expected)

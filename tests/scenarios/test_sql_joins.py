@@ -14,7 +14,8 @@ from answers import difference
 from queries import Queries
 from rigs import PROGRAM, SEED, reserved_port, until
 from sql_scripts import script
-from test_sql import BATCH, compare, tables
+from sql_tables import plain_tables
+from test_sql import BATCH, compare
 
 QUERIES = int(os.environ.get("SQL_QUERIES", 30))
 
@@ -23,7 +24,7 @@ QUERIES = int(os.environ.get("SQL_QUERIES", 30))
 def test_seeded_queries_over_tables_that_look_large(seed, job, db):
     """The planner sees many rows, of which a filter leaves few."""
     dice = Queries(seed, [f"(SELECT k, v, s, d FROM '{name}.parquet' WHERE is_real)" for name in "aaabbc"])
-    tables(db, dice)
+    plain_tables(db, dice)
     for name, rows in zip("abc", dice.sample([0, 100_000, 200_000], 3), strict=True):
         real, padding = db.sql(f"SELECT *, true AS is_real FROM {name}").to_arrow_table(), db.sql(f"SELECT 1, 1, '', 1.0, false FROM range({rows})").to_arrow_table()
         with pyarrow.parquet.ParquetWriter(f"{name}.parquet", real.schema) as file:

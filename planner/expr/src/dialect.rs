@@ -5,15 +5,17 @@
 //! | module | applies |
 //! |---|---|
 //! | `clock` | in jobs, and to rows that have their time of reading |
-//! | `zone` | with a time zone other than UTC |
+//! | `zone`, `frames` | with a time zone other than UTC |
 //! | `duckdb`, `money`, `implicit` | under `dialect: duckdb` |
 //! | `postgres` | under `dialect: postgres`, ahead of the first two |
 //! | `standard`, `series` | in both, and under `dialect: datafusion` in queries other than a single `SELECT` |
 //! | `differences` | if a manifest has neither `dialect` nor edition 2. It only warns |
 
+mod casts;
 pub mod clock;
 mod differences;
 mod duckdb;
+mod frames;
 mod implicit;
 mod lambdas;
 mod money;
@@ -27,17 +29,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use arrow_schema::{DataType, SchemaRef};
-use conveyor_model::advice::literal;
 use conveyor_model::facts::SqlDialect;
 use conveyor_model::message::READ_TIME;
 use conveyor_model::plan::Plan;
-use conveyor_sql::ast::{Expr, GroupByExpr, Ident, SelectItem, SetExpr, Value};
+use conveyor_sql::ast::{Expr, GroupByExpr, Ident, SelectItem, SetExpr};
 use conveyor_sql::parse;
-use conveyor_sql::tree::{any, name_of, template, text};
+use conveyor_sql::tree::{any, name_of, text};
 use conveyor_sql::walk::change_each;
 
-pub use self::implicit::{equality_type, union_type};
-pub use self::zone::{Zone, counts_hours};
+pub use self::casts::{cast, common_type};
+pub use self::types::sql_name;
+pub use self::zone::Zone;
 use crate::{ExprError, synonyms};
 
 type Result<T> = std::result::Result<T, ExprError>;
@@ -219,6 +221,7 @@ impl<'a> Translator<'a> {
             }
         });
         in_lambdas?;
+        self.frames(tree, self.order.unwrap_or_default())?;
         if uses_zone {
             self.dialect.zone.check()?;
         }
@@ -234,6 +237,9 @@ impl<'a> Translator<'a> {
 
     /// Rewrites a node whose operands are done. Returns whether its value depends on the time zone.
     fn adapt(&self, node: &mut Expr) -> Result<bool> {
+        if self.dialect.sql().has_duckdb_rules() && self.keep_type_of_time(node)? {
+            return Ok(self.dialect.zone != Zone::Utc);
+        }
         if self.is_standard() && self.series_of_times(node)? {
             return Ok(matches!(node, Expr::Function(call) if name_of(call) == "array_transform"));
         }
@@ -259,19 +265,5 @@ impl<'a> Translator<'a> {
             self.as_standard(node)?;
         }
         Ok(is_zoned)
-    }
-}
-
-/// A value, or null, as this type.
-pub fn cast(value: Option<&Expr>, to: &DataType) -> Result<Expr> {
-    let typed = template(
-        &format!("arrow_cast($1, {})", literal(&to.to_string())),
-        &[value.unwrap_or(&Expr::value(Value::Null))],
-    )?;
-    // An expression would give it a zone.
-    if value.is_some() && matches!(to, DataType::Timestamp(_, None)) {
-        template("to_local_time($1)", &[&typed])
-    } else {
-        Ok(typed)
     }
 }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 use arrow_schema::SchemaRef;
+use conveyor_sql::analysis::{called_functions, has_new_form};
 pub(crate) use conveyor_sql::functions::{CONFIG, OVER_ROWS, check_stable};
 use conveyor_sql::functions::{Functions, HIGHER_ORDER};
 use datafusion_expr::ScalarUDF;
@@ -13,6 +14,7 @@ use datafusion_sql::sqlparser::dialect::GenericDialect;
 use datafusion_sql::sqlparser::tokenizer::{Token, Tokenizer};
 
 use crate::json::operators::Planner;
+use crate::local_time::IN_ZONE;
 use crate::times::Types;
 use crate::{kernels, synonyms};
 
@@ -72,7 +74,8 @@ pub fn has_added_function(sql: &str) -> bool {
 
 /// Whether SQL has a function or a form that plans before format 6 cannot have.
 pub fn needs_sixth_level(sql: &str) -> bool {
-    conveyor_sql::parse::has_new_form(sql) || sql.contains(&format!("{}(", kernels::ORDER_KEY))
+    let is_new = |name: &String| [kernels::ORDER_KEY, IN_ZONE].contains(&name.as_str());
+    has_new_form(sql) || called_functions(sql).iter().any(is_new)
 }
 
 #[cfg(test)]

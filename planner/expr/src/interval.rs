@@ -1,23 +1,66 @@
 //! Reads `INTERVAL` literals as the lengths of windows and joins, and the clock times in the text of an interval.
 
 use arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
+use arrow::datatypes::IntervalMonthDayNano;
 use conveyor_sql::ast::Expr;
-use conveyor_sql::tree::bare;
+use conveyor_sql::tree::{any, bare, string, template};
 
-/// The months and the milliseconds; `None` for another expression, or a fraction of a millisecond.
-pub fn length(tree: &Expr) -> Option<(i32, i64)> {
+use crate::ExprError;
+
+const DAY_MS: i64 = 86_400_000;
+
+/// The kinds of units that an interval is written with. A stored interval has none.
+#[derive(Clone, Copy)]
+pub(crate) struct Units {
+    /// Days, weeks, months or years.
+    pub(crate) has_days: bool,
+    /// It may have a part of a day.
+    pub(crate) has_hours: bool,
+}
+
+impl Units {
+    /// Reads the literals of the tree, because a computed interval is a cast of text such as `n || ' days'`.
+    pub(crate) fn of(interval: &Expr) -> Self {
+        let has = |units: &[&str]| {
+            any(interval, |node| {
+                let text = match node {
+                    Expr::Interval(of) => of.leading_field.as_ref().map(ToString::to_string),
+                    other => string(other).map(str::to_owned),
+                };
+                text.is_some_and(|text| units.iter().any(|unit| text.to_lowercase().contains(unit)))
+            })
+        };
+        let has_hours =
+            length(interval).map_or_else(|| has(&["hour", "minute", "second"]), |(_, ms)| ms % DAY_MS != 0);
+        Self { has_days: has(&["day", "week", "month", "year"]), has_hours }
+    }
+}
+
+/// The months and days of a literal, and its rest. `None` unless it has both.
+pub(crate) fn split(tree: &Expr) -> Result<Option<[Expr; 2]>, ExprError> {
+    let Some(of) = parsed(tree).filter(|of| (of.months, of.days) != (0, 0) && of.nanoseconds != 0) else {
+        return Ok(None);
+    };
+    let days = template(&format!("INTERVAL '{} months {} days'", of.months, of.days), &[])?;
+    Ok(Some([days, template(&format!("INTERVAL '{} nanoseconds'", of.nanoseconds), &[])?]))
+}
+
+fn parsed(tree: &Expr) -> Option<IntervalMonthDayNano> {
     let Expr::Interval(interval) = bare(tree) else { return None };
     let unit = interval.leading_field.as_ref().map(ToString::to_string).unwrap_or_default();
     let text = format!("{} {unit}", interval.value.to_string().trim_matches('\''));
-    let parsed = parse_interval_month_day_nano(text.trim())
-        .ok()
-        .filter(|of| of.nanoseconds % 1_000_000 == 0 && text.contains(char::is_alphabetic))?;
-    Some((parsed.months, i64::from(parsed.days) * 86_400_000 + parsed.nanoseconds / 1_000_000))
+    parse_interval_month_day_nano(text.trim()).ok().filter(|_| text.contains(char::is_alphabetic))
+}
+
+/// The months and the milliseconds; `None` for another expression, or a fraction of a millisecond.
+pub fn length(tree: &Expr) -> Option<(i32, i64)> {
+    let parsed = parsed(tree).filter(|of| of.nanoseconds % 1_000_000 == 0)?;
+    Some((parsed.months, i64::from(parsed.days) * DAY_MS + parsed.nanoseconds / 1_000_000))
 }
 
 /// As the `size` of a window. Weeks start on a Monday.
 pub fn period(tree: &Expr) -> Option<String> {
-    const WEEK_MS: i64 = 7 * 86_400_000;
+    const WEEK_MS: i64 = 7 * DAY_MS;
     match length(tree)? {
         (0, ms @ 1..) if ms % WEEK_MS == 0 && tree.to_string().to_lowercase().contains("week") => {
             Some(format!("{}w", ms / WEEK_MS))

@@ -31,6 +31,9 @@ pub(crate) const RUN_START: &str = "__run_start";
 /// The function that gives numbers and times an integer of the same order. Format level 6 has added it.
 pub(crate) const ORDER_KEY: &str = "order_key";
 
+/// The function that rounds a formula over decimals without an error of floats.
+pub(crate) const EXACT_ROUND: &str = "exact_round";
+
 /// The kind of an argument or a result.
 #[derive(Clone, Copy)]
 enum Kind {

@@ -46,8 +46,10 @@ pub mod keys;
 mod length;
 mod lints;
 mod lists;
+mod local_time;
 mod maps;
 mod narrow;
+mod nulls;
 mod numbers;
 mod order;
 pub mod over;
@@ -77,6 +79,8 @@ pub use aggregates::{
 pub use bounded::TooMuch;
 pub use cast::{can_cast, cast};
 pub use codes::{MEMORY_EXHAUSTED, OVERFLOW, QUERY_FAILED, VALUE_TOO_LARGE};
+#[doc(hidden)]
+pub use conveyor_sql::analysis::{called_functions, conjuncts};
 pub use conveyor_sql::assignments::{assignments, is_same_expression};
 pub use conveyor_sql::error::declare_field;
 pub use conveyor_sql::parse::defaulted_column;
@@ -85,6 +89,8 @@ pub use expr::{Evaluated, Expr};
 pub use functions::{function_list, has_added_function, needs_sixth_level};
 pub use json::uses_json;
 pub use lints::number_as_time;
+#[doc(hidden)]
+pub use nulls::propagates_null;
 #[cfg(feature = "query")]
 pub use query::{query, restricted_query};
 pub use restricted::{check_restricted, queried_table};

@@ -16,6 +16,8 @@ use crate::aggregates::{AggregateCall, Extended, extended, is_aggregate};
 use crate::compile::logical;
 use crate::error::ExprError;
 use crate::expr::Expr;
+use crate::interval::Units;
+use crate::local_time::{shifted, zoned_distance};
 use crate::{codes, parse};
 
 /// The order and the computed columns of an `over` or `sort` step.
@@ -40,6 +42,8 @@ pub struct Call {
     pub function: Function,
     /// The first and the last row that it depends on.
     pub frame: [Bound; 2],
+    /// A bound that the frame of no later row starts before, if such a frame can start before this row's.
+    pub earliest: Option<Bound>,
 }
 
 /// A window function.
@@ -232,12 +236,22 @@ fn count(tree: &ast::Expr, least: i64) -> Result<i64, ExprError> {
     })
 }
 
+/// The operator that leads from a value of the term to a preceding or a following one.
+fn direction(term: &ast::OrderByExpr, precedes: bool) -> ast::BinaryOperator {
+    if precedes == (term.options.asc == Some(false)) {
+        ast::BinaryOperator::Plus
+    } else {
+        ast::BinaryOperator::Minus
+    }
+}
+
 impl Planner<'_> {
     fn typed(&self, tree: ast::Expr) -> Result<Expr, ExprError> {
         Expr::typed(logical(tree, self.sql, self.input)?, self.sql, self.input, false)
     }
 
     fn call(&self, mut call: ast::Function) -> Result<Call, ExprError> {
+        let earliest = self.earliest(call.over.as_ref())?;
         let (frame, name) = (self.frame(call.over.take())?, name_of(&call));
         let clauses =
             if let FunctionArguments::List(list) = &call.args { list.clauses.as_slice() } else { &[] };
@@ -245,7 +259,8 @@ impl Planner<'_> {
             || clauses.contains(&FunctionArgumentClause::IgnoreOrRespectNulls(NullTreatment::IgnoreNulls));
         let is_plain = call.filter.is_none()
             && clauses.iter().all(|clause| matches!(clause, FunctionArgumentClause::IgnoreOrRespectNulls(_)));
-        let rank = |rank, last| Ok(Call { function: Function::Rank(rank), frame: [Bound::Rows(0), last] });
+        let called = |function, frame| Ok(Call { function, frame, earliest: earliest.clone() });
+        let rank = |rank, last| called(Function::Rank(rank), [Bound::Rows(0), last]);
         let null = ast::Expr::value(ast::Value::Null);
         let pick = |row, value: &ast::Expr, default: Option<&&ast::Expr>, frame| {
             // Both get their common type.
@@ -255,10 +270,7 @@ impl Planner<'_> {
                     &[value, default.unwrap_or(&&null)],
                 )?)
             };
-            Ok(Call {
-                function: Function::Pick { row, values: [either(true)?, either(false)?], ignores_nulls },
-                frame,
-            })
+            called(Function::Pick { row, values: [either(true)?, either(false)?], ignores_nulls }, frame)
         };
         match (name.as_str(), arguments(&call).filter(|_| is_plain).as_deref()) {
             ("row_number", Some([])) => rank(Rank::Row, Bound::Rows(0)),
@@ -282,7 +294,7 @@ impl Planner<'_> {
                 format!("`{name}` is not a window function in this form"),
                 "use a rank, lag, lead, first_value(x), last_value(x), nth_value(x, 2) or an aggregate",
             )),
-            _ => Ok(Call { function: self.aggregate(call)?, frame }),
+            _ => called(self.aggregate(call)?, frame),
         }
     }
 
@@ -328,7 +340,50 @@ impl Planner<'_> {
             return Err(refused("the frame ends before it starts", "swap its bounds"));
         }
         let in_rows = frame.units == WindowFrameUnits::Rows;
-        Ok([self.bound(frame.start_bound, in_rows)?, self.bound(last, in_rows)?])
+        let is_total = frame.start_bound == WindowFrameBound::Preceding(None);
+        let has_zone = matches!(&last, WindowFrameBound::Preceding(Some(of)) if zoned_distance(of).is_some());
+        let mut bounds = [self.bound(frame.start_bound, in_rows)?, self.bound(last, in_rows)?];
+        // A running total cannot give back the rows of a repeated hour.
+        if let Bound::Value { trails, .. } = &mut bounds[1] {
+            *trails &= !(is_total && has_zone);
+        }
+        Ok(bounds)
+    }
+
+    /// See [`Call::earliest`]. A local time moves back when the clocks do, by two hours at most.
+    fn earliest(&self, over: Option<&WindowType>) -> Result<Option<Bound>, ExprError> {
+        if let Some(WindowType::WindowSpec(window)) = over
+            && let Some(frame) = &window.window_frame
+            && let WindowFrameBound::Preceding(Some(distance)) = &frame.start_bound
+            && zoned_distance(distance).is_some()
+            && let [term] = self.terms
+        {
+            let form = format!("$1 {} INTERVAL '2 hours'", direction(term, true));
+            let limit = self.typed(template(&form, &[&self.limit(term, distance, true)?])?)?;
+            return Ok(Some(Bound::Value { limit, trails: true }));
+        }
+        Ok(None)
+    }
+
+    /// The value of the order's term at this distance.
+    fn limit(
+        &self,
+        term: &ast::OrderByExpr,
+        distance: &ast::Expr,
+        precedes: bool,
+    ) -> Result<ast::Expr, ExprError> {
+        let op = direction(term, precedes);
+        let interval = match zoned_distance(distance) {
+            Some((interval, zone)) if let Some(time) = shifted(&term.expr, &op, interval, zone)? => {
+                return Ok(time);
+            }
+            Some((interval, _)) => interval,
+            None => distance,
+        };
+        let needs_time =
+            Units::of(interval).has_hours && *self.typed(term.expr.clone())?.data_type() == DataType::Date32;
+        let value = if needs_time { "to_local_time(CAST($1 AS TIMESTAMP))" } else { "$1" };
+        template(&format!("{value} {op} $2"), &[&term.expr, interval])
     }
 
     fn bound(&self, bound: WindowFrameBound, in_rows: bool) -> Result<Bound, ExprError> {
@@ -343,17 +398,17 @@ impl Planner<'_> {
         if in_rows {
             return Ok(Bound::Rows(count(&distance, 0)? * if precedes { -1 } else { 1 }));
         }
-        let text = distance.to_string().to_lowercase();
+        let length = zoned_distance(&distance).map_or(&*distance, |(interval, _)| interval);
+        let text = length.to_string().to_lowercase();
         let ([term], false) =
-            (self.terms, text.contains('-') || !self.typed(*distance.clone())?.columns().is_empty())
+            (self.terms, text.contains('-') || !self.typed(length.clone())?.columns().is_empty())
         else {
             return Err(refused(
                 "a RANGE frame needs one term in its order, and a constant distance that is not negative",
                 "use a ROWS frame",
             ));
         };
-        let sign = if precedes == (term.options.asc == Some(false)) { '+' } else { '-' };
-        let limit = self.typed(template(&format!("$1 {sign} $2"), &[&term.expr, &distance])?)?;
+        let limit = self.typed(self.limit(term, &distance, precedes)?)?;
         // A month before 31 March at 1:00 is earlier than a month before 30 March at 2:00.
         let has_months = text
             .split(|c: char| !c.is_alphabetic())

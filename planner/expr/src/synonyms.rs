@@ -62,6 +62,7 @@ const FORMS: &[(&str, usize, &str)] = &[
     ("xor", 2, "($1 | $2) - ($1 & $2)"),
     ("if", 3, "CASE WHEN $1 THEN $2 ELSE $3 END"),
     ("list_min", 1, "array_min($1)"),
+    ("list_count", 1, "CAST(array_length(array_compact($1)) AS BIGINT)"),
     ("list_first", 1, "array_element($1, 1)"),
     ("list_last", 1, "array_element($1, -1)"),
     ("list_unique", 1, "array_length(array_distinct(array_compact($1)))"),
@@ -72,8 +73,7 @@ const PARTS: &str = "year quarter month week day hour minute second millisecond 
 /// Functions of [`FORMS`] that are units of `date_part` too.
 const UNITS: &str = "dayofweek weekday dayofyear dayofmonth weekofyear yearweek decade century millennium";
 const INTERVALS: &str = "to_years to_months to_weeks to_days to_hours to_minutes to_seconds to_milliseconds";
-const OTHERS: &str =
-    "date_diff datediff date_sub datesub format list_value printf regexp_extract strftime time_bucket";
+const OTHERS: &str = "date_diff datediff date_sub datesub format list_aggr list_aggregate list_value printf regexp_extract strftime time_bucket";
 
 fn has(names: &str, name: &str) -> bool {
     names.split(' ').any(|one| one == name)
@@ -155,6 +155,12 @@ fn of_call(call: &Function) -> Result<Option<Expr>> {
         }
         ("date_part" | "datepart", [part @ Expr::Value(_), _]) if has(UNITS, &unit(part)) => {
             &format!("{}($2)", unit(part))
+        }
+        ("list_aggregate" | "list_aggr", [list, function]) if let Some(function) = string(function) => {
+            let is_known = has("avg count first last max min sum", &function.to_lowercase());
+            let help = "use avg, count, first, last, max, min or sum, or aggregate the unnested list";
+            let other = || Err(refused(&format!("`{function}` of a list"), None, help));
+            return if is_known { call_of(&format!("list_{function}"), &[list]).map(Some) } else { other() };
         }
         ("list_value", all) => return call_of("make_array", all).map(Some),
         ("strftime", [time, format] | [format, time]) if let Some(format) = string(format) => {

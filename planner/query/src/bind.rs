@@ -52,7 +52,7 @@ struct Binder<'a> {
     subqueries: BTreeMap<Id, Subquery>,
     /// The same for calls of `COLUMNS`.
     unexpanded: BTreeMap<Id, Chosen>,
-    /// The expressions of the columns that a SELECT computes.
+    /// The expressions of computed columns, aggregates and window functions. A column of a union has that of its first input.
     definitions: BTreeMap<Id, Expr>,
     /// See [`Binder::one_row`].
     any_table: Option<Table>,

@@ -1,14 +1,12 @@
 //! Adds the steps of a relation. Only what is needed is computed, and a projection of columns costs no step.
 
 mod as_of;
-mod casts;
 mod describe;
 mod expression;
 mod groups;
 mod join;
 mod join_times;
 mod keyless;
-mod local_frames;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -310,15 +308,16 @@ impl Lowering<'_> {
             };
             let common = types
                 .next()
-                .map(|first| types.try_fold(first, |a, b| self.united_type(&a, &b)))
+                .map(|first| types.try_fold(first, |a, b| self.steps.dialect().united_type(&a, &b)))
                 .transpose()
                 .map_err(mismatch)?;
             let name = unused_name(&parts[0].0[number].0, &mut taken);
             for (_, value, of) in parts.iter_mut().map(|(values, _)| &mut values[number]) {
                 if let Some(common) = common.as_ref().filter(|common| of.as_ref() != Some(common)) {
-                    *value = of
-                        .as_ref()
-                        .map_or_else(|| cast(None, common), |of| self.converted(value, of, common))?;
+                    *value = of.as_ref().map_or_else(
+                        || cast(None, common),
+                        |of| self.steps.dialect().converted(value, of, common),
+                    )?;
                 }
             }
             all.nulls.extend(common.is_none().then(|| name.clone()));

@@ -11,6 +11,7 @@ use conveyor_sql::tree::{any, bare, enclosed, name_of};
 use conveyor_sql::walk::{change_each, find};
 
 pub(crate) use conveyor_sql::error::refused;
+pub(crate) use conveyor_sql::tree::split;
 
 pub(crate) type Result<T> = std::result::Result<T, ExprError>;
 pub(crate) type Id = usize;
@@ -138,18 +139,6 @@ pub(crate) fn equal(left: &Expr, right: &Expr) -> Expr {
 
 pub(crate) fn compared(left: &Expr, op: BinaryOperator, right: &Expr) -> Expr {
     Expr::BinaryOp { left: Box::new(enclosed(left)), op, right: Box::new(enclosed(right)) }
-}
-
-/// The operands of a chain of AND or of OR.
-pub(crate) fn split(tree: &Expr, by: &BinaryOperator) -> Vec<Expr> {
-    let (mut all, mut rest) = (Vec::new(), vec![tree]);
-    while let Some(next) = rest.pop() {
-        match bare(next) {
-            Expr::BinaryOp { left, op, right } if op == by => rest.extend([&**right, left]),
-            operand => all.push(operand.clone()),
-        }
-    }
-    all
 }
 
 /// The inverse of [`split`].

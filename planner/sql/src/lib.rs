@@ -1,5 +1,7 @@
 //! Parses and plans SQL for `conveyor-expr`. It does no work for each row, so its large generic code is optimized for size.
 
+#[doc(hidden)]
+pub mod analysis;
 pub mod assignments;
 pub mod codes;
 mod dotted_calls;

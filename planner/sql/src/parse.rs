@@ -13,7 +13,7 @@ use datafusion_sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use crate::codes;
 use crate::dotted_calls::resolved;
 use crate::error::ExprError;
-use crate::grammar::{self, Grammar};
+use crate::grammar::Grammar;
 
 /// Maximum text length in bytes.
 const MAX_TEXT: usize = 64 * 1024;
@@ -134,13 +134,6 @@ pub fn order_term(sql: &str) -> Result<ast::OrderByExpr, ExprError> {
     let mut parser = parser(tokens(sql)?);
     let term = parser.parse_order_by_expr().and_then(|term| parser.expect_token(&Token::EOF).map(|_| term));
     term.map(|term| ast::OrderByExpr { expr: resolved(term.expr), ..term }).map_err(|e| syntax(e, sql))
-}
-
-/// Whether SQL has a form that processes before format level 6 cannot parse, such as a lambda.
-pub fn has_new_form(sql: &str) -> bool {
-    let mut tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize().unwrap_or_default();
-    tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
-    grammar::has_new_form(&tokens)
 }
 
 /// Parses an expression that is not in the user's text, so its parts have no places.
@@ -485,6 +478,14 @@ mod tests {
             expression(&format!("[{}]", ["CAST(a AS INT)"; 100].join(", "))).is_ok(),
             "beside each other"
         );
+    }
+
+    #[test]
+    fn lambdas_with_an_index_do_not_multiply_for_ever() {
+        let nested =
+            |depth| format!("{}l{}", "list_filter(".repeat(depth), ", (x, i) -> x > i)".repeat(depth));
+        assert!(planning(|| expression(&nested(2))).is_ok());
+        assert_eq!(planning(|| expression(&nested(30))).expect_err("it is too large").code, "syntax");
     }
 
     #[test]

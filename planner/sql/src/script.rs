@@ -319,7 +319,7 @@ fn syntax_help(sql: &str) -> &'static str {
         sql.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word.eq_ignore_ascii_case(wanted))
     };
     if has("lambda") {
-        return "only list_transform and list_filter take a lambda, with one parameter; for other functions, use UNNEST";
+        return "only list_transform and list_filter take a lambda; for other functions, use UNNEST";
     }
     if has(SUMMARIZE) {
         return "SUMMARIZE is a whole statement, as in SUMMARIZE 'orders.csv' or SUMMARIZE SELECT …";

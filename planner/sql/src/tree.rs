@@ -144,6 +144,18 @@ pub fn enclosed(tree: &Expr) -> Expr {
     }
 }
 
+/// The operands of a chain of AND or of OR.
+pub fn split(tree: &Expr, by: &ast::BinaryOperator) -> Vec<Expr> {
+    let (mut all, mut rest) = (Vec::new(), vec![tree]);
+    while let Some(next) = rest.pop() {
+        match bare(next) {
+            Expr::BinaryOp { left, op, right } if op == by => rest.extend([&**right, left]),
+            operand => all.push(operand.clone()),
+        }
+    }
+    all
+}
+
 /// The value of an integer literal.
 pub fn integer(tree: &Expr) -> Option<i64> {
     match bare(tree) {

@@ -3,6 +3,7 @@
 //! The schema gets a *probe*, a made-up field, at the top level and in each struct. The probes then pass through the steps
 //! like any other field.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
@@ -31,6 +32,7 @@ const ADDED: [&str; 3] = ["_change", "_table", "_time"];
 
 /// What the manifest leaves out of each source. Takes the flow before it is optimized.
 pub(super) fn omitted(flow: &[Vertex], graph: &Graph, catalog: &Catalog) -> Vec<Omitted> {
+    let windowed = Vec::from_iter(flow.iter().map(Vertex::windowed));
     let of_source = |(start, vertex): (usize, &Vertex)| {
         let Kind::Source(source) = vertex.kind else { return None };
         let (def, fields) = (&graph.sources[source], vertex.schema.fields());
@@ -42,8 +44,11 @@ pub(super) fn omitted(flow: &[Vertex], graph: &Graph, catalog: &Catalog) -> Vec<
         let is_inferred = def.keeps_other_fields.is_some()
             || declared.is_empty()
             || fields.iter().any(|field| !named.contains(field.name().as_str()));
-        let needed =
-            if is_inferred { Probing { flow, graph, catalog }.needed(start) } else { BTreeSet::new() };
+        let needed = if is_inferred {
+            Probing { flow, windowed: &windowed, graph, catalog }.needed(start)
+        } else {
+            BTreeSet::new()
+        };
         let closed =
             fields.iter().enumerate().filter(|(at, field)| match declared.contains(field.name().as_str()) {
                 true => field.data_type().is_nested(),
@@ -68,6 +73,8 @@ pub(super) fn omitted(flow: &[Vertex], graph: &Graph, catalog: &Catalog) -> Vec<
 
 struct Probing<'a> {
     flow: &'a [Vertex],
+    /// The settings of each vertex, read once for all sources.
+    windowed: &'a [Option<Windowed>],
     graph: &'a Graph,
     catalog: &'a Catalog,
 }
@@ -85,11 +92,11 @@ impl Probing<'_> {
                 for input in schemas[port.from].clone() {
                     let after = match &vertex.kind {
                         Kind::Op(op) => {
-                            let whole = self.read_whole(vertex, op, &input);
+                            let whole = self.read_whole(v, op, &input);
                             needed.extend(
                                 input.fields().iter().filter(|of| whole.contains(of.name())).flat_map(probes),
                             );
-                            self.after(vertex, op, &input, port.right)
+                            self.after(v, op, &input, port.right)
                         }
                         Kind::Pass => Some(input.clone()),
                         Kind::Source(_) | Kind::Sink(_) => None,
@@ -112,8 +119,10 @@ impl Probing<'_> {
     }
 
     /// The output of a step for an input with probes; `None` if it cannot take them.
-    fn after(&self, vertex: &Vertex, op: &Op, input: &SchemaRef, is_right: bool) -> Option<SchemaRef> {
-        let (mut op, mut left) = (op.clone(), input);
+    fn after(&self, v: usize, op: &Op, input: &SchemaRef, is_right: bool) -> Option<SchemaRef> {
+        let vertex = &self.flow[v];
+        let mut op = Cow::Borrowed(op);
+        let mut left = input;
         let passed = || {
             let is_listed = self
                 .written(vertex)
@@ -123,12 +132,15 @@ impl Probing<'_> {
                 .filter(move |name| !is_listed && name.contains(PROBE))
                 .map(|name| (name.clone(), name.clone()))
         };
-        match (&mut op, vertex.windowed()) {
-            (Op::Project { columns }, _) => columns.extend(passed()),
-            (op, Some(Windowed::Join(mut join))) if is_right => {
+        match (&*op, &self.windowed[v]) {
+            (Op::Project { columns }, _) => {
+                op = Cow::Owned(Op::Project { columns: columns.iter().cloned().chain(passed()).collect() });
+            }
+            (_, Some(Windowed::Join(join))) if is_right => {
+                let mut join = join.clone();
                 join.select.extend(passed());
                 join.right = input.clone();
-                join::set_right(op, &join);
+                join::set_right(op.to_mut(), &join);
                 left = &self.flow[vertex.inputs[0].from].schema;
             }
             _ => {}
@@ -137,11 +149,13 @@ impl Probing<'_> {
     }
 
     /// The columns that a step may use with all their members, although its output does not show that.
-    fn read_whole(&self, vertex: &Vertex, op: &Op, input: &SchemaRef) -> BTreeSet<String> {
-        let encodes = |sql: &String| sql.to_ascii_lowercase().contains("to_json");
+    fn read_whole(&self, v: usize, op: &Op, input: &SchemaRef) -> BTreeSet<String> {
+        let vertex = &self.flow[v];
+        let encodes =
+            |sql: &String| conveyor_expr::called_functions(sql).iter().any(|name| name.contains("to_json"));
         let read = || before(&vertex.kind, &BTreeSet::new(), input);
         let is_distinct = || {
-            matches!(vertex.windowed(), Some(Windowed::Aggregate(_)))
+            matches!(self.windowed[v], Some(Windowed::Aggregate(_)))
                 && vertex.schema == self.flow[vertex.inputs[0].from].schema
                 && self.written(vertex).is_some_and(|step| step.kind == "sql")
         };
@@ -161,8 +175,8 @@ impl Probing<'_> {
                 let reads_all = names.clone().all(|name| name.contains(PROBE) || read.contains(&name));
                 if reads_all { names.collect() } else { read }
             }
-            _ => match vertex.windowed() {
-                Some(Windowed::Join(join)) => join.on.into_iter().flat_map(<[String; 2]>::from).collect(),
+            _ => match &self.windowed[v] {
+                Some(Windowed::Join(join)) => join.on.iter().cloned().flat_map(<[String; 2]>::from).collect(),
                 step => {
                     step.iter().filter_map(Windowed::grouping).flat_map(|groups| groups.key.clone()).collect()
                 }

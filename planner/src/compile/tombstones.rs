@@ -84,8 +84,9 @@ pub(super) fn pass_on(
         if deletes == Deletes::Changes && taker.is(TABLE) {
             continue;
         }
-        let is_obstacle =
-            |vertex: &&Vertex| of_source(vertex).map_or(!passes_deletes(vertex, deletes, source), |own| own != deletes);
+        let is_obstacle = |vertex: &&Vertex| {
+            of_source(vertex).map_or(!passes_deletes(vertex, deletes, source), |own| own != deletes)
+        };
         if let Some(obstacle) = path.iter().map(|vertex| &flow[*vertex]).find(is_obstacle) {
             warn_of_obstacle(taker, obstacle, deletes, diags);
             continue;

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conveyor_expr::conjuncts;
 use conveyor_model::plan::{Node, Plan, Port};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::step::{NamedExpr, Op, Step};
@@ -58,14 +59,7 @@ pub(super) fn input(plan: &Plan, node: &Node, port: Port) -> BTreeSet<String> {
             other => _ = facts.insert(json!(other).to_string()),
         }
     }
-    for condition in conditions {
-        match [" OR ", " BETWEEN ", "CASE ", "NOT ("].iter().any(|word| condition.contains(word)) {
-            true => _ = facts.insert(condition),
-            false => {
-                facts.extend(condition.split(" AND ").map(|part| part.trim_matches(['(', ')']).to_owned()))
-            }
-        }
-    }
+    facts.extend(conditions.iter().flat_map(|condition| conjuncts(condition)));
     facts
 }
 

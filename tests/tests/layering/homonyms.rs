@@ -144,6 +144,7 @@ pub(super) const HOMONYMS: &[(&str, &str, &str)] = &[
     ("planner/query/src/text_values.rs", "lag", "a function"),
     ("planner/query/src/text_values.rs", "mode", "a function"),
     ("planner/query/src/text_values.rs", "trim", "a function"),
+    ("planner/expr/src/dialect/implicit.rs", "lag", "a window function"),
     ("planner/expr/src/dialect/zone.rs", "lag", "a window function"),
     ("planner/sql/src/dotted_calls.rs", "trim", "a function of SQL"),
     ("planner/sql/src/script/sample.rs", "rows", "the unit of a sample"),

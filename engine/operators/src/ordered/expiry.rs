@@ -27,7 +27,7 @@ impl Expiry {
     /// `None` if a result depends on rows of any age.
     pub(super) fn of(typed: &Over) -> Option<Self> {
         let time = typed.order.first()?.0.clone();
-        let starts = typed.calls.iter().map(|call| match &call.frame[0] {
+        let starts = typed.calls.iter().map(|call| match call.earliest.as_ref().unwrap_or(&call.frame[0]) {
             Bound::Value { limit, trails: true } => Some(limit.clone()),
             Bound::Peers => Some(time.clone()),
             _ => None,

@@ -121,6 +121,12 @@ impl<'a> Sorted<'a> {
                 )?,
             });
         }
+        for bound in self.typed.calls.iter().filter_map(|call| call.earliest.as_ref()) {
+            let earliest = self.edge(bound, false)?;
+            for partition in partitions.iter_mut().filter(|partition| !partition.due.is_empty()) {
+                partition.kept = partition.kept.min(earliest(partition.due.end - 1, partition.rows.clone()));
+            }
+        }
         partitions
             .iter_mut()
             .for_each(|partition| partition.carry.dropped = partition.before(partition.kept));

@@ -10,7 +10,7 @@ use conveyor_sql::tree::{any, arguments, bare, integer, name_of, operands, quote
 
 use super::standard::{decimal_type, mixed_operands};
 use super::zone::TimeType;
-use super::{Result, Translator};
+use super::{Result, Translator, sql_name};
 use crate::interval::clock_in_words;
 use crate::kernels::is_canonical;
 use crate::spaces::SPACES;
@@ -142,6 +142,7 @@ impl Translator<'_> {
             (name @ ("ltrim" | "rtrim"), [text]) if self.dialect.sql() == SqlDialect::DuckDb => {
                 *node = template(&format!("{name}($1, $2)"), &[text, &quoted(SPACES)])?
             }
+            ("typeof", [value]) => *node = quoted(&sql_name(&self.type_of(value)?)),
             ("sha256", _) => wrap(node, "encode($1, 'hex')")?,
             // That is how the other dialect gets the digits, so it must not encode them again.
             ("encode", [digits, format])

@@ -1,27 +1,13 @@
-//! DuckDB's implicit casts between text and other types, for comparisons, `CASE`, keys and unions.
+//! Writes DuckDB's implicit casts into comparisons, `CASE` and defaults.
 
 use arrow_schema::DataType;
 use conveyor_sql::ast::{BinaryOperator as Operator, Expr};
-use conveyor_sql::tree::{bare, name_of, operands, string, template};
+use conveyor_sql::tree::{arguments, bare, enclosed, name_of, operands, string, template, wrap};
 
+use super::casts::equality_type;
 use super::standard::mixed_operands;
+use super::zone::TimeType;
 use super::{Result, Translator};
-
-/// The type in which text is tested for equality with a value of another type, or the reverse. `None` for other pairs.
-pub fn equality_type<'t>(a: &'t DataType, b: &'t DataType) -> Option<&'t DataType> {
-    let other = [(a, b), (b, a)].into_iter().find(|(text, _)| text.is_string())?.1;
-    (other.is_numeric() || matches!(other, DataType::Boolean | DataType::Date32 | DataType::Timestamp(..)))
-        .then_some(other)
-}
-
-/// The type in which a union holds text and another plain value, or a flag and an integer. `None` for other pairs.
-pub fn union_type<'t>(a: &'t DataType, b: &'t DataType) -> Option<&'t DataType> {
-    let holds = |wide: &DataType, other: &DataType| {
-        wide.is_string() && equality_type(wide, other).is_some()
-            || wide.is_integer() && *other == DataType::Boolean
-    };
-    [(a, b), (b, a)].into_iter().find(|(wide, other)| holds(wide, other)).map(|(wide, _)| wide)
-}
 
 impl Translator<'_> {
     /// Casts the text among the operands of a node.
@@ -34,11 +20,44 @@ impl Translator<'_> {
                 self.make_equatable([&mut **expr].into_iter().chain(list).collect())
             }
             Expr::Function(call) if name_of(call) == "nullif" => self.make_equatable(operands(node)),
+            Expr::Function(call) if ["lag", "lead"].contains(&name_of(call).as_str()) => {
+                self.cast_default(operands(node))
+            }
             Expr::Case { .. } | Expr::Function(_) | Expr::Array(_) => {
                 self.unquote_numbers(mixed_operands(node))
             }
             _ => Ok(()),
         }
+    }
+
+    /// The types of two times, if they differ.
+    fn mixed_times(&self, both: [&Expr; 2]) -> Option<[TimeType; 2]> {
+        let [first, second] = both.map(|one| TimeType::stored_as(&self.type_of(one).ok()?));
+        Some([first?, second?]).filter(|[first, second]| first != second)
+    }
+
+    /// Gives the default of `lag` or `lead` the type of its time.
+    fn cast_default(&self, mut all: Vec<&mut Expr>) -> Result<()> {
+        let [value, _, default] = &mut all[..] else { return Ok(()) };
+        let Some([to, _]) = self.mixed_times([value, default]) else { return Ok(()) };
+        wrap(default, &format!("CAST($1 AS {})", to.name()))?;
+        self.adapt(default).map(drop)
+    }
+
+    /// Rewrites a `nullif` of different times, so that only its comparison uses their common type. Returns whether it has.
+    pub(super) fn keep_type_of_time(&self, node: &mut Expr) -> Result<bool> {
+        let Expr::Function(call) = &*node else { return Ok(false) };
+        let Some(&[value, other]) = arguments(call).filter(|_| name_of(call) == "nullif").as_deref() else {
+            return Ok(false);
+        };
+        if self.mixed_times([value, other]).is_none_or(|[own, _]| own == TimeType::Instant) {
+            return Ok(false);
+        }
+        let mut is_equal =
+            Expr::BinaryOp { left: enclosed(value).into(), op: Operator::Eq, right: enclosed(other).into() };
+        self.adapt(&mut is_equal)?;
+        *node = template("CASE WHEN $1 IS NOT TRUE THEN $2 END", &[&is_equal, value])?;
+        Ok(true)
     }
 
     /// Times are left to DataFusion, and so is a quoted number.
@@ -51,12 +70,12 @@ impl Translator<'_> {
         let Some(to) = equality_type(&first, &second).filter(|to| !to.is_temporal()) else { return Ok(()) };
         let name = match to {
             DataType::Boolean => "BOOLEAN",
-            _ if to.is_floating() => "DOUBLE",
+            DataType::Float64 => "DOUBLE",
             _ => "DECIMAL(38, 12)",
         };
         for one in all {
             let is_text = match bare(one) {
-                Expr::Value(_) => *to == DataType::Boolean && string(one).is_some(),
+                Expr::Value(_) => to == DataType::Boolean && string(one).is_some(),
                 _ => self.type_of(one)?.is_string(),
             };
             if is_text {

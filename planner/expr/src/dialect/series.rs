@@ -4,8 +4,8 @@ use arrow_schema::DataType;
 use conveyor_sql::ast::Expr;
 use conveyor_sql::tree::{arguments, name_of, template};
 
-use super::standard::has_hours;
 use super::{Result, Translator};
+use crate::interval::Units;
 
 impl Translator<'_> {
     /// Returns whether it has rewritten the node.
@@ -17,7 +17,7 @@ impl Translator<'_> {
         };
         let types = [self.type_of(start)?, self.type_of(end)?];
         let is_instant = |of: &DataType| matches!(of, DataType::Timestamp(_, Some(_)));
-        let form = if types == [DataType::Date32, DataType::Date32] && !has_hours(step) {
+        let form = if types == [DataType::Date32, DataType::Date32] && !Units::of(step).has_hours {
             if name == "generate_series" {
                 return Ok(false);
             }
@@ -29,7 +29,7 @@ impl Translator<'_> {
                 (instant, true) => instant,
                 (local, false) => zone.instant(&local),
             };
-            match [0, 1].map(|at| zone.local(&bound(at)).filter(|_| !has_hours(step))) {
+            match [0, 1].map(|at| zone.local(&bound(at)).filter(|_| !Units::of(step).has_hours)) {
                 // Days are those of the zone.
                 [Some(start), Some(end)] => {
                     format!(

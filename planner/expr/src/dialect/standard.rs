@@ -6,7 +6,7 @@ use conveyor_sql::error::refused;
 use conveyor_sql::tree::{arguments, bare, name_of, operands, template, wrap};
 
 use super::{Result, Translator, cast};
-use crate::interval::length;
+use crate::interval::Units;
 
 impl Translator<'_> {
     pub(super) fn as_standard(&self, node: &mut Expr) -> Result<()> {
@@ -26,7 +26,7 @@ impl Translator<'_> {
                 }
             }
             Expr::BinaryOp { left, op: Operator::Plus | Operator::Minus, right }
-                if has_hours(right)
+                if Units::of(right).has_hours
                     && type_of(left)? == DataType::Date32
                     && matches!(type_of(right)?, DataType::Interval(_)) =>
             {
@@ -56,6 +56,14 @@ impl Translator<'_> {
                     {
                         wrap(operands(node).remove(0), to)?;
                         wrap(node, from)?
+                    }
+                    // The length of a list is unsigned, so a sum with it is a decimal.
+                    ("range" | "generate_series", _) => {
+                        for bound in operands(node) {
+                            if matches!(type_of(bound)?, DataType::Decimal128(_, 0)) {
+                                wrap(bound, "CAST($1 AS BIGINT)")?;
+                            }
+                        }
                     }
                     ("sum", [flag]) if type_of(flag)? == DataType::Boolean => {
                         operands(node).into_iter().try_for_each(|flag| wrap(flag, "CAST($1 AS BIGINT)"))?
@@ -149,13 +157,6 @@ fn as_number(of: &DataType) -> Option<[&'static str; 2]> {
         }
         _ => return None,
     })
-}
-
-/// Whether an interval may have a part of a day.
-pub(super) fn has_hours(interval: &Expr) -> bool {
-    let has_unit =
-        || ["hour", "minute", "second"].iter().any(|unit| interval.to_string().to_lowercase().contains(unit));
-    length(interval).map_or_else(has_unit, |(_, ms)| ms % 86_400_000 != 0)
 }
 
 /// A field of the difference of two times. DataFusion gives the whole length in that unit.

@@ -5,6 +5,7 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 
 use arrow_schema::{DataType, Field, Schema, SchemaRef};
 use conveyor_model::step::NamedExpr;
+use conveyor_model::types::type_name;
 use conveyor_sql::ast::{Expr, Ident};
 use conveyor_sql::tree::{any, bare, integer, string, text};
 use conveyor_sql::walk::try_change;
@@ -19,12 +20,39 @@ fn is_plain(of: &DataType) -> bool {
     of.is_numeric() || of.is_string() || *of == DataType::Boolean
 }
 
+/// A type as DuckDB names it.
+pub fn sql_name(of: &DataType) -> String {
+    let plain = match of {
+        DataType::Boolean => "BOOLEAN",
+        DataType::Int8 | DataType::UInt8 => "TINYINT",
+        DataType::Int16 | DataType::UInt16 => "SMALLINT",
+        DataType::Int32 | DataType::UInt32 => "INTEGER",
+        DataType::Int64 | DataType::UInt64 => "BIGINT",
+        DataType::Float32 => "FLOAT",
+        DataType::Float64 => "DOUBLE",
+        DataType::Timestamp(_, None) => "TIMESTAMP",
+        DataType::Timestamp(..) => "TIMESTAMP WITH TIME ZONE",
+        DataType::Duration(_) => "INTERVAL",
+        DataType::List(item) | DataType::LargeList(item) => &format!("{}[]", sql_name(item.data_type())),
+        DataType::Struct(all) => &format!(
+            "STRUCT({})",
+            Vec::from_iter(all.iter().map(|one| format!("{} {}", one.name(), sql_name(one.data_type()))))
+                .join(", ")
+        ),
+        _ if of.is_string() => "VARCHAR",
+        _ if of.is_binary() => "BLOB",
+        _ => &type_name(of).to_uppercase().replace(' ', ""),
+    };
+    format!("{}{plain}", if of.is_unsigned_integer() { "U" } else { "" })
+}
+
 impl Translator<'_> {
     fn known_types(&self) -> MutexGuard<'_, BTreeMap<String, Result<DataType>>> {
         self.types.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn type_of(&self, tree: &Expr) -> Result<DataType> {
+    /// The type of a tree that is translated already.
+    pub fn type_of(&self, tree: &Expr) -> Result<DataType> {
         match bare(tree) {
             Expr::Identifier(name) if let Ok(field) = self.schema.field_with_name(&name.value) => {
                 Ok(field.data_type().clone())
@@ -74,7 +102,11 @@ impl Translator<'_> {
     fn compiled_type(&self, tree: &Expr, schema: &SchemaRef) -> Result<DataType> {
         let entry = [NamedExpr { name: String::new(), expr: text(tree) }];
         let typed = match self.order {
-            _ if !any(tree, |node| matches!(node, Expr::Function(call) if is_aggregate(call))) => {
+            _ if !any(
+                tree,
+                |node| matches!(node, Expr::Function(call) if is_aggregate(call) || self.order.is_some() && call.over.is_some()),
+            ) =>
+            {
                 crate::Expr::plan(&entry[0].expr, schema, false)?
             }
             Some(order) => Over::compile(order, &entry, schema)?.results.remove(0),

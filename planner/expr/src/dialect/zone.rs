@@ -6,9 +6,10 @@ use conveyor_sql::ast::{self, BinaryOperator as Operator, Expr, TimezoneInfo};
 use conveyor_sql::codes;
 use conveyor_sql::tree::{arguments, name_of, operands, template, wrap};
 
-use super::standard::{has_hours, mixed_operands};
+use super::standard::mixed_operands;
 use super::{Result, Translator};
 use crate::ExprError;
+use crate::local_time::{instant, local, shifted};
 use crate::synonyms::unit;
 
 /// A time zone.
@@ -60,14 +61,6 @@ impl Zone {
     }
 }
 
-fn local(instant: &str, zone: &str) -> String {
-    format!("(CAST({instant} AS TIMESTAMPTZ) AT TIME ZONE '{zone}')")
-}
-
-fn instant(local: &str, zone: &str) -> String {
-    format!("(CAST({local} AS TIMESTAMP) AT TIME ZONE '{zone}')")
-}
-
 /// A type of SQL that has a date.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum TimeType {
@@ -83,6 +76,23 @@ impl TimeType {
             ast::DataType::Timestamp(_, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => Some(Self::Instant),
             ast::DataType::Timestamp(..) | ast::DataType::Datetime(_) => Some(Self::Local),
             _ => None,
+        }
+    }
+
+    pub(super) fn stored_as(of: &DataType) -> Option<Self> {
+        match of {
+            DataType::Date32 => Some(Self::Date),
+            DataType::Timestamp(_, None) => Some(Self::Local),
+            DataType::Timestamp(..) => Some(Self::Instant),
+            _ => None,
+        }
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Date => "DATE",
+            Self::Local => "TIMESTAMP",
+            Self::Instant => "TIMESTAMPTZ",
         }
     }
 }
@@ -150,10 +160,18 @@ impl Translator<'_> {
             Expr::BinaryOp { left, op: op @ (Plus | Minus), right }
                 if self.is_instant(left)?
                     && matches!(self.type_of(right)?, DataType::Interval(_))
-                    && !counts_hours(right) =>
+                    && let Some(sum) = shifted(left, op, right, zone)? =>
             {
-                template(&instant(&format!("{} {op} $2", local("$1", zone)), zone), &[left, right])
-                    .map(|sum| *node = sum)
+                *node = sum;
+                Ok(())
+            }
+            Expr::BinaryOp { left, op: Plus, right }
+                if self.is_instant(right)?
+                    && matches!(self.type_of(left)?, DataType::Interval(_))
+                    && let Some(sum) = shifted(right, &Plus, left, zone)? =>
+            {
+                *node = sum;
+                Ok(())
             }
             Expr::BinaryOp { left, op: Eq | NotEq | Lt | LtEq | Gt | GtEq | Minus, right }
             | Expr::IsDistinctFrom(left, right)
@@ -224,12 +242,4 @@ impl Translator<'_> {
         let instants = all.iter().map(|one| self.is_instant(one)).collect::<Result<Vec<_>>>()?;
         all.into_iter().filter(|_| instants.contains(&true)).try_for_each(|one| self.to_instant(one, zone))
     }
-}
-
-/// Whether an interval is elapsed time, as `24 hours` is, and not a step in the calendar, as `1 day` is.
-pub fn counts_hours(interval: &Expr) -> bool {
-    has_hours(interval)
-        || !["day", "week", "month", "year"]
-            .iter()
-            .any(|unit| interval.to_string().to_lowercase().contains(unit))
 }

@@ -40,6 +40,9 @@ impl Binder<'_> {
                     let id = id_of(tree)
                         .filter(|id| !self.subqueries.contains_key(id))
                         .unwrap_or_else(|| self.fresh(""));
+                    if id_of(tree).is_none() {
+                        self.definitions.insert(id, tree.clone());
+                    }
                     values.push((id, tree.clone()));
                     id
                 },

@@ -68,6 +68,7 @@ impl Binder<'_> {
             return Err(uneven([columns.len(), both[1].columns.len()], at));
         }
         for (at, (_, id)) in columns.iter().enumerate().filter(|_| !by_name) {
+            self.definitions.insert(*id, column(both[0].columns[at].1));
             let [left, right] = both.each_ref().map(|side| self.types.get(&side.columns[at].1).cloned());
             if let Some(common) = left.filter(|left| Some(left) == right.as_ref()) {
                 self.types.insert(*id, common);

@@ -1,14 +1,11 @@
 //! Expands a struct into its fields: `address.*`, `unnest(address)` and `unnest(items, recursive := true)`.
-//!
-//! Expressions are typed only when they are lowered. So this works for the stored columns of a table, and for what a SELECT computes from
-//! them without an aggregate or a union.
 
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, Schema};
 use conveyor_expr::dialect::Translator;
 use conveyor_sql::ast::{AccessExpr, Expr, FunctionArguments, Ident, Subscript};
-use conveyor_sql::tree::{arguments, bare, call_of, name_of, string, text, unnamed};
+use conveyor_sql::tree::{any, arguments, bare, call_of, name_of, string, template, unnamed};
 use conveyor_sql::walk::change_each;
 
 use super::Binder;
@@ -69,6 +66,9 @@ impl Binder<'_> {
             (_, Expr::Function(call)) if name_of(call) == "unnest" => {
                 return element(self.computed_type(arguments(call)?.first()?)?);
             }
+            (_, Expr::Cast { expr, data_type, .. }) if !ids([&**expr]).is_empty() => {
+                return self.computed_type(&template(&format!("CAST(NULL AS {data_type})"), &[]).ok()?);
+            }
             _ => {}
         }
         let field = |id| Some(Field::new(format!("c{id}"), self.computed_type(&column(id))?, true));
@@ -78,8 +78,11 @@ impl Binder<'_> {
             Some(id) => *node = Expr::Identifier(Ident::new(format!("c{id}"))),
             None => name_parameters(node),
         });
-        Translator::new(self.steps.dialect(), &schema).tree(&mut named, self.text.0).ok()?;
-        Some(conveyor_expr::Expr::compile(&text(&named), &schema).ok()?.data_type().clone())
+        let mut translator = Translator::new(self.steps.dialect(), &schema);
+        translator.order =
+            any(&named, |node| matches!(node, Expr::Function(call) if call.over.is_some())).then_some(&[]);
+        translator.tree(&mut named, self.text.0).ok()?;
+        translator.type_of(&named).ok()
     }
 
     pub(super) fn element_type(&self, list: &Expr) -> Option<DataType> {

@@ -5,11 +5,11 @@
 
 use arrow::datatypes::DataType;
 use conveyor_expr::dialect::Zone;
+use conveyor_expr::dialect::common_type;
 use conveyor_sql::ast::{BinaryOperator as Operator, Expr};
 use conveyor_sql::tree::{bare, template};
 use serde_json::{Value, json};
 
-use super::casts::common_type;
 use super::join_times::inequalities;
 use super::{Lowering, Rows};
 use crate::relation::{Join, Kind};
@@ -83,7 +83,7 @@ impl Lowering<'_> {
             let value = if types[side] == common {
                 value.clone()
             } else {
-                self.converted(value, &types[side], &common)?
+                self.steps.dialect().converted(value, &types[side], &common)?
             };
             let less = if found.is_strict && side == 0 { " - 1" } else { "" };
             if is_native {

@@ -2,8 +2,8 @@
 //! `SUMMARIZE` adds statistics of each column.
 
 use arrow::datatypes::DataType;
+use conveyor_expr::dialect::sql_name;
 use conveyor_model::advice::literal;
-use conveyor_model::types::type_name;
 use conveyor_sql::ast::{OrderByExpr, OrderByOptions};
 use conveyor_sql::tree::{quoted, template};
 use serde_json::json;
@@ -93,30 +93,4 @@ impl Lowering<'_> {
             OrderByExpr { expr: column(position), options: OrderByOptions::default(), with_fill: None };
         Ok(Named { rel: Rel::Union(parts, all, None).then(Op::Sort(vec![order], false)), columns: named })
     }
-}
-
-/// A type as DuckDB names it.
-fn sql_name(of: &DataType) -> String {
-    let plain = match of {
-        DataType::Boolean => "BOOLEAN",
-        DataType::Int8 | DataType::UInt8 => "TINYINT",
-        DataType::Int16 | DataType::UInt16 => "SMALLINT",
-        DataType::Int32 | DataType::UInt32 => "INTEGER",
-        DataType::Int64 | DataType::UInt64 => "BIGINT",
-        DataType::Float32 => "FLOAT",
-        DataType::Float64 => "DOUBLE",
-        DataType::Timestamp(_, None) => "TIMESTAMP",
-        DataType::Timestamp(..) => "TIMESTAMP WITH TIME ZONE",
-        DataType::Duration(_) => "INTERVAL",
-        DataType::List(item) | DataType::LargeList(item) => &format!("{}[]", sql_name(item.data_type())),
-        DataType::Struct(all) => &format!(
-            "STRUCT({})",
-            Vec::from_iter(all.iter().map(|one| format!("{} {}", one.name(), sql_name(one.data_type()))))
-                .join(", ")
-        ),
-        _ if of.is_string() => "VARCHAR",
-        _ if of.is_binary() => "BLOB",
-        _ => &type_name(of).to_uppercase().replace(' ', ""),
-    };
-    format!("{}{plain}", if of.is_unsigned_integer() { "U" } else { "" })
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use conveyor_expr::Aggregates;
+use conveyor_expr::dialect::Translator;
 use conveyor_model::relational::HEAD;
 use conveyor_model::step::NamedExpr;
 use conveyor_sql::ast::{Expr, OrderByExpr};
@@ -112,9 +113,6 @@ impl Lowering<'_> {
         let (bounds, partition): (Vec<_>, Vec<_>) =
             over.partition.iter().cloned().partition(|tree| rows.pending_bound(tree).is_some());
         let key = self.columns(&mut rows, &partition)?;
-        if let Some(parts) = self.with_local_frames(&rows, over)? {
-            return self.rel(&parts, needed);
-        }
         let mut taken = self.taken_names(&rows);
         if let Some((limit @ ..=MAX_TOP, ties)) =
             over.limit.filter(|_| !ids(terms(&over.order)).is_empty() && !self.is_by_arrival(&rows, over))
@@ -137,7 +135,8 @@ impl Lowering<'_> {
         let (order, schema, mut compute) =
             (self.order(&rows, &over.order, false)?, self.schema(&rows), Map::new());
         for (id, call) in &calls {
-            let call = self.named(&rows, &schema, call)?;
+            let mut call = self.named(&rows, &schema, call)?;
+            Translator::new(self.steps.dialect(), &schema).frames(&mut call, &order)?;
             let expr = text(&call);
             let entry = NamedExpr { name: unused_name(expr.trim_end_matches(" OVER ()"), &mut taken), expr };
             conveyor_expr::over::Over::compile(&order, std::slice::from_ref(&entry), &schema)

@@ -118,7 +118,7 @@ impl Lowering<'_> {
                 .at(self.text.place(both[0]))
                 .help("CAST one of them")
         };
-        let common = self.key_type(&a, &b).map_err(mismatch)?;
+        let common = self.steps.dialect().key_type(&a, &b).map_err(mismatch)?;
         let form = match common {
             _ if !is_null_safe => "$1",
             DataType::Boolean => "$1 IS TRUE",
@@ -126,7 +126,10 @@ impl Lowering<'_> {
             _ => "coalesce(CAST($1 AS VARCHAR), '')",
         };
         let [left, right] = [(both[0], &a), (both[1], &b)].map(|(side, of)| {
-            template(form, &[&if a == b { side.clone() } else { self.converted(side, of, &common)? }])
+            template(
+                form,
+                &[&if a == b { side.clone() } else { self.steps.dialect().converted(side, of, &common)? }],
+            )
         });
         Ok([left?, right?])
     }

@@ -1,10 +1,10 @@
 //! Joins without an equality between their sides. In general, they get a constant key and test every pair. Bands and alternatives of equalities do better.
 
 use arrow::datatypes::DataType;
+use conveyor_expr::dialect::common_type;
 use conveyor_sql::ast::{BinaryOperator, Expr, Value};
 use conveyor_sql::tree::template;
 
-use super::casts::common_type;
 use super::join_times::inequalities;
 use super::{Lowering, Rows};
 use crate::relation::{Join, Kind, Op, Rel};
@@ -68,7 +68,7 @@ impl Lowering<'_> {
             _ if types[side] == common => Ok(both[side].clone()),
             // The columns of released plans are named after this text.
             DataType::Timestamp(_, Some(_)) => template("CAST($1 AS TIMESTAMPTZ)", &[both[side]]),
-            _ => self.converted(both[side], &types[side], &common),
+            _ => self.steps.dialect().converted(both[side], &types[side], &common),
         });
         Some([first.ok()?, second.ok()?])
     }

@@ -2,13 +2,16 @@
 
 use datafusion_sql::sqlparser::ast::{
     Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident,
-    LambdaFunction, LambdaFunctionParameter, LambdaSyntax, ObjectName, OneOrManyWithParens,
+    LambdaFunction, LambdaFunctionParameter, LambdaSyntax, ObjectName, OneOrManyWithParens, Value,
 };
 use datafusion_sql::sqlparser::keywords::Keyword;
 use datafusion_sql::sqlparser::parser::{Parser, ParserError};
 use datafusion_sql::sqlparser::tokenizer::Token;
 
 type Parsed = Result<Expr, ParserError>;
+
+/// The longest list expression, in bytes, for a lambda with an index. It is repeated, so nested calls would grow exponentially.
+const MAX_REPEATED: usize = 4096;
 
 /// The names of each function that takes a lambda. The first one is DataFusion's.
 const LAMBDA_NAMES: [&[&str]; 4] = [
@@ -35,19 +38,58 @@ pub(super) fn call(parser: &mut Parser<'_>, name: &Ident, is_dotted: bool) -> Op
             arguments.push(parser.parse_expr()?);
             parser.expect_token(&Token::Comma)?;
         }
-        let sign = if parser.parse_keyword(Keyword::LAMBDA) { Token::Colon } else { Token::Arrow };
-        let parameter = parser.parse_identifier()?;
-        if !parser.consume_token(&sign) {
-            return parser.expected_ref(
-                "a lambda with one parameter, such as `lambda x: x + 1`",
-                parser.peek_token_ref(),
-            );
-        }
-        arguments.push(lambda(parameter, parser.parse_expr()?));
+        let (parameter, index) = parameters(parser)?;
+        let function = lambda(parameter, parser.parse_expr()?);
         parser.expect_token(&Token::RParen)?;
-        Ok(called(name.clone(), arguments))
+        match (index, &arguments[..], name.value.as_str()) {
+            (None, ..) => Ok(called(name.clone(), arguments.into_iter().chain([function]).collect())),
+            (Some(index), [list], "array_transform" | "array_filter")
+                if list.to_string().len() <= MAX_REPEATED =>
+            {
+                Ok(over_indices(&name, list, index, function))
+            }
+            _ => parser.expected_ref("a lambda with one parameter in this call", parser.peek_token_ref()),
+        }
     };
     Some(parse())
+}
+
+/// `lambda x:`, `lambda x, i:`, `x ->` or `(x, i) ->`. The second parameter is the index of the element, from 1.
+fn parameters(parser: &mut Parser<'_>) -> Result<(Ident, Option<Ident>), ParserError> {
+    let sign = if parser.parse_keyword(Keyword::LAMBDA) { Token::Colon } else { Token::Arrow };
+    let is_enclosed = parser.consume_token(&Token::LParen);
+    let element = parser.parse_identifier()?;
+    let index = parser.consume_token(&Token::Comma).then(|| parser.parse_identifier()).transpose()?;
+    if is_enclosed {
+        parser.expect_token(&Token::RParen)?;
+    }
+    if !parser.consume_token(&sign) {
+        return parser.expected_ref("a lambda, such as `lambda x: x + 1`", parser.peek_token_ref());
+    }
+    Ok((element, index))
+}
+
+/// Applies a function whose lambda also uses the index to the indices of the list, since DataFusion passes only an element.
+///
+/// ```text
+/// before: list_transform(l, lambda x, i: x * i)
+/// after:  array_transform(generate_series(1, len(l)), lambda i: array_transform([l[i]], lambda x: x * i)[1])
+/// ```
+fn over_indices(name: &Ident, list: &Expr, index: Ident, function: Expr) -> Expr {
+    let call = |name: &str, arguments| called(Ident::new(name), arguments);
+    let one = || Expr::value(Value::Number("1".to_owned(), false));
+    let element = call("array_element", vec![list.clone(), Expr::Identifier(index.clone())]);
+    let values = call("array_transform", vec![call("make_array", vec![element.clone()]), function]);
+    let indices = call("generate_series", vec![one(), call("array_length", vec![list.clone()])]);
+    let result = called(
+        name.clone(),
+        vec![indices, lambda(index.clone(), call("array_element", vec![values, one()]))],
+    );
+    if name.value == "array_filter" {
+        call("array_transform", vec![result, lambda(index, element)])
+    } else {
+        result
+    }
 }
 
 /// `[x * 2 FOR x IN list IF x > 1]`; `None` for another list.

@@ -1,0 +1,49 @@
+//! The SQL that converts between instants and local times, and that moves an instant by the days of a zone.
+
+use conveyor_sql::ast::{BinaryOperator as Operator, Expr};
+use conveyor_sql::tree::{arguments, name_of, string, template};
+
+use crate::ExprError;
+use crate::interval::{Units, split};
+
+/// The call that gives the distance of a frame a zone, as in `in_zone(INTERVAL 7 DAYS, 'Europe/Berlin')`.
+pub(crate) const IN_ZONE: &str = "in_zone";
+
+/// The interval and the zone of a stored distance that has one.
+pub(crate) fn zoned_distance(distance: &Expr) -> Option<(&Expr, &str)> {
+    let Expr::Function(call) = distance else { return None };
+    let [interval, zone] = arguments(call).filter(|_| name_of(call) == IN_ZONE)?[..] else { return None };
+    Some((interval, string(zone)?))
+}
+
+/// The SQL for the local time of an instant.
+pub(crate) fn local(instant: &str, zone: &str) -> String {
+    format!("(CAST({instant} AS TIMESTAMPTZ) AT TIME ZONE '{zone}')")
+}
+
+/// The SQL for the instant of a date or a local time.
+pub(crate) fn instant(local: &str, zone: &str) -> String {
+    format!("(CAST({local} AS TIMESTAMP) AT TIME ZONE '{zone}')")
+}
+
+/// An instant plus or minus an interval. Days and months are steps in the calendar of the zone, and hours are elapsed time.
+/// `None` for an interval that has only hours, or whose days are not known apart from its hours.
+pub(crate) fn shifted(
+    time: &Expr,
+    op: &Operator,
+    interval: &Expr,
+    zone: &str,
+) -> Result<Option<Expr>, ExprError> {
+    let by_days = instant(&format!("{} {op} $2", local("$1", zone)), zone);
+    match (Units::of(interval), split(interval)?) {
+        (Units { has_days: true, has_hours: false }, _) => template(&by_days, &[time, interval]).map(Some),
+        // As in DuckDB, subtracting reverses the order of the two steps.
+        (_, Some([days, hours])) if *op == Operator::Minus => {
+            template(&by_days, &[&template("$1 - $2", &[time, &hours])?, &days]).map(Some)
+        }
+        (_, Some([days, hours])) => {
+            template(&format!("({by_days} {op} $3)"), &[time, &days, &hours]).map(Some)
+        }
+        _ => Ok(None),
+    }
+}

@@ -96,3 +96,10 @@ SELECT a.id, b.id FROM t a JOIN (SELECT id, id || '.0' AS x FROM t) b ON a.id = 
 
 -- The units of an interval are not taken from the names of columns
 SELECT id, (z + hours * INTERVAL 30 DAY)::VARCHAR, (INTERVAL 200 DAY + z)::VARCHAR, (z - INTERVAL '200 days 2 hours')::VARCHAR FROM (SELECT id, z, id AS hours FROM t);
+
+-- Powers, short forms, and UNNEST as a key
+SELECT id, 2 * id ^ 2 + 1, -id ^ 2, 2 ^ n ^ 2, id ** 2 / 4, (id + 1) ^ 0.5 FROM t;
+SELECT id * n, sum(id * n ^ 2) FROM t GROUP BY id * n;
+SELECT id, 1_000 + id, (z + INTERVAL (30) DAY)::VARCHAR, count(*) FILTER (id > 3) OVER (ORDER BY id), o.user FROM (SELECT id, z, id AS "user" FROM t) o;
+SELECT n, id.sum() FILTER (WHERE id > 2), sum(id) FILTER (id > 2) * 2 FROM t GROUP BY n;
+SELECT unnest([n, id % 3]) AS part, count(*) FROM t GROUP BY 1;

@@ -4,7 +4,9 @@ mod lambdas;
 
 use std::any::TypeId;
 
-use datafusion_sql::sqlparser::ast::{BinaryOperator, Expr, ObjectName, Value};
+use datafusion_sql::sqlparser::ast::{
+    BinaryOperator, Expr, Ident, Interval, ObjectName, UnaryOperator, Value,
+};
 use datafusion_sql::sqlparser::dialect::{Dialect, GenericDialect, Precedence};
 use datafusion_sql::sqlparser::keywords::Keyword;
 use datafusion_sql::sqlparser::parser::{Parser, ParserError};
@@ -45,6 +47,10 @@ impl Dialect for Grammar {
         GenericDialect.is_identifier_part(sign)
     }
 
+    fn supports_numeric_literal_underscores(&self) -> bool {
+        true
+    }
+
     as_generic! {
         supports_unicode_string_literal supports_partition_by_after_order_by supports_array_join_syntax
         supports_group_by_expr supports_group_by_with_modifier
@@ -78,6 +84,7 @@ impl Dialect for Grammar {
             Token::StringConcat => self.prec_value(Precedence::PlusMinus) - 1,
             // So `a ->> 'b' = 'c'` compares last.
             Token::Arrow | Token::LongArrow => self.prec_value(Precedence::DoubleColon),
+            Token::Mul if is_power(parser) => self.prec_value(Precedence::AtTz) + 1,
             word if is_word(word, "isnull") || is_word(word, "notnull") => self.prec_value(Precedence::Is),
             _ => return None,
         }))
@@ -85,6 +92,12 @@ impl Dialect for Grammar {
 
     fn parse_infix(&self, parser: &mut Parser<'_>, left: &Expr, precedence: u8) -> Option<Parsed> {
         use Keyword::{DISTINCT, FROM, IS, NOT};
+        if is_power(parser) && parser.consume_tokens(&[Token::Mul, Token::Mul]) {
+            let exponent = parser.parse_subexpr(precedence);
+            return Some(
+                exponent.map(|exponent| lambdas::called(Ident::new("power"), vec![left.clone(), exponent])),
+            );
+        }
         let left = || Box::new(left.clone());
         // By default, the right side would take all the rest, as in `a IS DISTINCT FROM (b AND c)`.
         if parser.parse_keywords(&[IS, DISTINCT, FROM]) {
@@ -112,7 +125,12 @@ impl Dialect for Grammar {
         let is_dotted = parser.get_current_token().token == Token::Period;
         let name = match [0, 1].map(|ahead| &parser.peek_nth_token_ref(ahead).token) {
             [Token::LBracket, _] => return lambdas::comprehension(parser),
+            [Token::Word(word), Token::LParen] if word.keyword == Keyword::INTERVAL && !is_dotted => {
+                return parser.maybe_parse(interval_of_number).transpose();
+            }
             [Token::Word(name), Token::LParen] => name.to_ident(parser.peek_token_ref().span),
+            // In `o.user`, the word is no call.
+            [Token::Word(_), _] if is_dotted => return Some(parser.parse_identifier().map(Expr::Identifier)),
             _ => return None,
         };
         lambdas::call(parser, &name, is_dotted).or_else(|| {
@@ -127,6 +145,30 @@ impl Dialect for Grammar {
 
 fn is_word(token: &Token, text: &str) -> bool {
     matches!(token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(text))
+}
+
+fn is_power(parser: &Parser<'_>) -> bool {
+    [0, 1].iter().all(|ahead| parser.peek_nth_token_ref(*ahead).token == Token::Mul)
+}
+
+/// Parses `INTERVAL (30) DAY`, which by default is a type with a precision.
+fn interval_of_number(parser: &mut Parser<'_>) -> Parsed {
+    parser.advance_token();
+    parser.expect_token(&Token::LParen)?;
+    // Released plans have the sign in their text.
+    let number =
+        Expr::UnaryOp { op: UnaryOperator::Plus, expr: Expr::Value(parser.parse_number_value()?).into() };
+    parser.expect_token(&Token::RParen)?;
+    if !parser.next_token_is_temporal_unit() {
+        return parser.expected_ref("a unit of time", parser.peek_token_ref());
+    }
+    Ok(Expr::Interval(Interval {
+        value: Expr::Nested(number.into()).into(),
+        leading_field: Some(parser.parse_date_time_field()?),
+        leading_precision: None,
+        last_field: None,
+        fractional_seconds_precision: None,
+    }))
 }
 
 /// Parses `->` or `->>` and its path. An index becomes a path of JSON.
@@ -148,7 +190,7 @@ pub(crate) fn has_new_form(tokens: &[Token]) -> bool {
     let in_list = tokens.iter().skip_while(|token| **token != Token::LBracket);
     in_list.clone().any(|token| is_word(token, "for"))
         || (0..tokens.len()).any(|at| match &tokens[at..] {
-            [Token::Period, Token::Word(_), Token::LParen, ..] => true,
+            [Token::Period, Token::Word(_), Token::LParen, ..] | [Token::Mul, Token::Mul, ..] => true,
             [Token::Word(name), Token::LParen, ..] => lambdas::function(&name.value).is_some(),
             [before, word, ..] => is_operand(before) && (is_word(word, "isnull") || is_word(word, "notnull")),
             _ => false,

@@ -11,6 +11,7 @@ pub mod functions;
 mod grammar;
 mod hints;
 pub mod parse;
+pub mod powers;
 pub mod restricted;
 pub mod script;
 #[cfg(feature = "query")]

@@ -220,62 +220,29 @@ pub(crate) fn tokens_within(sql: &str, max_operators: usize) -> Result<Vec<Token
     if tokens.iter().all(|t| matches!(t.token, Token::Whitespace(_) | Token::EOF)) {
         return Err(ExprError::new(codes::SYNTAX, "the expression is empty"));
     }
-    Ok(with_short_forms(with_whole_numbers(tokens)))
+    Ok(with_whole_filters(tokens))
 }
 
 fn is_too_long(name: &str, quote: Option<char>) -> bool {
     name.len() > quote.map_or(MAX_NAME, |_| MAX_QUOTED_NAME)
 }
 
-/// Completes `INTERVAL (30) DAY`, which the parser takes for a type with a precision, and `count(*) FILTER (x > 1)`.
-fn with_short_forms(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+/// Adds `WHERE` to `count(*) FILTER (x > 1)`. The parser has no hook for the clauses of a call.
+fn with_whole_filters(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     let places =
         Vec::from_iter((0..tokens.len()).filter(|at| !matches!(tokens[*at].token, Token::Whitespace(_))));
-    let is_unit = |word: &str| {
-        ["year", "month", "week", "day", "hour", "minute", "second"]
-            .contains(&word.to_lowercase().trim_end_matches('s'))
-    };
-    let missing = |near: &[usize]| match [0, 1, 2, 3, 4].map(|at| &tokens[near[at]].token) {
-        [Token::Word(word), Token::LParen, Token::Number(..), Token::RParen, Token::Word(unit)]
-            if word.keyword == Keyword::INTERVAL && is_unit(&unit.value) =>
+    for near in places.windows(4).rev() {
+        let [call, filter, opening, first] = [0, 1, 2, 3].map(|at| &tokens[near[at]]);
+        if call.token == Token::RParen
+            && is_keyword(filter, &[Keyword::FILTER])
+            && opening.token == Token::LParen
+            && !is_keyword(first, &[Keyword::WHERE])
         {
-            Some((near[2], Token::Plus))
+            let keyword = TokenWithSpan::new(Token::make_keyword("WHERE"), first.span);
+            tokens.insert(near[3], keyword);
         }
-        [Token::RParen, Token::Word(word), Token::LParen, ..]
-            if word.keyword == Keyword::FILTER && !is_keyword(&tokens[near[3]], &[Keyword::WHERE]) =>
-        {
-            Some((near[3], Token::make_keyword("WHERE")))
-        }
-        _ => None,
-    };
-    for (at, token) in Vec::from_iter(places.windows(5).filter_map(missing)).into_iter().rev() {
-        tokens.insert(at, TokenWithSpan::new(token, tokens[at].span));
     }
     tokens
-}
-
-/// Joins `1_000` and `1_000.5`, which the tokenizer reads as a number and a name.
-fn with_whole_numbers(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-    let mut all: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
-    let mut is_joined = false;
-    for next in tokens {
-        let is_group = |text: &str| {
-            text.starts_with('_') && text[1..].split('_').all(|group| group.parse::<u64>().is_ok())
-        };
-        is_joined = match &next.token {
-            Token::Word(word) => word.quote_style.is_none() && is_group(&word.value),
-            Token::Period | Token::Number(..) => is_joined,
-            _ => false,
-        };
-        match all.last_mut().filter(|_| is_joined) {
-            Some(TokenWithSpan { token: Token::Number(digits, _), span }) => {
-                digits.push_str(&next.token.to_string().replace('_', ""));
-                span.end = next.span.end;
-            }
-            _ => all.push(next),
-        }
-    }
-    all
 }
 
 /// An operator of other languages, and its word in SQL.
@@ -397,7 +364,7 @@ pub(crate) fn is_quoted(sql: &str, name: &str) -> bool {
 }
 
 fn tokenize(sql: &str) -> Result<Vec<TokenWithSpan>, ExprError> {
-    let mut tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize_with_location().map_err(|e| {
+    let mut tokens = Tokenizer::new(&Grammar, sql).tokenize_with_location().map_err(|e| {
         let help = crate::hints::advice(sql);
         ExprError { help, ..ExprError::new(codes::SYNTAX, e.message) }.at(offset_of(
             sql,
@@ -405,33 +372,13 @@ fn tokenize(sql: &str) -> Result<Vec<TokenWithSpan>, ExprError> {
             e.location.column,
         ))
     })?;
-    read_fields_as_names(&mut tokens);
-    refuse_positional_join(&tokens, sql)?;
-    Ok(tokens)
-}
-
-/// The parser would read `o.user` as a call of the function `user`.
-fn read_fields_as_names(tokens: &mut [TokenWithSpan]) {
-    use Keyword as K;
-    let calls = [
-        K::CURRENT_CATALOG,
-        K::CURRENT_DATE,
-        K::CURRENT_TIME,
-        K::CURRENT_TIMESTAMP,
-        K::CURRENT_USER,
-        K::LOCALTIME,
-        K::LOCALTIMESTAMP,
-        K::SESSION_USER,
-        K::USER,
-    ];
-    for at in 1..tokens.len() {
-        if tokens[at - 1].token == Token::Period
-            && let Token::Word(word) = &mut tokens[at].token
-            && calls.contains(&word.keyword)
-        {
-            word.keyword = K::NoKeyword;
+    for token in &mut tokens {
+        if let Token::Number(digits, _) = &mut token.token {
+            digits.retain(|sign| sign != '_');
         }
     }
+    refuse_positional_join(&tokens, sql)?;
+    Ok(tokens)
 }
 
 /// The parser would take the word for an alias, and join all rows with all others.

@@ -5,7 +5,7 @@ use conveyor_model::facts::SqlDialect;
 use conveyor_sql::ast::{
     self, AccessExpr, BinaryOperator as Operator, CastKind, ExactNumberInfo, Expr, Ident, Subscript,
 };
-use conveyor_sql::error::refused;
+use conveyor_sql::powers;
 use conveyor_sql::tree::{any, arguments, bare, integer, name_of, operands, quoted, string, template, wrap};
 
 use super::standard::{decimal_type, mixed_operands};
@@ -32,10 +32,7 @@ impl Translator<'_> {
                     }
                 }
             }
-            // The parser gives it the low precedence of an exclusive or.
-            Expr::BinaryOp { op: Operator::BitwiseXor, .. } => {
-                return Err(refused("`^`", None, "write power(x, y) or xor(x, y)"));
-            }
+            power if let Some(same) = powers::regrouped(power)? => *power = Expr::Nested(same.into()),
             Expr::BinaryOp { op, .. } if is_bitwise(op) => group_from_left(node),
             Expr::Interval(of)
                 if let Some(text) =

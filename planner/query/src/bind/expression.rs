@@ -6,6 +6,7 @@ use conveyor_sql::ast::{
     AccessExpr, BinaryOperator, Expr, FunctionArguments, Ident, LambdaFunction, LambdaFunctionParameter,
     OneOrManyWithParens, Subscript, Value,
 };
+use conveyor_sql::powers;
 use conveyor_sql::tree::{arguments, bare, enclosed, name_of, string, template};
 use conveyor_sql::walk::try_change;
 
@@ -28,6 +29,7 @@ pub(super) fn member_of(value: &Expr, name: &Ident) -> Expr {
 impl Binder<'_> {
     pub(super) fn expression(&mut self, tree: &Expr, scope: &Scope<'_>) -> Result<Expr> {
         let mut tree = tree.clone();
+        let has_powers = self.steps.dialect().sql().has_duckdb_rules();
         try_change(&mut tree, |node| {
             postgres::rewrite(node, self.steps.dialect()).map_err(|error| error.at(self.text.place(node)))?;
             clock::replace(node, || Ok(scope.read_time()))?;
@@ -51,6 +53,9 @@ impl Binder<'_> {
                 }
                 Expr::AllOp { left, compare_op, right } if let Expr::Subquery(query) = bare(right) => {
                     membership(left, self.quantified(query, compare_op, false, scope)?)
+                }
+                power if has_powers && let Some(same) = powers::regrouped(power)? => {
+                    Expr::Nested(same.into())
                 }
                 other if let Some(error) = self.unsupported(other) => return Err(error),
                 interval if let Some(same) = synonyms::computed_interval(interval)? => same,
@@ -114,7 +119,7 @@ impl Binder<'_> {
             Expr::AnyOp { .. } | Expr::AllOp { .. } => {
                 ("ANY or ALL of a list", "write list_contains(list, x), or IN (…)")
             }
-            // The parser gives it the low precedence of an exclusive or.
+            // Elsewhere in that dialect, it is an exclusive or.
             Expr::BinaryOp { op: BinaryOperator::BitwiseXor, .. } => ("`^`", "write power(x, y)"),
             Expr::Function(call) if matches!(call.args, FunctionArguments::Subquery(_)) => {
                 ("a subquery as a list", "write (SELECT array_agg(x ORDER BY y) FROM …)")

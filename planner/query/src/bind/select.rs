@@ -64,7 +64,7 @@ impl Binder<'_> {
             });
         self.filter(&mut rel, filter?)?;
         let (mut items, mut having, mut qualify) = (scope.aliases.clone(), having?, qualify?);
-        let (keys, mut order) =
+        let (mut keys, mut order) =
             (self.keys(&select.group_by, &scope)?, self.order(order, Some(select), &scope)?);
         let distinct_on =
             if let Some(Distinct::On(terms)) = &select.distinct { terms.as_slice() } else { &[] };
@@ -75,6 +75,15 @@ impl Binder<'_> {
 
         let mut later =
             Vec::from_iter(trees(&mut items, &mut order).chain(&mut qualify).chain(&mut distinct_on));
+        let mut unnested_key = None;
+        for tree in keys.iter_mut().flatten() {
+            try_change(tree, |node| self.unnest_item(node, &mut rel, &mut unnested_key))?;
+        }
+        if unnested_key.is_some() {
+            for tree in later.iter_mut().map(|tree| &mut **tree).chain(&mut having) {
+                try_change(tree, |node| self.unnest_item(node, &mut rel, &mut unnested_key))?;
+            }
+        }
         let has_clause = matches!(&select.group_by, GroupByExpr::Expressions(terms, _) if !terms.is_empty());
         if has_clause
             || keys.iter().any(|set| !set.is_empty())

@@ -131,7 +131,7 @@ fn lambda(name: Ident, body: Expr) -> Expr {
     })
 }
 
-fn called(name: Ident, arguments: Vec<Expr>) -> Expr {
+pub(super) fn called(name: Ident, arguments: Vec<Expr>) -> Expr {
     let args = arguments.into_iter().map(|one| FunctionArg::Unnamed(FunctionArgExpr::Expr(one))).collect();
     Expr::Function(Function {
         name: ObjectName::from(vec![name]),

@@ -18,7 +18,7 @@ n ^ 2
 18446744073709551615
 --> CAST(n AS DOUBLE) / CAST(2 AS DOUBLE)
 --> unchanged
---> error[unsupported]: `^` is not supported; write power(x, y) or xor(x, y)
+--> (power(CAST(n AS DOUBLE), CAST(2 AS DOUBLE)))
 --> CAST(18446744073709551616 AS DECIMAL(38,0))
 --> unchanged
 

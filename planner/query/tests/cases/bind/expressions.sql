@@ -35,8 +35,9 @@ SELECT lcase(s) AS n FROM a GROUP BY lower(s)
 --> select n: lower(s)
 
 SELECT 2 * k ^ 2 FROM a
---> error[unsupported] at 1:8: `^` is not supported
---> help: write power(x, y)
+--> from a
+--> compute 2 * power(CAST(k AS DOUBLE), CAST(2 AS DOUBLE))
+--> select 2 * k ^ 2: 2 * power(CAST(k AS DOUBLE), CAST(2 AS DOUBLE))
 
 -- with: datafusion
 SELECT k ^ 2 FROM a

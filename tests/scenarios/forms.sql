@@ -103,3 +103,7 @@ SELECT id * n, sum(id * n ^ 2) FROM t GROUP BY id * n;
 SELECT id, 1_000 + id, (z + INTERVAL (30) DAY)::VARCHAR, count(*) FILTER (id > 3) OVER (ORDER BY id), o.user FROM (SELECT id, z, id AS "user" FROM t) o;
 SELECT n, id.sum() FILTER (WHERE id > 2), sum(id) FILTER (id > 2) * 2 FROM t GROUP BY n;
 SELECT unnest([n, id % 3]) AS part, count(*) FROM t GROUP BY 1;
+
+-- Hours between times of different kinds, and buckets in a zone
+SELECT id, date_diff('minute', day, z), date_diff('second', z, t), date_sub('hour', t, z), date_diff('minute', z::TIMESTAMP, z), date_diff('minute', day, t) FROM t;
+SELECT id, time_bucket(INTERVAL '1 week', z, 'Europe/Berlin')::VARCHAR, time_bucket(INTERVAL '1 month', z, 'America/New_York')::VARCHAR, trim(BOTH FROM s) FROM t;

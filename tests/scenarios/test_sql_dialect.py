@@ -96,6 +96,13 @@ def test_every_place_of_a_manifest_has_its_dialect(settings, half, warns, job):
     assert job.rows() == [{"n": 7, "a": half, "b": half, "c": half, "d": 2}] and ("dialect-differs" in said) == warns, said
 
 
+def test_nullif_keeps_a_local_time_in_edition_1_with_a_zone(job, db):
+    db.execute("COPY (SELECT TIMESTAMP '2026-03-01' AS t, DATE '2026-03-01' AS day) TO 't.parquet'")
+    sql = "SELECT count(*) AS n FROM input x JOIN input y ON nullif(x.t, TIMESTAMPTZ '2026-03-30 23:00:00') = y.day"
+    job.define(FILE, steps=[{"sql": sql}], timeZone="America/New_York").run()
+    assert job.numbers() == [1]
+
+
 def test_a_correction_and_a_window_have_the_rules_of_their_pipeline(job, other):
     job.add([{"n": 7, "x": -1.5, "t": "2026-03-01T23:30:00Z"}])
     job.define(steps=[{"validate": {"rules": ["x > 0"]}}], edition=2, timeZone="Asia/Tokyo").run()

@@ -35,7 +35,7 @@ use conveyor_model::plan::Plan;
 use conveyor_sql::ast::{Expr, GroupByExpr, Ident, SelectItem, SetExpr};
 use conveyor_sql::parse;
 use conveyor_sql::tree::{any, name_of, text};
-use conveyor_sql::walk::change_each;
+use conveyor_sql::walk::{change_each, try_change};
 
 pub use self::casts::{cast, common_type};
 pub use self::types::sql_name;
@@ -196,6 +196,7 @@ impl<'a> Translator<'a> {
     /// Translates a tree of this text. Call it within [`parse::planning`].
     pub fn tree(&mut self, tree: &mut Expr, sql: &str) -> Result<()> {
         let bodies = lambdas::take_bodies(tree)?;
+        try_change(tree, |node| self.count_between_instants(node, sql))?;
         synonyms::expand(tree, sql, |node| {
             if self.dialect.has_clock {
                 clock::rewrite(node)?;
@@ -237,7 +238,7 @@ impl<'a> Translator<'a> {
 
     /// Rewrites a node whose operands are done. Returns whether its value depends on the time zone.
     fn adapt(&self, node: &mut Expr) -> Result<bool> {
-        if self.dialect.sql().has_duckdb_rules() && self.keep_type_of_time(node)? {
+        if !self.dialect.is_released() && self.keep_type_of_time(node)? {
             return Ok(self.dialect.zone != Zone::Utc);
         }
         if self.is_standard() && self.series_of_times(node)? {

@@ -32,7 +32,9 @@ impl Units {
         };
         let has_hours =
             length(interval).map_or_else(|| has(&["hour", "minute", "second"]), |(_, ms)| ms % DAY_MS != 0);
-        Self { has_days: has(&["day", "week", "month", "year"]), has_hours }
+        // A literal may abbreviate its units, as in `1 mon`.
+        let counts_days = |node: &Expr| parsed(node).is_some_and(|of| (of.months, of.days) != (0, 0));
+        Self { has_days: has(&["day", "week", "month", "year"]) || any(interval, counts_days), has_hours }
     }
 }
 

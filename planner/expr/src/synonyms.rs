@@ -172,6 +172,12 @@ fn of_call(call: &Function) -> Result<Option<Expr>> {
         ("format" | "printf", [format, values @ ..]) if let Some(format) = string(format) => {
             return formats::format(&name, format, values).map(Some);
         }
+        ("time_bucket", [size, _, zone])
+            if string(zone).is_some_and(|zone| zone.starts_with(char::is_alphabetic))
+                && length(size).is_some_and(|(_, ms)| ms % 86_400_000 == 0) =>
+        {
+            "time_bucket($1, $2 AT TIME ZONE $3) AT TIME ZONE $3"
+        }
         ("time_bucket", [size, _, origin @ ..])
             if origin.len() < 2
                 && let Some(size) = length(size) =>
@@ -218,7 +224,7 @@ fn time_bucket(size: (i32, i64), origin: Option<&&Expr>) -> Result<String> {
             return Err(refused(
                 "this call of `time_bucket`",
                 None,
-                "give a width in months, or a width in days or less with an optional DATE or TIMESTAMP as its origin",
+                "give a width in months, or a width in days or less with an optional DATE or TIMESTAMP as its origin. A zone needs a width in whole days or months",
             ));
         }
     };

@@ -128,6 +128,9 @@ impl Dialect for Grammar {
             [Token::Word(word), Token::LParen] if word.keyword == Keyword::INTERVAL && !is_dotted => {
                 return parser.maybe_parse(interval_of_number).transpose();
             }
+            [Token::Word(word), Token::LParen] if word.keyword == Keyword::TRIM && !is_dotted => {
+                return parser.maybe_parse(trim_from).transpose();
+            }
             [Token::Word(name), Token::LParen] => name.to_ident(parser.peek_token_ref().span),
             // In `o.user`, the word is no call.
             [Token::Word(_), _] if is_dotted => return Some(parser.parse_identifier().map(Expr::Identifier)),
@@ -171,6 +174,17 @@ fn interval_of_number(parser: &mut Parser<'_>) -> Parsed {
     }))
 }
 
+/// Parses `TRIM(BOTH FROM s)`, as PostgreSQL prints it.
+fn trim_from(parser: &mut Parser<'_>) -> Parsed {
+    parser.advance_token();
+    parser.expect_token(&Token::LParen)?;
+    let trim_where = Some(parser.parse_trim_where()?);
+    parser.expect_keyword_is(Keyword::FROM)?;
+    let expr = parser.parse_expr()?.into();
+    parser.expect_token(&Token::RParen)?;
+    Ok(Expr::Trim { expr, trim_where, trim_what: None, trim_characters: None })
+}
+
 /// Parses `->` or `->>` and its path. An index becomes a path of JSON.
 fn json_access(parser: &mut Parser<'_>, left: Box<Expr>, op: BinaryOperator) -> Parsed {
     parser.advance_token();
@@ -191,6 +205,10 @@ pub(crate) fn has_new_form(tokens: &[Token]) -> bool {
     in_list.clone().any(|token| is_word(token, "for"))
         || (0..tokens.len()).any(|at| match &tokens[at..] {
             [Token::Period, Token::Word(_), Token::LParen, ..] | [Token::Mul, Token::Mul, ..] => true,
+            [Token::Word(name), Token::LParen, _, from, ..] if name.keyword == Keyword::TRIM => {
+                is_word(from, "from")
+                    && ["both", "leading", "trailing"].iter().any(|side| is_word(&tokens[at + 2], side))
+            }
             [Token::Word(name), Token::LParen, ..] => lambdas::function(&name.value).is_some(),
             [before, word, ..] => is_operand(before) && (is_word(word, "isnull") || is_word(word, "notnull")),
             _ => false,

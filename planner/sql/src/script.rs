@@ -107,6 +107,15 @@ pub fn parse(sql: &str) -> Result<Vec<(Statement, Range<usize>)>, ExprError> {
     Ok(all)
 }
 
+/// Parses the query of a database's view. It is not in the user's text, so its parts have no places.
+pub fn view(sql: &str) -> Result<Box<Query>, ExprError> {
+    let tokens = parse::tokens_within(sql, MAX_OPERATORS).map_err(|error| error.at(None))?;
+    let mut parser =
+        parse::parser(tokens.into_iter().map(|token| TokenWithSpan::wrap(token.token)).collect());
+    let query = parser.parse_query().and_then(|query| parser.expect_token(&Token::SemiColon).map(|_| query));
+    query.map(resolved).map_err(|error| ExprError::new(codes::SYNTAX, error.to_string()))
+}
+
 /// Whether the text of a [`Statement::Describe`] asks for statistics.
 pub fn is_summary(statement: &str) -> bool {
     statement.get(..SUMMARIZE.len()).is_some_and(|word| word.eq_ignore_ascii_case(SUMMARIZE))
@@ -318,7 +327,10 @@ fn syntax_help(sql: &str) -> &'static str {
     let has = |wanted: &str| {
         sql.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word.eq_ignore_ascii_case(wanted))
     };
-    if has("lambda") {
+    if has("columns") && (has("lambda") || sql.contains("->")) {
+        return "COLUMNS takes no lambda: write a regular expression, as in COLUMNS('_id$')";
+    }
+    if has("lambda") || has("list_reduce") {
         return "only list_transform and list_filter take a lambda; for other functions, use UNNEST";
     }
     if has(SUMMARIZE) {

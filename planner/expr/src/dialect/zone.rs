@@ -132,6 +132,29 @@ impl Translator<'_> {
         Ok(())
     }
 
+    /// Gives `date_diff` and `date_sub` two instants if they count hours or less between an instant and another time.
+    /// Their expansion would read that time in UTC, so this precedes it, and translates copies of the operands for their types.
+    pub(super) fn count_between_instants(&mut self, node: &mut Expr, sql: &str) -> Result<()> {
+        const UNITS: [&str; 5] = ["hour", "minute", "second", "millisecond", "microsecond"];
+        let Expr::Function(call) = &*node else { return Ok(()) };
+        let is_count = ["datediff", "datesub"].contains(&name_of(call).replace('_', "").as_str());
+        let Some(&[part, start, end]) = arguments(call).filter(|_| is_count).as_deref() else {
+            return Ok(());
+        };
+        if self.dialect.zone == Zone::Utc || !UNITS.contains(&unit(part).as_str()) {
+            return Ok(());
+        }
+        let warnings = self.warnings.len();
+        let are_instants = [start.clone(), end.clone()]
+            .map(|mut time| self.tree(&mut time, sql).and_then(|()| self.is_instant(&time)).unwrap_or(false));
+        self.warnings.truncate(warnings);
+        match are_instants {
+            [false, true] => wrap(operands(node).remove(1), "CAST($1 AS TIMESTAMPTZ)"),
+            [true, false] => wrap(operands(node).remove(2), "CAST($1 AS TIMESTAMPTZ)"),
+            _ => Ok(()),
+        }
+    }
+
     /// Returns whether the node needs the zone.
     pub(super) fn in_zone(&self, node: &mut Expr) -> Result<bool> {
         let Some(zone) = self.dialect.zone.name() else { return Ok(false) };

@@ -126,7 +126,7 @@ time_bucket(INTERVAL '1 month', t)
 time_bucket(INTERVAL '2 days', t, DATE '2026-01-01')
 time_bucket(INTERVAL '1 month', t, DATE '2026-01-01')
 --> (cast_to_type(date_bin((INTERVAL '2 days'), arrow_cast(t, 'Timestamp(Nanosecond, None)'), arrow_cast((DATE '2026-01-01'), 'Timestamp(Nanosecond, None)')), t))
---> error[unsupported]: this call of `time_bucket` is not supported; give a width in months, or a width in days or less with an optional DATE or TIMESTAMP as its origin
+--> error[unsupported]: this call of `time_bucket` is not supported; give a width in months, or a width in days or less with an optional DATE or TIMESTAMP as its origin. A zone needs a width in whole days or months
 
 date_diff('year', d, t)
 date_diff('quarter', d, t)

@@ -15,8 +15,8 @@ pub use self::checkpoint::{
     CheckpointFacts, Failures, NodeFact, RecordsSplit, RunCounts, Stage, StateKey, TaskCount,
 };
 pub use self::codec::config::ConfigFact;
-pub use self::codec::schema::SchemaFact;
-pub use self::connector::{Rebuild, Receipt, ResultKind, SourceTable, TextOf};
+pub use self::codec::schema::{SchemaFact, alterable, is_alterable};
+pub use self::connector::{DatabaseCatalog, Rebuild, Receipt, ResultKind, SourceTable, TextOf};
 pub use self::edge::{EdgeName, EdgeRole, FailedAt};
 pub use self::plan::{PlanFacts, PlanKind, Refill, SqlDialect};
 pub use self::stop::StopCause;

@@ -7,6 +7,7 @@ use conveyor_connector_sdk::reread;
 use conveyor_connector_sdk::settings::invalid;
 use conveyor_connector_sdk::typed::{InputInfo, SourceCapabilities, TypedSource};
 use conveyor_model::connector::{Abilities, Probe};
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::plan::Mode;
 use conveyor_model::predicate::OptionalConditions;
@@ -73,6 +74,9 @@ impl FileSourceConnector {
             && let Some(sizes) = statistics::of(&found, !declared.is_empty()).await
         {
             sizes.attach(Arc::make_mut(&mut found.schema));
+        }
+        if *mode == Mode::Job && !found.empty.is_empty() {
+            SchemaFact::EMPTY_COLUMNS.set(Arc::make_mut(&mut found.schema), &found.empty);
         }
         // Every format can compare local times, but only Parquet reads less for it.
         let has_parquet =

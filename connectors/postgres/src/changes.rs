@@ -6,6 +6,7 @@
 
 mod batch;
 mod children;
+mod database;
 mod fingerprint;
 mod history;
 mod lag;

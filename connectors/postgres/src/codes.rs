@@ -2,6 +2,8 @@
 
 pub(crate) use conveyor_model::codes::*;
 
+/// Text for a date could begin with the day or with the month. Parse it in the source or in a step. (row)
+pub(crate) const POSTGRES_AMBIGUOUS_DATE: &str = "postgres-ambiguous-date";
 /// PostgreSQL is temporarily unavailable, or has no free session. (unavailable)
 pub(crate) const POSTGRES_BUSY: &str = "postgres-busy";
 /// The kind of change is unknown, or a partial update has no row to apply to. (row)
@@ -10,6 +12,8 @@ pub(crate) const POSTGRES_CHANGE: &str = "postgres-change";
 pub(crate) const POSTGRES_COLUMNS: &str = "postgres-columns";
 /// The copy lacks rows that were set aside. Move them to their tables, and repeat the command. (input)
 pub(crate) const POSTGRES_COPY_INCOMPLETE: &str = "postgres-copy-incomplete";
+/// A `numeric` of a result has more digits than it is read with. Declare its type in `schema`. (input)
+pub(crate) const POSTGRES_DIGITS: &str = "postgres-digits";
 /// A row has text that is not valid UTF-8. Correct it in the table. (input, row)
 pub(crate) const POSTGRES_ENCODING: &str = "postgres-encoding";
 /// PostgreSQL could not be read before `retryTimeout` expired. (failed)

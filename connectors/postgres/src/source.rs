@@ -1,5 +1,6 @@
 //! The PostgreSQL source connector and its settings.
 
+mod digits;
 mod feed;
 mod missing;
 mod overlap;

@@ -31,6 +31,21 @@ pub struct SourceTable {
     pub steps: BTreeSet<String>,
 }
 
+/// What a database knows about the names in a query, apart from the columns of its tables.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DatabaseCatalog {
+    /// The query of each view, by the name in `FROM` that means it. The names in these queries have their schemas.
+    pub views: BTreeMap<String, String>,
+    /// The names of the functions that only the database's users have defined.
+    pub own_functions: BTreeSet<String>,
+    /// The collation of each of the source's columns whose text is not ordered by its bytes.
+    pub collations: BTreeMap<String, String>,
+    /// For each [`SourceTable::name`], all sets of columns that identify a row.
+    pub unique_keys: BTreeMap<String, Vec<Vec<String>>>,
+}
+
 /// The kind of a database's type that is read as text, but does not compare as text does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

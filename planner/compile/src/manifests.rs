@@ -125,11 +125,12 @@ pub async fn compile_in(
         let fresh = Selection { look_outside: selection.look_outside, ..Selection::default() };
         let known = if parsed.objects.is_rebuild(id, registry) { &fresh } else { selection };
         let job = Job { objects: &parsed.objects, id, registry, known, options: &options };
-        let mut planned = job.compile(&Declared::new(), &mut unreachable).await;
+        let catalog = discover(&job, &Declared::new()).await;
+        let mut planned = job.compile_from(&catalog, &Declared::new(), &mut unreachable).await;
         if let Ok(inferred) = &planned
             && parsed.objects.types_follow_target(id)
         {
-            let declared = target_types::find(&parsed.objects, &inferred.plan, registry).await?;
+            let declared = target_types::find(&parsed.objects, &inferred.plan, &catalog).await?;
             // A step may need the inferred type, as when it adds to a number that the table stores as text.
             if !declared.is_empty()
                 && let Ok(followed) = job.compile(&declared, &mut unreachable).await
@@ -193,9 +194,17 @@ impl Job<'_> {
         declared: &Declared,
         unreachable: &mut Vec<&'static str>,
     ) -> Result<Compiled, Vec<Diagnostic>> {
-        let catalog = discover(self, declared).await;
-        let (as_text, mut numbers) =
-            (self.plan(&catalog, unreachable).await, plain_numbers::columns(&catalog));
+        self.compile_from(&discover(self, declared).await, declared, unreachable).await
+    }
+
+    /// The same, with the catalog that was discovered with these declarations.
+    async fn compile_from(
+        &self,
+        catalog: &Catalog,
+        declared: &Declared,
+        unreachable: &mut Vec<&'static str>,
+    ) -> Result<Compiled, Vec<Diagnostic>> {
+        let (as_text, mut numbers) = (self.plan(catalog, unreachable).await, plain_numbers::columns(catalog));
         if as_text.is_ok() || numbers.is_empty() {
             return as_text;
         }

@@ -8,7 +8,7 @@ use conveyor_planner::Catalog;
 
 use crate::target_types::Declared;
 
-/// A product of two such values still has 14 digits before the point. A value with more digits becomes a dead letter.
+/// A product of two such values still has 14 digits before the point. A value with more digits stops a result, and is otherwise a dead letter.
 const DECIMAL: DataType = DataType::Decimal128(38, 12);
 
 /// A source and its column.

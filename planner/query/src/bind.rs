@@ -2,6 +2,7 @@
 
 mod columns;
 mod correlation;
+mod database;
 mod dependent;
 mod expression;
 mod from;
@@ -103,6 +104,7 @@ pub(crate) fn script(sql: &str, steps: &mut dyn Steps) -> Result<Script> {
         uncast,
     };
     for (statement, range) in &statements {
+        statement.query().map_or(Ok(()), |query| binder.check_functions(query))?;
         match statement {
             Statement::CreateView(name, _, true, _)
                 if binder.views.iter().any(|(known, _)| known.eq_ignore_ascii_case(&name.value)) => {}

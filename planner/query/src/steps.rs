@@ -65,6 +65,16 @@ pub trait Steps {
     /// The table of this name, or else the names that there are.
     fn table(&mut self, name: &TableName) -> Result<Table, Vec<String>>;
 
+    /// The query of a database's view, for a name that is no table.
+    fn view(&self, _name: &str) -> Option<&str> {
+        None
+    }
+
+    /// Whether only the users of the queried database have defined a function of this name.
+    fn is_own_function(&self, _name: &str) -> bool {
+        false
+    }
+
     /// Adds a step; `None` after reporting what is wrong with it.
     fn add(&mut self, step: Step) -> Option<usize>;
 

@@ -71,11 +71,47 @@ pub struct TextUses {
     pub members: BTreeMap<String, Text>,
     /// The first use that could give another result.
     pub misuse: Option<(Text, Use)>,
+    /// The values are ordinary text with a collation, which text that is made from them has too.
+    follows_collations: bool,
     /// An expression that has one of these as its value is replaced with a placeholder of its index.
     values: Vec<Text>,
 }
 
+/// The functions whose text has the collation of their arguments.
+const MAKE_TEXT: [&str; 16] = [
+    "btrim",
+    "concat",
+    "concat_ws",
+    "initcap",
+    "left",
+    "lower",
+    "lpad",
+    "ltrim",
+    "regexp_replace",
+    "replace",
+    "right",
+    "rpad",
+    "rtrim",
+    "split_part",
+    "substr",
+    "upper",
+];
+
+fn makes_text(node: &Expr) -> bool {
+    match node {
+        Expr::Function(call) => MAKE_TEXT.contains(&name_of(call).as_str()),
+        Expr::Cast { data_type, .. } => matches!(data_type, ast::DataType::Text | ast::DataType::Varchar(_)),
+        Expr::BinaryOp { op, .. } => *op == BinaryOperator::StringConcat,
+        other => matches!(other, Expr::Trim { .. } | Expr::Substring { .. }),
+    }
+}
+
 impl TextUses {
+    /// For columns with a collation, which are given as [`TextOf::Label`]: only their order differs.
+    pub fn of_collations() -> Self {
+        Self { follows_collations: true, ..Self::default() }
+    }
+
     /// Checks an expression, and returns its value.
     pub fn expression(&mut self, sql: &str) -> Option<Text> {
         self.select(&format!("SELECT {sql}\n AS value FROM input")).pop().map(|(_, text)| text)
@@ -135,7 +171,9 @@ impl TextUses {
     }
 
     fn require(&mut self, text: Option<Text>, used: Use, is_right: impl Fn(TextOf) -> bool) {
-        if let Some(text) = text.filter(|text| !is_right(text.of)) {
+        if let Some(text) =
+            text.filter(|text| !is_right(text.of) && (used == Use::Order || !self.follows_collations))
+        {
             self.misuse.get_or_insert((text, used));
         }
     }
@@ -163,6 +201,13 @@ impl TextUses {
         let text = self.any_of(all)?;
         let is_converted = |one: &&Expr| match bare(one) {
             Expr::Value(ast::ValueWithSpan { value: Value::Number(..), .. }) => true,
+            Expr::Value(ast::ValueWithSpan { value: Value::Null | Value::SingleQuotedString(_), .. })
+                if text.of == TextOf::Number =>
+            {
+                false
+            }
+            // The text would be cast to the type of a number next to it, which may have fewer digits.
+            other if text.of == TextOf::Number => self.of(other).is_none(),
             other => text.of == TextOf::Uuid && literal(other).is_some_and(|literal| !text.spells(literal)),
         };
         if all.iter().any(is_converted) {
@@ -197,6 +242,7 @@ impl TextUses {
         let value = match self.named(node) {
             Some(text) => Some(text),
             None if operands.is_empty() => return,
+            None if self.follows_collations && makes_text(node) => operands.into_iter().next(),
             None => self.operation(node, operands),
         };
         let index = value.as_ref().map_or(String::new(), |_| self.values.len().to_string());

@@ -25,6 +25,8 @@ pub(crate) struct Vertex {
     /// Its rows can be retracted.
     pub(crate) has_changes: bool,
     pub(crate) on_events: OnEvents,
+    /// Of a `table` step: the sets of columns that its database keeps unique.
+    pub(crate) unique_keys: Vec<Vec<String>>,
 }
 
 /// What a stateful step does with a table's changes that no `table` step has applied.

@@ -1,6 +1,7 @@
 //! Refuses a query that would compare a database's numbers, intervals, enums or padded strings as the text that they are read as.
+//! Warns of one that orders text which has a collation there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arrow_schema::{Schema, SchemaRef};
@@ -27,7 +28,38 @@ pub(super) fn check(flow: &[Vertex], catalog: &Catalog, diags: &mut Diagnostics)
     if !flow.iter().any(is_checked) {
         return;
     }
-    let (mut all, mut uses) = (Vec::<Columns>::new(), TextUses::default());
+    for (vertex, text, used) in misuses(flow, catalog, TextUses::default(), read_by) {
+        if is_checked(vertex) {
+            let (message, help) = explain(&text, used);
+            diags.error_help(codes::READ_AS_TEXT, &vertex.at, message, help);
+        }
+    }
+    let mut told = BTreeSet::new();
+    for (vertex, Text { column, reader, .. }, _) in
+        misuses(flow, catalog, TextUses::of_collations(), collated)
+    {
+        let of_reader = collations(catalog.sources.get(&reader).map(|found| &found.schema));
+        if let Some(collation) = of_reader.get(&column).filter(|_| told.insert(column.clone())) {
+            let message =
+                format!("this orders `{column}` by its bytes, and the database by the collation {collation}");
+            let help = "capitals and accents can give another first row, minimum or order; `lower(…)` removes the effect of capitals";
+            diags.warning(codes::OTHER_COLLATION, &vertex.at, message, help.to_owned());
+        }
+    }
+}
+
+/// The first misuse in each step. `read_by` gives the columns to follow of a source or a lookup.
+fn misuses<'f>(
+    flow: &'f [Vertex],
+    catalog: &Catalog,
+    mut uses: TextUses,
+    read_by: fn(&str, Option<&SchemaRef>) -> Columns,
+) -> Vec<(&'f Vertex, Text, Use)> {
+    let (mut all, mut found) = (Vec::<Columns>::new(), Vec::new());
+    let sources = catalog.sources.iter().map(|(name, found)| (name, &found.schema));
+    if sources.chain(&catalog.lookups).all(|(name, schema)| read_by(name, Some(schema)).is_empty()) {
+        return found;
+    }
     for vertex in flow {
         for port in &vertex.inputs {
             uses.columns.clone_from(&all[port.from]);
@@ -55,11 +87,19 @@ pub(super) fn check(flow: &[Vertex], catalog: &Catalog, diags: &mut Diagnostics)
                 .is_ok_and(|of| of.data_type().is_string() || of.data_type().is_nested())
         });
         all.push(output);
-        if let Some((text, used)) = uses.misuse.take().filter(|_| is_checked(vertex)) {
-            let (message, help) = explain(&text, used);
-            diags.error_help(codes::READ_AS_TEXT, &vertex.at, message, help);
-        }
+        found.extend(uses.misuse.take().map(|(text, used)| (vertex, text, used)));
     }
+    found
+}
+
+fn collations(schema: Option<&SchemaRef>) -> BTreeMap<String, String> {
+    schema.and_then(|schema| SchemaFact::DATABASE_CATALOG.get(schema)).unwrap_or_default().collations
+}
+
+fn collated(reader: &str, schema: Option<&SchemaRef>) -> Columns {
+    let text =
+        |column: String| (column.clone(), Text { of: TextOf::Label, column, reader: reader.to_owned() });
+    collations(schema).into_keys().map(text).collect()
 }
 
 /// A lookup's schema as a plan has it.

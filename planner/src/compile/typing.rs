@@ -201,6 +201,7 @@ impl Typing<'_> {
         self.flow.push(Vertex {
             has_changes: inputs.iter().any(|port| self.flow[port.from].has_changes),
             on_events: OnEvents::Guard,
+            unique_keys: Vec::new(),
             id,
             at: at.clone(),
             kind,

@@ -54,6 +54,7 @@ fn of_vertex<'f>(
             missing(flow, inputs, known, wanted)
                 .filter(|_| top.ties || !has_rank || lacks(&top.grouping.key).is_some())
         }
+        Some(_) if vertex.unique_keys.iter().any(|key| lacks(key).is_none()) => None,
         Some(step) => lacks(&step.grouping()?.key),
         None => {
             let known = known.iter().flat_map(|name| read_for(vertex, name, input)).collect();

@@ -115,3 +115,12 @@ fn misfit(file: &Columns, name: &str, wanted: &DataType) -> Option<(usize, Strin
     let before = decoded.at.iter().filter(|at| **at < found.offset).count();
     Some((before + bad + 1, found.error.detail().to_owned()))
 }
+
+/// The columns that have no value in any of these files.
+pub(crate) fn empty_everywhere(files: &[Columns]) -> Vec<String> {
+    let mut empty = std::collections::BTreeSet::from_iter(files.iter().flat_map(|file| &file.empty));
+    empty.retain(|name| {
+        files.iter().all(|file| file.empty.contains(name) || file.schema.index_of(name).is_err())
+    });
+    empty.into_iter().cloned().collect()
+}

@@ -69,6 +69,8 @@ pub(crate) struct Found {
     pub(crate) notes: Vec<String>,
     /// Findings that the user probably did not intend.
     pub(crate) warnings: Vec<String>,
+    /// The columns that have no value in any sample.
+    pub(crate) empty: Vec<String>,
 }
 
 /// All files that the settings match, without duplicates.
@@ -118,7 +120,15 @@ pub(crate) async fn look(
             return nothing_yet(settings, config, declared, mode).map_err(|e| error.unwrap_or(e));
         };
         let (settings, config, schema) = (settings.clone(), config.clone(), Arc::new(Schema::empty()));
-        let mut found = Found { settings, config, files, schema, notes: Vec::new(), warnings: Vec::new() };
+        let mut found = Found {
+            settings,
+            config,
+            files,
+            schema,
+            notes: Vec::new(),
+            warnings: Vec::new(),
+            empty: Vec::new(),
+        };
         match found.columns(&first, declared, mode).await {
             Ok(()) => break (found, first),
             Err(e)
@@ -156,6 +166,7 @@ fn nothing_yet(settings: &Value, config: SourceConfig, declared: &[FieldRef], mo
             schema: Arc::new(Schema::new(fields)),
             notes: vec![format!("no file matches {patterns} yet; only the declared columns are read")],
             warnings: Vec::new(),
+            empty: Vec::new(),
         });
     }
     Err(Error::bad_input(codes::NO_FILES, format!("no file matches {patterns}"))
@@ -310,6 +321,7 @@ impl Found {
             !decided(column, why) && (column.is_empty() || told.insert(column.clone()))
         });
         self.warnings.extend(warnings.into_iter().map(|(_, why)| why));
+        self.empty = conflicts::empty_everywhere(&seen);
         self.warnings.extend(conflicts::texts(&self.schema, declared, &seen));
         self.warnings.extend(union.warnings().chain(conflicts::json_texts(union.resolved(), &seen)));
         if adds && self.config.given().contains_key("nullValues") {
@@ -481,8 +493,11 @@ impl Look {
             columns.schema = found.schema.as_ref().clone();
             (columns.empty, columns.notes, columns.json) = (found.empty, found.notes, found.json);
             let found_of_all = config.found();
-            let doubts =
-                told.warnings.into_iter().filter(|(setting, _)| !found_of_all.contains_key(*setting));
+            let is_unused = |setting: &str| config.all_varchar && ["dateOrder", "decimal"].contains(&setting);
+            let doubts = told
+                .warnings
+                .into_iter()
+                .filter(|(setting, _)| !found_of_all.contains_key(*setting) && !is_unused(setting));
             columns.warnings = doubts.map(|(_, why)| (String::new(), why)).chain(found.warnings).collect();
             if whole && !start.complete && compression == Compression::None {
                 sample_later_parts(&format, config, start.bytes.len() as u64, &mut columns).await?;

@@ -9,7 +9,7 @@ use conveyor_model::{Error, Result};
 use serde_json::Value;
 
 use super::many::Listing;
-use super::{SchemaChanges, Settings, is_added};
+use super::{SchemaChanges, Settings, database, is_added};
 use crate::catalog::{Column, Table};
 use crate::connection::Connection;
 use crate::sql::TableName;
@@ -90,6 +90,8 @@ impl Settings {
             .help("remove it"));
         }
         let selected = self.selected_names(connection).await?;
+        let (mut catalog, below_views) = database::describe(connection, names).await?;
+        let names = [names, &below_views].concat();
         let (mut offered, mut tables, mut columns, mut texts) =
             (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for (name, _) in &selected {
@@ -106,6 +108,10 @@ impl Settings {
                 of = described(&table[0]);
                 let own =
                     Vec::from_iter(table[0].replicated().map(|column| (column.name.clone(), column.base)));
+                catalog.unique_keys.insert(of.name.clone(), database::unique_keys(&table[0]));
+                for (column, collation) in database::collations(connection, &table[0]).await? {
+                    catalog.collations.insert(format!("{}{column}", prefix(name)), collation);
+                }
                 let prefixed = |(column, kind)| (format!("{}{column}", prefix(name)), kind);
                 texts.extend(as_text::with_own_arrays(&own, &table).into_iter().map(prefixed));
                 columns.extend(own.into_iter().map(prefixed));
@@ -119,6 +125,7 @@ impl Settings {
             Schema::new([types::fields(&columns, &request.declared)?, self.added_fields()].concat());
         SchemaFact::TEXT_COLUMNS.set(&mut schema, &texts);
         SchemaFact::DATABASE_ZONE.set(&mut schema, &connection.zone);
+        SchemaFact::DATABASE_CATALOG.set(&mut schema, &catalog);
         SourceTable::store(&offered, &mut schema);
         let mut examined = Examined {
             warnings: super::warnings(connection, &tables, request).await?,

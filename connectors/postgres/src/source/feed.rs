@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::mpsc;
 
+use super::digits;
 use crate::codes;
 use crate::rows::{Typed, Untyped};
 use crate::server::Server;
@@ -149,6 +150,7 @@ impl Feed {
                 true => untyped.typed_and_marked(&self.schema)?,
                 false => untyped.typed(&self.schema)?,
             };
+        digits::check(&self.context.full_schema, &rejected)?;
         let (source, split) = (&self.context.name, &self.split);
         let all = Origin::new(source.clone(), split.clone(), RowIds::Range { start, len });
         let origin = kept.map_or_else(|| all.clone(), |kept| all.filter(kept.values()));

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use super::markers;
 use crate::changes::CHANGE;
 use crate::dropped::Required;
-use crate::facts::{ResultKind, SourceTable, TextOf};
+use crate::facts::{DatabaseCatalog, ResultKind, SourceTable, TextOf};
 use crate::predicate::OptionalConditions;
 use crate::statistics::Statistics;
 
@@ -88,12 +88,20 @@ impl SchemaFact<BTreeMap<String, TextOf>> {
     pub const TEXT_COLUMNS: Self = json(markers::AS_TEXT);
 }
 
+impl SchemaFact<DatabaseCatalog> {
+    /// Of the discovered schema of a source whose tables a query names.
+    pub const DATABASE_CATALOG: Self = json(markers::CATALOG);
+}
+
 impl SchemaFact<Vec<Vec<String>>> {
     /// Of a discovered schema of changes: each table's key, which is empty if it has none.
     pub const TABLE_KEYS: Self = json(markers::KEYS);
 }
 
 impl SchemaFact<Vec<String>> {
+    /// Of a discovered schema: the columns that are text only because the sample has no value for them.
+    pub const EMPTY_COLUMNS: Self = json(markers::EMPTY_COLUMNS);
+
     /// Of a discovered schema: the records are JSON objects. The value lists the columns that are not among their fields.
     pub const HAS_MESSAGES: Self = json(markers::HAS_MESSAGES);
 
@@ -108,6 +116,17 @@ impl SchemaFact<Vec<String>> {
     pub fn names(self, schema: &Schema) -> impl Iterator<Item = &str> {
         schema.metadata.get(self.key).into_iter().flat_map(|text| text.lines())
     }
+}
+
+/// Marks a column of a sink's table whose type the sink changes if the rows have another one.
+pub fn alterable(mut column: Field) -> Field {
+    column.metadata_mut().insert(markers::ALTERABLE.to_owned(), String::new());
+    column
+}
+
+/// Whether a column has the mark of [`alterable`].
+pub fn is_alterable(column: &Field) -> bool {
+    column.metadata().contains_key(markers::ALTERABLE)
 }
 
 impl SourceTable {

@@ -200,7 +200,13 @@ impl Binder<'_> {
             return Ok(self
                 .project(view.rel, view.columns.into_iter().map(|(name, id)| (name, column(id))).collect()));
         }
-        let table = self.steps.table(name).map_err(|mut known| {
+        let table = self.steps.table(name);
+        if let (TableName::Name(name), Err(_)) = (name, &table)
+            && let Some(view) = self.database_view(name, at)
+        {
+            return view;
+        }
+        let table = table.map_err(|mut known| {
             let TableName::Name(name) = name else {
                 return refused(
                     "a file in the query of a manifest",

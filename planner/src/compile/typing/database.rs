@@ -1,6 +1,7 @@
 //! Adds the steps for a table of a database that a query names: one takes its rows and columns from the source, and `table` keeps them.
 
 use conveyor_model::changes::{CHANGE, MISSING, TABLE};
+use conveyor_model::facts::SchemaFact;
 use conveyor_model::predicate::Literal;
 use conveyor_model::results::SourceTable;
 use conveyor_model::step::Op;
@@ -52,14 +53,20 @@ impl Typing<'_> {
                     "give the table a primary key, or a unique index as its replica identity".to_owned();
                 self.diags.error_help(codes::KEY_NOT_UNIQUE, at, message, help);
             }
-            self.keep_table(id.clone(), from, table, at);
+            let catalog = SchemaFact::DATABASE_CATALOG
+                .get(&self.catalog.sources[&self.graph.sources[source].name.value].schema);
+            let unique_keys =
+                catalog.and_then(|mut of| of.unique_keys.remove(&table.name)).unwrap_or_default();
+            let kept = self.keep_table(id.clone(), from, table, at);
+            self.flow[kept].unique_keys = unique_keys;
         }
         let vertex = self.flow.iter().position(|vertex| vertex.id == id)?;
         let rows = Rows::of(self.flow[vertex].schema.clone());
         Some(Typed { vertex, rows, event_times: vec![None], time: super::changes::no_time(), ordered: false })
     }
 
-    fn keep_table(&mut self, id: String, from: usize, table: SourceTable, at: &At) {
+    /// Returns the vertex of the `table` step.
+    fn keep_table(&mut self, id: String, from: usize, table: SourceTable, at: &At) -> usize {
         let own = self.flow[from].schema.fields().iter().filter_map(|field| {
             let name =
                 field.name().strip_prefix(&table.prefix).filter(|name| table.columns.contains_key(*name))?;
@@ -74,6 +81,7 @@ impl Typing<'_> {
             port = Port::of(self.push(id, at, Kind::Op(op), vec![port], schema, 1));
         }
         self.follow_changes(port.from);
+        port.from
     }
 }
 

@@ -3,7 +3,7 @@
 use arrow_schema::SchemaRef;
 use conveyor_expr::ExprError;
 use conveyor_expr::dialect::{Dialect, Translator};
-use conveyor_model::facts::SqlDialect;
+use conveyor_model::facts::{DatabaseCatalog, SchemaFact, SqlDialect};
 use conveyor_model::plan::Mode;
 use conveyor_model::relational::TABLE;
 use conveyor_model::statistics::Statistics;
@@ -33,6 +33,8 @@ struct Planning<'t, 'a> {
     id: String,
     /// The table `input`, if its inputs are united already.
     input: Option<&'t Union>,
+    /// Those of the sources whose tables it can name.
+    databases: Vec<DatabaseCatalog>,
     /// The last step could not be added, and reports its own mistake.
     has_refused_step: bool,
 }
@@ -90,7 +92,10 @@ impl Typing<'_> {
             || self.unique(format!("{}sql", step.scope)),
             |name| format!("{}{name}", step.scope),
         );
-        let mut planning = Planning { typing: self, step, query, id, input, has_refused_step: false };
+        let sources = self.catalog.sources.values();
+        let databases = sources.filter_map(|found| SchemaFact::DATABASE_CATALOG.get(&found.schema)).collect();
+        let mut planning =
+            Planning { typing: self, step, query, id, input, databases, has_refused_step: false };
         match conveyor_query::plan(&query.sql.value, &mut planning) {
             Ok(last) => return Some(planning.typed(last).clone()),
             Err(_) if planning.has_refused_step && planning.typing.diags.errors() > 0 => {}
@@ -205,6 +210,14 @@ impl Steps for Planning<'_, '_> {
             ))];
         }
         Ok(Table::Rows(self.number(rows.typed())))
+    }
+
+    fn view(&self, name: &str) -> Option<&str> {
+        self.databases.iter().find_map(|of| of.views.get(name)).map(String::as_str)
+    }
+
+    fn is_own_function(&self, name: &str) -> bool {
+        self.databases.iter().any(|of| of.own_functions.contains(name))
     }
 
     fn add(&mut self, step: Step) -> Option<usize> {

@@ -14,11 +14,13 @@ mod ledger;
 mod lines;
 mod many;
 mod merge;
+mod own_table;
 mod rebuild;
 mod rejected_keys;
 mod replay_order;
 mod result;
 mod sequences;
+mod spelling;
 mod target;
 mod trash;
 mod truncations;
@@ -84,7 +86,7 @@ pub struct Config {
     /// With `mode: changes`: the column that says `insert`, `update`, `delete` or `truncate`.
     #[setting(default = "_change")]
     change_column: String,
-    /// Creates the table if it does not exist. With `{_table}`, also alters tables as those of the source are altered.
+    /// Creates the table if it does not exist, and adds new columns to a table that it has created. With `{_table}`, also alters tables as those of the source are altered.
     #[setting(default = true, operational)]
     create: bool,
     /// The table that records which checkpoints are written. By default `conveyor_ledger` in the schema of `table`.
@@ -309,7 +311,8 @@ impl TypedSink for PostgresSink {
     }
 
     async fn test_connection(&self, config: Config, request: &SinkRequest) -> Result<Probe> {
-        let settings = Settings::new(config)?;
+        let (mut settings, mut schema) = (Settings::new(config)?, request.schema.clone());
+        spelling::follow_table(&mut settings, &mut schema).await?;
         let (connection, ledger) =
             (settings.connect().await?, Ledger::new(&settings, &request.pipeline, &request.name));
         let exists = connection.is(&settings.table.exists()).await?;
@@ -322,9 +325,9 @@ impl TypedSink for PostgresSink {
                 false => "no table has foreign keys or triggers",
             }
         } else {
-            let target = match is_keyed_result(&request.schema) {
-                true => result::as_altered(&connection, &settings, &request.schema).await?,
-                false => Target::open(&connection, &settings, &request.schema).await?,
+            let target = match is_keyed_result(&schema) {
+                true => result::as_altered(&connection, &settings, &schema).await?,
+                false => Target::open(&connection, &settings, &schema).await?,
             };
             // The server checks a statement's permissions even if it affects no rows.
             let statements = [
@@ -371,10 +374,11 @@ impl TypedSink for PostgresSink {
     async fn open(
         &self,
         config: Config,
-        context: SinkContext,
+        mut context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Sink>> {
-        let settings = Settings::new(config)?;
+        let mut settings = Settings::new(config)?;
+        spelling::follow_table(&mut settings, &mut context.schema).await?;
         if settings.has_many() {
             return Ok(Box::new(many::Writer::open(settings, &context, staging).await?));
         }
@@ -384,11 +388,12 @@ impl TypedSink for PostgresSink {
     async fn committer(
         &self,
         config: Config,
-        context: SinkContext,
+        mut context: SinkContext,
         staging: Arc<dyn Staging>,
     ) -> Result<Box<dyn Committer>> {
-        let rebuild = Rebuild::of(&context.config);
-        let publisher = committer::Publisher::open(Settings::new(config)?, context, staging).await?;
+        let (rebuild, mut settings) = (Rebuild::of(&context.config), Settings::new(config)?);
+        spelling::follow_table(&mut settings, &mut context.schema).await?;
+        let publisher = committer::Publisher::open(settings, context, staging).await?;
         Ok(match rebuild {
             Some(rebuild) => Box::new(rebuild::Replacer::new(publisher, rebuild)),
             None => Box::new(publisher),

@@ -26,6 +26,7 @@ use super::key_range::KeyRange;
 use super::ledger::Ledger;
 use super::lines::Action;
 use super::merge::{BATCH, apply};
+use super::own_table::identify_rows;
 use super::rejected_keys::{self, Change};
 use super::replay_order::NewestChanges;
 use super::target::Target;
@@ -454,6 +455,11 @@ impl Committer for Publisher {
             )
             .in_split(&self.settings.server.place)
             .help(format!("run `TRUNCATE {}`, or write to another table", table.sql())));
+        }
+        if is_keyed_result(&self.context.schema)
+            && let Some(own) = result::own_table(&connection, &self.settings).await?
+        {
+            identify_rows(&connection, &own).await?;
         }
         if let Some(refused) = self.ledger.refused_so_far(&connection).await? {
             tracing::warn!(sink = %self.context.name, "{refused}");

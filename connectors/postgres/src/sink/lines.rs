@@ -15,6 +15,7 @@ use crate::catalog::Column;
 use crate::changes::TABLE;
 use crate::codes;
 use crate::rows::broken;
+use crate::types::Builtin;
 use crate::values::texts;
 
 /// What a row does to the table. The letters are stored in the temporary tables.
@@ -76,6 +77,7 @@ impl Lines {
                 texts(array, column.base)?,
                 array.logical_nulls(),
                 target.key.contains(&column.name),
+                matches!(column.base.builtin(), Builtin::DATE | Builtin::TIMESTAMP | Builtin::TIMESTAMPTZ),
             ));
         }
         let write = |row: usize, action: Action, text: &mut Vec<u8>| {
@@ -89,9 +91,12 @@ impl Lines {
                 text.extend_from_slice(itoa::Buffer::new().format(row).as_bytes());
                 text.extend_from_slice(&[b'\t', action as u8, b'\t']);
             }
-            for ((texts, nulls, in_key), (field, column)) in columns.iter().zip(&target.columns) {
+            for ((texts, nulls, in_key, has_dates), (field, column)) in columns.iter().zip(&target.columns) {
                 let identifies = *in_key || target.key.is_empty();
                 match action.needs(identifies) || action == Action::Truncate && column.name == TABLE {
+                    true if *has_dates && texts.is_valid(row) && is_ambiguous(texts.value(row)) => {
+                        return Err(ambiguous(column, texts.value(row)));
+                    }
                     true if texts.is_valid(row) => escape(texts.value(row).as_bytes(), text),
                     true if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) => {
                         return Err(inexact(column, batch.column(*field), row));
@@ -147,4 +152,34 @@ fn inexact(Column { name, sql, .. }: &Column, array: &dyn Array, row: usize) -> 
 fn null_key(Column { name, .. }: &Column) -> RowError {
     RowError::new(codes::POSTGRES_NULL_KEY, format!("column `{name}`: a null key identifies no row"))
         .column(name)
+}
+
+/// Whether a date such as `02/03/2026` is another one if its day comes first. The server would follow its `DateStyle`.
+fn is_ambiguous(text: &str) -> bool {
+    let mut parts = text.trim_start().splitn(3, ['/', '.', '-']);
+    let mut month =
+        || parts.next().filter(|part| part.len() <= 2)?.parse::<u8>().ok().filter(|n| (1..=12).contains(n));
+    matches!((month(), month()), (Some(first), Some(second)) if first != second)
+}
+
+fn ambiguous(Column { name, .. }: &Column, text: &str) -> RowError {
+    let message = format!(
+        "column `{name}`: `{text:.60}` may begin with the day or with the month; set `dateOrder` in a file source, or use `strptime` in a step"
+    );
+    RowError::new(codes::POSTGRES_AMBIGUOUS_DATE, message).column(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_date_with_two_meanings_is_ambiguous() {
+        for text in ["02/03/2026", "2.3.26", "12-01-2026 10:00"] {
+            assert!(is_ambiguous(text), "{text}");
+        }
+        for text in ["2026-02-03", "13/03/2026", "03/03/2026", "2-Mar-2026", "0001-02-03", "infinity"] {
+            assert!(!is_ambiguous(text), "{text}");
+        }
+    }
 }

@@ -1,6 +1,8 @@
 //! The committer of a rebuild: deletes the table's rows and writes the new ones in one transaction.
+//! If other tables refer to its rows, it merges the new ones by key instead.
 
 pub(super) mod columns;
+mod references;
 mod upsert;
 
 use async_trait::async_trait;
@@ -15,9 +17,11 @@ use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Result};
 
+use self::references::References;
 use self::upsert::MissingKeys;
 use super::committer::Publisher;
 use super::ledger::Ledger;
+use super::own_table::identify_rows;
 use super::target::{check_deletable, count, delete};
 use super::trash;
 use crate::catalog::Table;
@@ -66,7 +70,7 @@ impl Replacer {
         connection.run("SET LOCAL statement_timeout = 0").await?;
         let needs_ledger = settings.existing.is_none() || settings.set_aside_refused;
         let has_lineage = needs_ledger || self.may_write_ledger(&connection).await?;
-        let mut trashed = None;
+        let (mut trashed, mut references) = (None, None);
         if connection.is(&settings.table.exists()).await? {
             // Readers continue, and other writers wait.
             connection.run(&format!("LOCK {} IN SHARE ROW EXCLUSIVE MODE", settings.table.sql())).await?;
@@ -78,13 +82,20 @@ impl Replacer {
                 };
                 earlier.recorded = Some((Ledger::of_lineage(&settings).read(&connection).await?, rows));
             }
-            trashed = self.remove_rows(&connection, earlier, staged).await?;
+            let table = Table::get(&connection, &settings.table).await?;
+            references = References::of(&connection, &settings, &schema, &table).await?;
+            trashed = self.remove_rows(&connection, (&table, references.as_ref()), earlier, staged).await?;
         }
         columns::adapt(&connection, &settings, &schema).await?;
         if needs_ledger {
             record.create(&connection).await?;
         }
-        let refused = self.sink.write(&connection, epoch, staged).await?;
+        if let Some(references) = references {
+            self.sink.settings = references.upserting;
+        }
+        let refused = self.sink.write(&connection, epoch, staged).await;
+        self.sink.settings = settings.clone();
+        let refused = refused?;
         if refused > 0 {
             tracing::error!(
                 "{} refuses {refused} rows: they are kept in {} with the reason",
@@ -139,34 +150,45 @@ impl Replacer {
     async fn remove_rows(
         &self,
         connection: &Connection,
+        (table, references): (&Table, Option<&References>),
         mut earlier: Earlier,
         staged: &[StagedRef],
     ) -> Result<Option<TableRecord>> {
         let Publisher { settings, context, trash: policy, .. } = &self.sink;
-        let table = Table::get(connection, &settings.table).await?;
+        if columns::follows_rows(connection, settings, table).await? {
+            identify_rows(connection, table).await?;
+        }
         earlier.shares_a_column =
             context.schema.fields().iter().any(|field| table.column(field.name()).is_some());
         let is_superseded = self.lineage.supersedes(staged.iter().map(|object| object.rows).sum(), &earlier)
-            && !trash::has_other_values(connection, settings, &context.schema, &table).await?;
+            && !trash::has_other_values(connection, settings, &context.schema, table).await?;
+        let upserts = settings.mode == super::WriteMode::Upsert;
         // An upsert deletes nothing by itself, so only `existing` says that the rows of other keys are outdated.
-        let keeps_other_keys = settings.mode == super::WriteMode::Upsert && settings.existing.is_none();
+        let keeps_other_keys = upserts && settings.existing.is_none();
         let record = policy
             .record(context, &self.rebuild.by.life, Cause::Rebuild, &settings.table)
             .filter(|_| !is_superseded || keeps_other_keys);
-        let missing = MissingKeys::new(connection, &self.sink, &table).await?;
+        let writing = references.map_or(settings, |of| &of.upserting);
+        let missing = MissingKeys::new(connection, writing, &context.schema, table).await?;
         let has_other_columns = missing.as_ref().is_some_and(MissingKeys::has_other_columns);
         let condition = match &missing {
-            Some(missing) if record.is_some() || has_other_columns => {
+            Some(missing) if record.is_some() || has_other_columns || references.is_some() => {
                 missing.condition(connection, &*self.sink.staging, staged).await?
             }
             _ => "true".to_owned(),
         };
         let trashed = match record {
-            Some(record) => trash::keep(connection, settings, *policy, record, (&table, &condition)).await?,
+            Some(record) => {
+                let replaced = if upserts { &condition } else { "true" };
+                trash::keep(connection, settings, *policy, record, (table, replaced)).await?
+            }
             None => None,
         };
-        // New rows may swap the values of a unique index, so earlier ones stay only if they have something to keep.
-        delete(connection, &table, if has_other_columns { &condition } else { "true" }).await?;
+        match references {
+            Some(references) => references.delete(connection, table, &condition).await?,
+            // New rows may swap the values of a unique index, so earlier ones stay only if they have something to keep.
+            None => delete(connection, table, if has_other_columns { &condition } else { "true" }).await?,
+        }
         Ok(trashed)
     }
 }
@@ -177,9 +199,14 @@ impl Committer for Replacer {
     async fn ledger(&mut self) -> Result<Option<Epoch>> {
         let connection = self.sink.take_connection().await?;
         let Some(table) = Table::find(&connection, &self.sink.settings.table).await? else { return Ok(None) };
-        check_deletable(&connection, &table).await?;
         // The lock keeps a concurrent run from changing the rows and the record in between.
         self.record().begin(&connection).await?;
+        if References::of(&connection, &self.sink.settings, &self.sink.context.schema, &table)
+            .await?
+            .is_none()
+        {
+            check_deletable(&connection, &table).await?;
+        }
         self.check_own(&connection).await?;
         connection.run("ROLLBACK").await?;
         Ok(None)

@@ -10,6 +10,7 @@ use conveyor_model::{Error, Result};
 use super::Settings;
 use super::many::without_key;
 use super::merge::{BATCH, load};
+use super::own_table::{alter, identify_rows};
 use super::rebuild::columns;
 use super::target::{Target, delete_all, same};
 use crate::catalog::Table;
@@ -51,15 +52,10 @@ pub(super) async fn complete(connection: &Connection, settings: &Settings) -> Re
     if !settings.key.is_empty() && !has_key(&table, &settings.key) {
         let null_keys = connection.is("current_setting('server_version_num')::int >= 150000").await?;
         let kind = if null_keys { "UNIQUE NULLS NOT DISTINCT" } else { "PRIMARY KEY" };
-        connection
-            .run(&format!(
-                "ALTER TABLE {} ADD CONSTRAINT {KEY}{} {kind} ({})",
-                table.name.sql(),
-                table.oid,
-                names(&settings.key)
-            ))
-            .await?;
+        let clause = format!("ADD CONSTRAINT {KEY}{} {kind} ({})", table.oid, names(&settings.key));
+        alter(connection, &table.name, &clause).await?;
     }
+    identify_rows(connection, &table).await?;
     columns::set_mark(connection, &table).await
 }
 
@@ -114,7 +110,7 @@ async fn check_views(connection: &Connection, table: &Table, clauses: &str) -> R
 /// Empties and alters the sink's own table before it gets the whole result. Any other table is empty already.
 pub(super) async fn replace(connection: &Connection, settings: &Settings, schema: &Schema) -> Result<()> {
     let Some(table) = own_table(connection, settings).await? else { return Ok(()) };
-    let alter = format!("ALTER TABLE {}", table.name.sql());
+    identify_rows(connection, &table).await?;
     // The time of these statements grows with the table.
     connection.run("SET LOCAL statement_timeout = 0").await?;
     delete_all(connection, &table.name).await?;
@@ -123,10 +119,10 @@ pub(super) async fn replace(connection: &Connection, settings: &Settings, schema
     if !has_key(&table, &settings.key)
         && let Some(name) = connection.value(&constraint).await?
     {
-        connection.run(&format!("{alter} DROP CONSTRAINT {}", quoted(&name))).await?;
+        alter(connection, &table.name, &format!("DROP CONSTRAINT {}", quoted(&name))).await?;
     }
     if let Some(clauses) = columns::alterations(connection, settings, &written(schema), &table).await? {
-        connection.run(&format!("{alter} {clauses}")).await?;
+        alter(connection, &table.name, &clauses).await?;
     }
     complete(connection, settings).await
 }

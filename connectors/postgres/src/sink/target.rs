@@ -6,7 +6,7 @@ use conveyor_model::types::type_name;
 use conveyor_model::{Error, Result};
 use serde::Deserialize;
 
-use super::{Settings, WriteMode};
+use super::{Settings, WriteMode, own_table};
 use crate::catalog::{Column, Index, Table};
 use crate::changes::MISSING;
 use crate::codes;
@@ -86,9 +86,13 @@ impl Target {
                 super::result::complete(connection, settings).await?;
             } else {
                 connection.run(&create(settings, schema, "PRIMARY KEY")?).await?;
+                own_table::mark_created(connection, settings).await?;
             }
         }
-        let table = Table::get(connection, &settings.table).await?;
+        let mut table = Table::get(connection, &settings.table).await?;
+        if own_table::add_columns(connection, settings, schema, &table).await? {
+            table = Table::get(connection, &settings.table).await?;
+        }
         let rules = rules(connection, &table).await?;
         let here = |error: Error| error.in_split(&settings.server.place);
         let field = |name: &str| schema.index_of(name).ok().filter(|_| settings.mode == WriteMode::Changes);

@@ -25,7 +25,7 @@ use super::rejected_keys::{Change, RejectedKeys};
 use super::target::Target;
 use super::truncations::{Arrivals, Routes};
 use super::validation::{self, Validation};
-use super::{Settings, WriteMode, rebuild, replay_order, result};
+use super::{Settings, WriteMode, rebuild, replay_order, result, spelling};
 use crate::connection::Connection;
 use crate::rows::broken;
 use crate::server::Outage;
@@ -292,6 +292,7 @@ impl Sink for Writer {
 
     async fn write(&mut self, batch: Batch) -> Result<Refused> {
         let (rows, origin) = batch.into_parts();
+        let rows = spelling::renamed(rows, &self.context.schema)?;
         let arrivals = Arrivals::of(&self.settings, &rows, &origin)?;
         let refused = loop {
             match self.check(&rows, &arrivals).await {

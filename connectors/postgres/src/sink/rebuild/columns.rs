@@ -3,12 +3,15 @@
 use arrow::datatypes::{Field, Schema};
 use conveyor_connector_sdk::replace;
 use conveyor_model::Result;
+use conveyor_model::facts::alterable;
 
 use crate::catalog::Table;
 use crate::connection::Connection;
 use crate::sink::Settings;
+use crate::sink::own_table::alter;
 use crate::sink::target::{Target, check_capitals, create};
 use crate::sql::{TableName, list, literal, quoted};
+use crate::types::Builtin;
 
 fn mark(table: &Table) -> String {
     replace::mark(table.columns.iter().map(|column| (&column.name, &column.sql)))
@@ -28,10 +31,15 @@ pub(in crate::sink) async fn follows_rows(
 pub(in crate::sink) async fn fixed(settings: &Settings) -> Result<Vec<Field>> {
     let connection = settings.connect().await?;
     let Some(table) = Table::find(&connection, &settings.table).await? else { return Ok(Vec::new()) };
-    if follows_rows(&connection, settings, &table).await? {
-        return Ok(Vec::new());
-    }
     let all = table.columns.iter().map(|column| column.base.field(&column.name));
+    if follows_rows(&connection, settings, &table).await? {
+        // Types such as `jsonb` are read as text too, but do not take every value.
+        let is_plain = |field: &Field| {
+            !field.data_type().is_string()
+                || table.column(field.name()).is_some_and(|column| column.base.builtin() == Builtin::TEXT)
+        };
+        return Ok(all.filter(is_plain).map(alterable).collect());
+    }
     Ok(all.filter(|field| field.data_type().is_string() || field.data_type().is_numeric()).collect())
 }
 
@@ -106,10 +114,9 @@ pub(in crate::sink) async fn as_replaced(
 
 /// Creates the table, or alters the emptied one.
 pub(super) async fn adapt(connection: &Connection, settings: &Settings, schema: &Schema) -> Result<()> {
-    let name = settings.table.sql();
     if let Some(table) = Table::find(connection, &settings.table).await? {
         let Some(clauses) = alterations(connection, settings, schema, &table).await? else { return Ok(()) };
-        connection.run(&format!("ALTER TABLE {name} {clauses}")).await?;
+        alter(connection, &table.name, &clauses).await?;
     }
     set_mark(connection, &Target::open(connection, settings, schema).await?.table).await
 }

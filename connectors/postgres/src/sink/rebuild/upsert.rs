@@ -1,5 +1,6 @@
 //! Finds the rows of a table whose keys the new result of an upserting rebuild lacks.
 
+use arrow::datatypes::Schema;
 use conveyor_model::Result;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::sink::Staging;
@@ -7,10 +8,9 @@ use conveyor_model::sink::Staging;
 use super::columns::alterations;
 use crate::catalog::Table;
 use crate::connection::Connection;
-use crate::sink::WriteMode;
-use crate::sink::committer::Publisher;
 use crate::sink::merge::load_into;
 use crate::sink::target::Target;
+use crate::sink::{Settings, WriteMode};
 use crate::sql::{joined, quoted};
 
 /// The temporary table with the keys of the new result.
@@ -22,16 +22,16 @@ impl MissingKeys {
     /// `None` unless the sink upserts, and the table keeps its columns.
     pub(super) async fn new(
         connection: &Connection,
-        sink: &Publisher,
+        settings: &Settings,
+        schema: &Schema,
         table: &Table,
     ) -> Result<Option<Self>> {
-        let Publisher { settings, context, .. } = sink;
         if settings.mode != WriteMode::Upsert
-            || alterations(connection, settings, &context.schema, table).await?.is_some()
+            || alterations(connection, settings, schema, table).await?.is_some()
         {
             return Ok(None);
         }
-        Ok(Some(Self(Target::open(connection, settings, &context.schema).await?)))
+        Ok(Some(Self(Target::open(connection, settings, schema).await?)))
     }
 
     /// Whether the table has values that the sink does not write.

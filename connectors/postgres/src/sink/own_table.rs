@@ -1,0 +1,70 @@
+//! Alters the tables that the sink has created.
+
+use arrow::datatypes::Schema;
+use conveyor_model::Result;
+use conveyor_model::hash::fnv1a;
+
+use super::{Settings, WriteMode};
+use crate::catalog::Table;
+use crate::connection::Connection;
+use crate::sql::{TableName, list, literal, quoted};
+use crate::types::declaration;
+
+/// The comment of a table that gets new columns, until someone else alters its columns. Rebuilds and results have another one.
+fn mark(table: &Table) -> String {
+    let columns = list(table.columns.iter().map(|column| format!("{} {}", column.name, column.sql)));
+    literal(&format!("Created by Conveyor ({:016x})", fnv1a(columns)))
+}
+
+/// Runs an `ALTER TABLE` within a transaction. New readers wait behind it, so it soon gives up, and the caller retries as after an outage.
+pub(super) async fn alter(connection: &Connection, table: &TableName, clauses: &str) -> Result<()> {
+    let statement = format!("ALTER TABLE {} {clauses}", table.sql());
+    Ok(connection
+        .run(&format!("SET LOCAL lock_timeout = '1s'; {statement}; SET LOCAL lock_timeout TO DEFAULT"))
+        .await?)
+}
+
+/// Records that the sink has chosen the table's columns.
+/// The rows of a copy would lack the default with which the original got a new column, so its table is not marked.
+pub(super) async fn mark_created(connection: &Connection, settings: &Settings) -> Result<()> {
+    if settings.mode != WriteMode::Changes {
+        let table = Table::get(connection, &settings.table).await?;
+        connection.run(&format!("COMMENT ON TABLE {} IS {}", table.name.sql(), mark(&table))).await?;
+    }
+    Ok(())
+}
+
+/// Adds the columns that a table lacks, if it has the mark of [`mark_created`]. Returns whether it has added any.
+pub(super) async fn add_columns(
+    connection: &Connection,
+    settings: &Settings,
+    schema: &Schema,
+    table: &Table,
+) -> Result<bool> {
+    let new = schema.fields().iter().filter(|field| table.column(field.name()).is_none());
+    let clauses =
+        list(new.filter_map(|field| Some(format!("ADD {} {}", quoted(field.name()), declaration(field)?))));
+    if !settings.create || settings.mode == WriteMode::Changes || clauses.is_empty() {
+        return Ok(false);
+    }
+    let is_marked =
+        format!("obj_description({}, 'pg_class') IS NOT DISTINCT FROM {}", table.oid, mark(table));
+    if !connection.is(&is_marked).await? {
+        return Ok(false);
+    }
+    alter(connection, &table.name, &clauses).await?;
+    mark_created(connection, settings).await.map(|()| true)
+}
+
+/// Gives a table without a primary key a replica identity if a publication of all tables needs one. The server would refuse deletes.
+pub(super) async fn identify_rows(connection: &Connection, table: &Table) -> Result<()> {
+    let is_needed = format!(
+        "EXISTS (SELECT FROM pg_publication WHERE puballtables AND (pubupdate OR pubdelete))
+            AND (SELECT relreplident = 'd' FROM pg_class WHERE oid = {})",
+        table.oid
+    );
+    if table.key().is_empty() && connection.is(&is_needed).await? {
+        alter(connection, &table.name, "REPLICA IDENTITY FULL").await?;
+    }
+    Ok(())
+}

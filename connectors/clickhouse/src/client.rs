@@ -19,10 +19,10 @@ use crate::codes;
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
-/// The server's codes for broken connections, overload (252: too many parts), shutdown, and trouble with replicas (319: unknown status).
-const TRANSIENT: [u32; 25] = [
-    3, 32, 33, 202, 203, 209, 210, 216, 225, 236, 241, 242, 243, 244, 252, 279, 285, 286, 289, 319, 394, 439,
-    499, 745, 999,
+/// The server's codes for broken connections, timeouts (159), overload (252: too many parts), shutdown, and trouble with replicas (319: unknown status).
+const TRANSIENT: [u32; 26] = [
+    3, 32, 33, 159, 202, 203, 209, 210, 216, 225, 236, 241, 242, 243, 244, 252, 279, 285, 286, 289, 319, 394,
+    439, 499, 745, 999,
 ];
 const NO_SUCH_OBJECT: [u32; 2] = [60, 81];
 

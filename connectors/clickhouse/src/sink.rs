@@ -146,7 +146,8 @@ impl TypedSink for TableSink {
     async fn test_connection(&self, config: Config, request: &SinkRequest) -> Result<Probe> {
         let client = config.server.client()?;
         let version: String = client.value("SELECT version()").await?;
-        grants::check(&client, &config).await?;
+        let is_rebuild = config.existing.is_some() || Rebuild::of(&request.config).is_some();
+        grants::check(&client, &config, is_rebuild).await?;
         let (table, limit) = check(&config, &request.schema, request.delivery).await?;
         Ok(Probe::of(
             [format!("server {version}"), table.to_owned()]

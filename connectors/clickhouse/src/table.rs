@@ -164,15 +164,27 @@ impl Table {
         unquoted(words.windows(3).find(|words| words[0] == name)?[2].trim_end_matches(',')).parse().ok()
     }
 
+    /// The definitions of its columns, indexes, projections and constraints.
+    fn elements(&self) -> Vec<&str> {
+        let list = split(&self.statement, ' ').into_iter().find(|word| word.starts_with('('));
+        list.map(|all| call(all).1).unwrap_or_default()
+    }
+
+    /// Whether it has an index, a projection, a constraint or a TTL. The sink creates none of them for a rebuild.
+    pub(crate) fn has_additions(&self) -> bool {
+        let is_added = |element: &&str| {
+            ["INDEX ", "PROJECTION ", "CONSTRAINT "].iter().any(|word| element.starts_with(word))
+        };
+        self.has_ttl() || self.elements().iter().any(is_added)
+    }
+
     /// The conditions of its `CHECK` constraints.
     pub(crate) fn checks(&self) -> Vec<String> {
-        let elements =
-            split(&self.statement, ' ').into_iter().find(|word| word.starts_with('(')).map(|all| call(all).1);
         let condition = |element| match &split(element, ' ')[..] {
             ["CONSTRAINT", _, "CHECK", words @ ..] => Some(words.join(" ")),
             _ => None,
         };
-        elements.into_iter().flatten().filter_map(condition).collect()
+        self.elements().into_iter().filter_map(condition).collect()
     }
 
     pub(crate) fn key(&self) -> Vec<String> {

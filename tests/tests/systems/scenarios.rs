@@ -127,6 +127,11 @@ fn results_that_follow_changes_and_resets() {
 }
 
 #[test]
+fn catalogs_and_columns_of_tables() {
+    pytest(&["test_view_catalog.py", "test_table_columns.py"]);
+}
+
+#[test]
 fn views_and_copies_follow_migrations() {
     pytest(&["test_views.py", "test_copy_definitions.py"]);
 }

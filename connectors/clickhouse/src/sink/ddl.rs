@@ -39,6 +39,35 @@ pub(super) fn add_columns(layout: &Layout, table: &Table) -> Vec<String> {
         .collect()
 }
 
+/// The statements that give an empty copy of a table the columns of a layout. `None` if its sorting key would change.
+pub(super) fn change_columns(layout: &Layout, table: &Table) -> Option<Vec<String>> {
+    let has = |(name, kind): &(String, String)| {
+        table.column(name).is_some_and(|found| Type::parse(&found.kind) == Type::parse(kind))
+    };
+    let stays = |name: &String| {
+        table.column(name).is_none() || layout.columns.iter().any(|one| one.0 == *name && has(one))
+    };
+    if !table.key().iter().all(stays) {
+        return None;
+    }
+    let (mut changes, mut place) = (Vec::new(), "FIRST".to_owned());
+    for (name, kind) in &layout.columns {
+        let verb = if table.column(name).is_some() { "MODIFY" } else { "ADD" };
+        changes.push(format!("{verb} COLUMN {} {kind} {place}", quoted(name)));
+        place = format!("AFTER {}", quoted(name));
+    }
+    let dropped = table.columns.iter().filter(|found| !layout.has(&found.name));
+    changes.extend(dropped.map(|found| format!("DROP COLUMN {}", quoted(&found.name))));
+    Some(vec![format!("ALTER TABLE {} {}", layout.table, changes.join(", "))])
+}
+
+/// Drops a table of any size. Old servers do not know the setting for that, and a user may be forbidden to change it.
+pub(super) async fn drop_table(client: &Client, name: &TableName) -> Result<()> {
+    let statement = format!("DROP TABLE IF EXISTS {name}");
+    let Err(error) = client.run(&[], statement.clone()).await else { return Ok(()) };
+    client.run(&[("max_table_size_to_drop", "0")], statement).await.map_err(|_| error)
+}
+
 pub(super) fn missing(name: &TableName) -> Error {
     unfit(name, "it does not exist").help("create it, or set `create: true`")
 }

@@ -3,12 +3,22 @@
 use conveyor_model::{Error, Result};
 
 use super::config::{Config, WriteMode};
+use super::rebuild::ATTEMPT;
 use crate::client::Client;
 use crate::codes;
-use crate::sql::quoted;
+use crate::sql::{TableName, quoted};
 use crate::table::Table;
 
-pub(super) async fn check(client: &Client, config: &Config) -> Result<()> {
+/// Servers before 24.11 refuse the statement.
+async fn is_missing(client: &Client, grant: &str) -> bool {
+    client
+        .text(client.post(&[]).body(format!("CHECK GRANT {grant}")))
+        .await
+        .is_ok_and(|has| has.trim() == "0")
+}
+
+/// A rebuild fills another table of the same database, and exchanges the two.
+pub(super) async fn check(client: &Client, config: &Config, is_rebuild: bool) -> Result<()> {
     let mut missing = Vec::new();
     for name in [config.ledger()?].into_iter().chain(Some(config.name()?).filter(|_| !config.has_many())) {
         let (table, is_ledger) = (Table::describe(client, &name).await?, name == config.ledger()?);
@@ -20,13 +30,16 @@ pub(super) async fn check(client: &Client, config: &Config) -> Result<()> {
         ];
         for (grant, _) in needed.into_iter().filter(|(_, is_needed)| *is_needed) {
             let grant = format!("{grant} ON {name}");
-            // Servers before 24.11 refuse the statement.
-            if client
-                .text(client.post(&[]).body(format!("CHECK GRANT {grant}")))
-                .await
-                .is_ok_and(|has| has.trim() == "0")
-            {
-                missing.push(grant);
+            missing.extend(is_missing(client, &grant).await.then_some(grant));
+        }
+    }
+    if is_rebuild {
+        let name = config.name()?;
+        let database: String = client.value(&format!("SELECT {}", name.database_value())).await?;
+        let attempt = TableName { name: format!("{ATTEMPT}0"), ..name };
+        for grant in ["SELECT", "INSERT", "CREATE TABLE", "DROP TABLE"] {
+            if is_missing(client, &format!("{grant} ON {attempt}")).await {
+                missing.push(format!("{grant} ON {}.*", quoted(&database)));
             }
         }
     }

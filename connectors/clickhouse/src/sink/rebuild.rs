@@ -10,6 +10,7 @@ use conveyor_connector_sdk::lineage::{Earlier, Lineage};
 use conveyor_connector_sdk::replace::{self, Existing};
 use conveyor_connector_sdk::staged::Entry;
 use conveyor_connector_sdk::trash::TableRecord;
+use conveyor_model::facts::alterable;
 use conveyor_model::hash::fnv1a;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
@@ -30,6 +31,9 @@ use crate::sql::{TableName, literal};
 use crate::table::{Table, unfit};
 use crate::types::Type;
 
+/// Starts the name of the table that an attempt fills.
+pub(super) const ATTEMPT: &str = "conveyor_rebuild_";
+
 pub(super) struct Replacer {
     sink: Publisher,
     rebuild: Rebuild,
@@ -43,7 +47,7 @@ fn follows_rows(config: &Config, table: &Table) -> bool {
         && table.comment == table.columns_mark()
 }
 
-/// Whether a rebuild has created the table for other columns, so that the next one creates it anew.
+/// Whether a rebuild has created the table for other columns, so that the next one changes them.
 pub(super) fn is_outdated(config: &Config, schema: &Schema, table: &Table) -> bool {
     let has = table.columns.iter().map(|column| (column.name.clone(), Type::parse(&column.kind)));
     follows_rows(config, table)
@@ -54,16 +58,15 @@ pub(super) fn is_outdated(config: &Config, schema: &Schema, table: &Table) -> bo
 
 /// The columns whose types inferred ones should follow.
 pub(super) async fn fixed_columns(config: &Config) -> Result<Vec<Field>> {
-    let table = Table::describe(&config.server.client()?, &config.name()?)
-        .await?
-        .filter(|table| !follows_rows(config, table));
+    let table = Table::describe(&config.server.client()?, &config.name()?).await?;
+    let is_own = table.as_ref().is_some_and(|table| follows_rows(config, table));
     let columns = table.into_iter().flat_map(|table| table.columns).filter_map(|column| {
         let kind = Type::parse(&column.kind).readable().1;
         // Other types are read as text too, but may take numbers.
         (kind != DataType::Utf8View || column.kind.contains("String"))
             .then(|| Field::new(column.name, kind, true))
     });
-    Ok(columns.collect())
+    Ok(columns.map(|column| if is_own { alterable(column) } else { column }).collect())
 }
 
 impl Replacer {
@@ -151,13 +154,15 @@ impl Replacer {
                     .concat()
             }
             None => {
-                ddl::create_table(
-                    client,
-                    config,
-                    &Layout { table: new.clone(), ..Layout::of_rows(config, &context.schema, None)? },
-                    false,
-                )
-                .await?
+                let layout = Layout { table: new.clone(), ..Layout::of_rows(config, &context.schema, None)? };
+                // A copy of the old table has the indexes, constraints and TTL that users have added.
+                match old.filter(|old| old.has_additions()).and_then(|old| ddl::change_columns(&layout, old))
+                {
+                    Some(changes) => {
+                        [vec![format!("CREATE TABLE {new} AS {}", config.name()?)], changes].concat()
+                    }
+                    None => ddl::create_table(client, config, &layout, false).await?,
+                }
             }
         };
         ddl::run(client, &statements).await?;
@@ -319,12 +324,10 @@ impl Replacer {
             literal(&prefix.name)
         );
         let names = self.sink.client.rows::<(String,)>(&query).await?;
-        let drops = Vec::from_iter(
-            names
-                .into_iter()
-                .map(|(name,)| format!("DROP TABLE IF EXISTS {}", TableName { name, ..prefix.clone() })),
-        );
-        ddl::run(&self.sink.client, &drops).await
+        for (name,) in names {
+            ddl::drop_table(&self.sink.client, &TableName { name, ..prefix.clone() }).await?;
+        }
+        Ok(())
     }
 }
 
@@ -364,10 +367,7 @@ impl Committer for Replacer {
     async fn commit(&mut self, _: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
         let name = self.sink.config.name()?;
         let prefix = TableName {
-            name: format!(
-                "conveyor_rebuild_{:016x}_",
-                fnv1a(format!("{} {name}", self.sink.context.pipeline))
-            ),
+            name: format!("{ATTEMPT}{:016x}_", fnv1a(format!("{} {name}", self.sink.context.pipeline))),
             ..name
         };
         loop {

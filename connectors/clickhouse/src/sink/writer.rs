@@ -14,6 +14,7 @@ use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::rebuild::Rebuild;
+use conveyor_model::relational::is_keyed_result;
 use conveyor_model::sink::{Refused, Sink, SinkContext, Staging};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Batch, Epoch, Incarnation, Result};
@@ -77,7 +78,7 @@ impl Writer {
         };
         if writer.config.mode == WriteMode::Changes && !writer.config.has_many() {
             let state = Ledger::new(writer.client.clone(), &writer.config, context)?.read().await?;
-            if state.reset == context.forgotten {
+            if state.reset == context.forgotten && !is_keyed_result(&context.schema) {
                 writer.origins = state.origins;
                 writer.check_listed_again(&state.listed).await?;
             }
@@ -140,7 +141,8 @@ impl Writer {
         let name = self.config.name()?;
         self.describe(&name).await?;
         let mut layout = Layout::of_rows(&self.config, &self.schema, self.tables[&name].as_ref())?;
-        if self.config.mode == WriteMode::Changes {
+        // The key of a result identifies its rows, whichever tables they come from.
+        if self.config.mode == WriteMode::Changes && !is_keyed_result(&self.schema) {
             layout.origins.clone_from(&self.origins);
             add_origins(rows, &mut layout, &self.config.listed)?;
             self.origins.clone_from(&layout.origins);

@@ -77,3 +77,15 @@ def test_a_lookup(lake, job):
     job.lookups["names"] = lake.at()
     job.define(steps=[{"lookup": {"table": "names", "on": ["n"]}}]).run()
     assert sorted((row["n"], row.get("name")) for row in job.rows()) == [(2, "two"), (3, None)]
+
+
+def test_a_metadata_file_is_read_without_a_catalog(lake, job):
+    table = lake.create(pa.schema([("n", pa.int64())]))
+    table.append(pa.table({"n": [1, 2, 3]}))
+    table.delete("n = 2")
+    file = table.metadata_location.removeprefix("file://").removeprefix("file:")
+    table.append(pa.table({"n": [4]}))
+    job.define({"iceberg": {"catalog": {"path": os.path.relpath(file, job.folder)}}}).run()
+    assert job.numbers() == [1, 3]
+    job.add([{"n": 5}])
+    job.define(sink={"iceberg": {"catalog": {"path": file}, "table": "a.b"}}).fails("can only be read")

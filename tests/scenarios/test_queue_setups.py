@@ -167,6 +167,22 @@ def test_a_queue_is_declared_and_bound_through_the_second_host(server, job, othe
     assert job.numbers() == [1, 3] and {"n": 3, "at": "2026-01-01T00:00:00Z", "type": "refund"} in job.rows() and not other.dead_letters()
 
 
+def test_the_default_routing_key_is_refused_for_a_direct_exchange(server, job):
+    queue = RabbitMq(server("rabbitmq"))
+    with queue.channel() as channel:
+        for kind in "direct", "fanout", "topic":
+            channel.exchange_declare(f"{queue.name}-{kind}", kind)
+    job.define(queue.source(bindings=[{"exchange": f"{queue.name}-direct"}])).fails("is a direct exchange")
+    bindings = [{"exchange": f"{queue.name}-direct", "routingKey": "k"}, {"exchange": f"{queue.name}-fanout"}, {"exchange": f"{queue.name}-topic"}]
+    job.define(queue.source(bindings=bindings, uniqueIds=False)).run()
+    with queue.channel() as channel:
+        for number, binding in enumerate(bindings):
+            channel.basic_publish(binding["exchange"], "k", json.dumps({"n": number}))
+    until(lambda: queue.count() == 3)
+    job.run()
+    assert job.numbers() == [0, 1, 2]
+
+
 def test_the_connection_test_names_a_missing_permission(job):
     queue = Sqs(mock := MockSqs())
     denied = 403, {}, b'{"__type": "AccessDeniedException"}'

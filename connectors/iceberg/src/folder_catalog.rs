@@ -1,6 +1,7 @@
 //! Tables in a folder or bucket, without a server: `NAMESPACE/TABLE/metadata/vN.metadata.json`, as in Iceberg's Hadoop catalog.
 //!
 //! A commit creates the next version, which fails if another writer was first. `version-hint.text` is written only for other readers.
+//! A path that names one metadata file stands for that version of its table.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,11 +16,10 @@ use serde_json::{Value, json};
 use crate::errors::{broken, conflict, damaged, unfit};
 use crate::files::Files;
 use crate::rest::TableName;
-use crate::spec::metadata::Metadata;
+use crate::spec::metadata::{Metadata, SUFFIX};
 use crate::spec::updates;
 use crate::table::Table;
 
-const SUFFIX: &str = ".metadata.json";
 const HINT: &str = "version-hint.text";
 
 pub(crate) struct FolderCatalog {
@@ -55,6 +55,8 @@ impl FolderCatalog {
     pub(crate) fn new(path: &str, options: &StoreOptions) -> Result<Self> {
         let root = if path.contains("://") {
             path.to_owned()
+        } else if path.ends_with(SUFFIX) {
+            format!("file://{}", std::path::absolute(path).map_err(|error| damaged(path, error))?.display())
         } else {
             format!("file://{}", local(path.as_ref())?.local_path().unwrap_or_default().display())
         };
@@ -94,7 +96,7 @@ impl FolderCatalog {
                         name,
                         format!("its file `{stem}{SUFFIX}` belongs to a catalog, or is compressed"),
                     )
-                    .help("reach it through its catalog, with `catalog.url`"));
+                    .help("reach it through its catalog, with `catalog.url`; to read one version, give its file as `catalog.path`"));
                 }
             }
         }
@@ -124,6 +126,10 @@ impl FolderCatalog {
     }
 
     pub(crate) async fn find(&self, name: &TableName) -> Result<Option<Metadata>> {
+        if self.root.ends_with(SUFFIX) {
+            let bytes = self.files.read(&self.root).await?;
+            return serde_json::from_slice(&bytes).map(Some).map_err(|error| damaged(&self.root, error));
+        }
         self.newest(name).await?.map(|version| self.parsed(name, &version.metadata)).transpose()
     }
 

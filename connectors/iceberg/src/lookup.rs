@@ -9,23 +9,27 @@ use conveyor_model::Result;
 use conveyor_model::lookup::LookupRequest;
 
 use crate::catalog::{Catalog, Connection};
-use crate::rest::TableName;
 use crate::source::snapshot::{read_all, schema};
 use crate::table::Table;
 
 /// Loads the current rows of an Iceberg table, and again after each `refresh`.
 #[derive(Settings)]
-#[setting(connector = "iceberg", since = 4)]
+#[setting(connector = "iceberg", since = 4, validate = Self::validate)]
 pub(crate) struct Config {
-    /// The table, as `namespace.table`.
+    /// The table, as `namespace.table`. Required unless `catalog.path` is a metadata file.
+    #[setting(default)]
     table: String,
     #[setting(flatten)]
     connection: Connection,
 }
 
 impl Config {
+    fn validate(&mut self, _: &serde_json::Value) -> Result<()> {
+        self.connection.catalog.table(&self.table).map(drop)
+    }
+
     async fn load(&self) -> Result<Table> {
-        Catalog::new(&self.connection)?.load(&TableName::qualified(&self.table)?).await
+        Catalog::new(&self.connection)?.load(&self.connection.catalog.table(&self.table)?).await
     }
 }
 

@@ -22,13 +22,14 @@ use tokio::sync::OnceCell;
 
 use crate::codes;
 use crate::errors::Cause;
+use crate::spec::metadata::SUFFIX;
 
 pub(crate) type Properties = BTreeMap<String, String>;
 
 /// Where the tables are: in a folder or bucket, or behind a REST catalog.
 #[derive(Clone, Settings)]
 pub(crate) struct Endpoint {
-    /// A folder, or a URL such as `s3://BUCKET/lake`. It needs no server.
+    /// A folder, or a URL such as `s3://BUCKET/lake`. It needs no server. A source or a lookup also takes a file `….metadata.json`.
     #[setting(kind = Path, since = 5)]
     pub(crate) path: Option<String>,
     /// The address of a REST catalog, without `/v1`.
@@ -79,6 +80,21 @@ impl Endpoint {
             (Some(path), None) => conveyor_objects::no_secret(path),
             _ => Err(invalid("`catalog` needs exactly one of `path` and `url`")
                 .help("set `path` for a folder or bucket, or `url` for a REST catalog")),
+        }
+    }
+
+    pub(crate) fn is_metadata_file(&self) -> bool {
+        self.path.as_ref().is_some_and(|path| path.ends_with(SUFFIX))
+    }
+
+    /// The name of the table that is read. A metadata file needs none.
+    pub(crate) fn table(&self, written: &str) -> Result<TableName> {
+        match written {
+            "" if self.is_metadata_file() => {
+                Ok(TableName { namespace: Vec::new(), name: self.place().to_owned() })
+            }
+            "" => Err(invalid("`table` is missing").help("write `table: NAMESPACE.NAME`")),
+            _ => TableName::qualified(written),
         }
     }
 

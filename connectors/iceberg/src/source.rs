@@ -27,7 +27,8 @@ impl TypedSource for TableSource {
     type Settings = Config;
 
     async fn discover(&self, config: &Config, request: &DiscoverRequest, _: &Positions) -> Result<Examined> {
-        let table = Catalog::new(&config.connection)?.load(&TableName::qualified(&config.table)?).await?;
+        let table =
+            Catalog::new(&config.connection)?.load(&config.connection.catalog.table(&config.table)?).await?;
         let mut examined = Examined::new(request, snapshot::schema(&table, &request.declared)?, Vec::new());
         examined.discovered.predicate = Pushdown::Prune;
         Ok(examined)

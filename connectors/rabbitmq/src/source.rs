@@ -96,6 +96,7 @@ impl Subscription for Config {
         let (connection, channel) = self.server.connect().await?;
         let queue = declare::queue(&connection, &channel, &self.queue, self.declare).await?;
         for binding in &self.bindings {
+            binding.check_wildcard(&connection).await?;
             binding.add(&channel, &self.queue).await?;
         }
         Ok(Receiver {

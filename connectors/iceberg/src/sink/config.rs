@@ -107,6 +107,10 @@ impl Config {
             return Err(invalid("`{_table}` cannot be part of a namespace")
                 .help("write `'{_table}'` or `'NAMESPACE.{_table}'`"));
         }
+        if self.connection.catalog.is_metadata_file() {
+            return Err(invalid("a metadata file can only be read")
+                .help("set `catalog.path` to a folder, or use `catalog.url`"));
+        }
         if self.location.is_some() && self.connection.catalog.path.is_some() {
             return Err(invalid("`location` has no effect with `catalog.path`").help("remove it"));
         }

@@ -7,6 +7,7 @@ use conveyor_connector_sdk::lineage::{Earlier, Lineage};
 use conveyor_connector_sdk::replace::{self, Existing};
 use conveyor_connector_sdk::trash::TableRecord;
 use conveyor_model::cold_sort::ColdSort as _;
+use conveyor_model::facts::alterable;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::rebuild::{ADVICE_FOR_PARTITIONS, Clearable, Rebuild, Replacement};
 use conveyor_model::sink::Committer;
@@ -60,11 +61,12 @@ pub(super) async fn fixed_columns(config: &Config) -> Result<Vec<arrow::datatype
     if config.has_many() {
         return Ok(Vec::new());
     }
-    let table = Catalog::new(&config.connection)?
-        .find(&config.name()?)
-        .await?
-        .filter(|table| !follows_rows(config, table));
-    Ok(table.iter().flat_map(written_fields).map(|field| field.arrow()).collect())
+    let Some(table) = Catalog::new(&config.connection)?.find(&config.name()?).await? else {
+        return Ok(Vec::new());
+    };
+    let (columns, is_own) =
+        (written_fields(&table).into_iter().map(|field| field.arrow()), follows_rows(config, &table));
+    Ok(columns.map(|column| if is_own { alterable(column) } else { column }).collect())
 }
 
 /// Identifies the table, the columns and the partitions for which files are written.

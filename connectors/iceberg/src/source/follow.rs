@@ -18,16 +18,16 @@ use super::snapshot::{Projection, tasks};
 use crate::catalog::{Catalog, Connection};
 use crate::codes;
 use crate::errors::unfit;
-use crate::rest::TableName;
 use crate::scan::{FileRows, Task};
 use crate::spec::metadata::Snapshot;
 use crate::table::Table;
 
 /// Reads an Iceberg table: its current snapshot with deletes applied, and then the rows that later snapshots append.
 #[derive(Settings)]
-#[setting(connector = "iceberg", since = 4)]
+#[setting(connector = "iceberg", since = 4, validate = Self::validate)]
 pub(crate) struct Config {
-    /// The table, as `namespace.table`.
+    /// The table, as `namespace.table`. Required unless `catalog.path` is a metadata file.
+    #[setting(default)]
     pub(super) table: String,
     /// At a later snapshot that updates or deletes rows: stop, or skip all its changes, new rows included.
     #[setting(default = "fail", operational)]
@@ -37,6 +37,12 @@ pub(crate) struct Config {
     poll_interval: Duration,
     #[setting(flatten)]
     pub(super) connection: Connection,
+}
+
+impl Config {
+    fn validate(&mut self, _: &serde_json::Value) -> Result<()> {
+        self.connection.catalog.table(&self.table).map(drop)
+    }
 }
 
 #[derive(PartialEq, Settings)]
@@ -73,7 +79,7 @@ struct Follower {
 
 pub(super) async fn open(config: Config, context: &SourceContext) -> Result<Box<dyn Source>> {
     let catalog = Catalog::new(&config.connection)?;
-    let opened = catalog.load(&TableName::qualified(&config.table)?).await?;
+    let opened = catalog.load(&config.connection.catalog.table(&config.table)?).await?;
     let projection = Projection::new(&opened, &context.full_schema, &context.projection, &context.predicate)?;
     polling::open(context, projection.schema.clone(), |position, out| Follower {
         reads_all_columns: context.projection.len() == opened.metadata.schema().fields.len(),

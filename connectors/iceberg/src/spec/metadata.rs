@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::partition::{PartitionField, Spec};
 use super::types::{Field, Schema, Type, path};
 
+/// Ends the name of a file with a table's metadata.
+pub(crate) const SUFFIX: &str = ".metadata.json";
+
 pub(crate) const MAIN: &str = "main";
 /// The property is `false` if the catalog has refused identifier fields, as Unity does.
 pub(crate) const HAS_IDENTIFIERS: &str = "conveyor.identifier-fields";

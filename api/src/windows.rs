@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use conveyor_model::Watermark;
-use conveyor_model::facts::{RecordsSplit, StateKey};
+use conveyor_model::facts::{MissingRows, RecordsSplit, StateKey};
 use conveyor_model::manifest::{Manifest, NamedAck, TaskAck};
 use conveyor_model::plan::{Node, NodeInput, Plan};
 use conveyor_model::step::{Op, Step};
@@ -34,6 +34,10 @@ pub struct StepWindows {
     pub state_bytes: u64,
     /// Rows or groups in the state.
     pub rows_held: u64,
+    /// In a result that follows changes: the rows that have failed in this step or right after it, and that the source still has.
+    /// The result is incomplete until they are corrected there. Absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_rows: Option<u64>,
     /// The input that holds back the watermark. Absent if no window is open, or if they close at the end of input.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<AwaitedInput>,
@@ -96,6 +100,7 @@ impl StepWindows {
             watermark_us: time(status.watermark),
             state_bytes: status.bytes,
             rows_held: status.rows_held,
+            missing_rows: MissingRows::of(&epoch.totals).steps.remove(&step.id),
             waits_for,
             help: is_open.then(|| help.to_owned()),
         })

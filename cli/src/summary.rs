@@ -105,6 +105,19 @@ pub fn notices(counters: &RowCounters) -> impl Iterator<Item = String> + use<> {
     all.into_iter().filter(|(count, _)| *count > 0).map(|(count, text)| format!("{count} {text}"))
 }
 
+/// The line which says that a result lacks rows, if it does.
+pub(crate) fn incomplete_result(pipeline: &PipelineId, steps: &[StepWindows]) -> Option<String> {
+    let rows = match steps.iter().filter_map(|step| step.missing_rows).sum::<u64>() {
+        0 => return None,
+        1 => "1 row that has failed. Correct it".to_owned(),
+        rows => format!("{rows} rows that have failed. Correct them"),
+    };
+    Some(format!(
+        "the result is incomplete: it lacks {rows} in the source, or edit the query; `{}` gives the causes",
+        show_command(pipeline)
+    ))
+}
+
 /// Lines that say which windows are open and what closes them, ending with `last`. Empty if none is open.
 pub(crate) fn open_windows(steps: &[StepWindows], last: &str) -> Vec<String> {
     let mut lines = Vec::new();

@@ -15,7 +15,7 @@ use conveyor_model::{Batch, Error, Origin, Result, RowCounters, Watermark};
 use crate::corrections::RowCorrector;
 use crate::edge::combine::counted_rows;
 use crate::metrics::{OpenSpan, StageMeter};
-use crate::operator::{Emitter, Failed, Operator, StateCopy, StepInfo};
+use crate::operator::{Emitter, Failed, Gaps, Operator, StateCopy, StepInfo};
 use crate::task::uploader::State;
 
 /// The [`Operator::fetch_load`] to aim at. Above 1, so that one slow answer does not leave the others idle.
@@ -34,6 +34,8 @@ pub(crate) struct Flow {
     pub(crate) counters: RowCounters,
     /// The rows that have reached a step, with its id.
     pub(crate) reached: Vec<(Arc<str>, u64)>,
+    /// What the calls of steps have counted for a result that follows changes, if anything.
+    pub(crate) gaps: Vec<Gaps>,
 }
 
 /// A call that every step gets, such as [`Operator::on_barrier`].
@@ -287,6 +289,7 @@ impl Chain {
         let Link { info, operator, meter, projection, holds_rows, .. } = &self.links[at];
         let counters = out.take_counters();
         flow.counters.add(&counters);
+        flow.gaps.extend(Some(*out.gaps()).filter(|gaps| *gaps != Gaps::default()));
         flow.reached.push((info.id.clone(), rows_in));
         meter.count_late(counters.late);
         if operator.has_more() {

@@ -5,6 +5,7 @@
 
 pub(crate) mod dead_letters;
 pub(crate) mod held_rows;
+mod missing_rows;
 pub(crate) mod quiet;
 pub(crate) mod read_limit;
 pub(crate) mod sink;

@@ -12,7 +12,7 @@ mod plan;
 pub mod stop;
 
 pub use self::checkpoint::{
-    CheckpointFacts, Failures, NodeFact, RecordsSplit, RunCounts, Stage, StateKey, TaskCount,
+    CheckpointFacts, Failures, MissingRows, NodeFact, RecordsSplit, RunCounts, Stage, StateKey, TaskCount,
 };
 pub use self::codec::config::ConfigFact;
 pub use self::codec::schema::{SchemaFact, alterable, is_alterable};

@@ -56,10 +56,16 @@ pub fn can_recompute(plan: &Plan) -> bool {
     !nodes.is_empty() && nodes.iter().all(is_held)
 }
 
+/// The step that follows changes and is nearest before the end of a node.
+#[doc(hidden)]
+pub fn nearest<'p>(plan: &'p Plan, node: &'p Node) -> Option<&'p Step> {
+    std::iter::successors(Some(node), |node| Some(plan.node(plan.inputs(node.id).next()?.from)))
+        .find_map(first)
+}
+
 /// The `consolidate` step before the sink of a result. Its node has its id as name.
 pub fn consolidation<'p>(plan: &'p Plan, sink: &'p Node) -> Option<&'p Step> {
-    std::iter::successors(Some(sink), |node| Some(plan.node(plan.inputs(node.id).next()?.from)))
-        .find_map(first)
+    nearest(plan, sink)
 }
 
 /// The number of different rows that a sink's result has at a checkpoint.

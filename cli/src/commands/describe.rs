@@ -72,6 +72,9 @@ fn windows(status: &PipelineStatus) -> Result<()> {
         [step.step.clone(), folded, produced, late, open, bytes]
     });
     table(&["STEP", "FOLDED", "PRODUCED", "LATE", "OPEN WINDOWS", "STATE BYTES"], steps)?;
+    if let Some(line) = crate::summary::incomplete_result(&status.summary.id(), &status.windows) {
+        output::line(&line)?;
+    }
     let close = format!("`conveyorctl drain {} --final` closes open windows now", status.summary.id());
     crate::summary::open_windows(&status.windows, &close).iter().try_for_each(|line| output::line(line))
 }

@@ -3012,6 +3012,12 @@ export interface components {
             help?: string | null;
             /**
              * Format: int64
+             * @description In a result that follows changes: the rows that have failed in this step or right after it, and that the source still has.
+             *     The result is incomplete until they are corrected there. Absent if there are none.
+             */
+            missingRows?: number | null;
+            /**
+             * Format: int64
              * @description The end of the last of them.
              */
             newestEndUs?: number | null;

@@ -15,6 +15,7 @@ mod failpoints;
 mod hold;
 pub mod inbox;
 mod metrics;
+mod missing_rows;
 #[doc(hidden)]
 pub mod moved;
 #[doc(hidden)]

@@ -5,6 +5,7 @@
 
 pub(crate) mod consolidate;
 pub(crate) mod pages;
+mod rejected;
 pub(crate) mod store;
 pub(crate) mod table;
 mod tombstones;
@@ -39,7 +40,7 @@ pub(crate) trait Follow: Send + 'static {
     fn apply(&mut self, range: HashRange, store: &mut Store, out: &mut Emitter) -> Result<()>;
 
     /// All results are computed again in this epoch.
-    fn recompute(&mut self, store: &mut Store) -> Result<()> {
+    fn recompute(&mut self, store: &mut Store, _out: &mut Emitter) -> Result<()> {
         store.clear();
         Ok(())
     }
@@ -86,15 +87,13 @@ pub(crate) fn operator(
 }
 
 impl Following {
-    fn begin(&mut self) -> Result<()> {
+    fn begin(&mut self, out: &mut Emitter) -> Result<()> {
         let Some(plan) = self.plan.take() else { return Ok(()) };
-        if self
-            .store
-            .state
-            .fact(VERSION)
-            .is_some_and(|version| version != plan.version || plan.always_recomputes)
-        {
-            self.step.recompute(&mut self.store)?;
+        let stored = self.store.state.fact(VERSION);
+        let is_recomputed = stored != Some(plan.version) || plan.always_recomputes;
+        out.gaps().is_recomputed = is_recomputed;
+        if is_recomputed && stored.is_some() {
+            self.step.recompute(&mut self.store, out)?;
         }
         self.store.state.set_fact(VERSION, plan.version);
         Ok(())
@@ -112,14 +111,14 @@ impl Operator for Following {
     }
 
     fn on_input(&mut self, port: Port, batch: Batch, out: &mut Emitter) -> Result<()> {
-        self.begin()?;
+        self.begin(out)?;
         self.step.admit(usize::from(port == Port::Right), batch, &mut self.store, out)?;
         self.find_output();
         self.store.state.account(0).map(drop)
     }
 
-    fn on_barrier(&mut self, _: &mut Emitter) -> Result<()> {
-        self.begin()?;
+    fn on_barrier(&mut self, out: &mut Emitter) -> Result<()> {
+        self.begin(out)?;
         self.ranges = self.store.state.ranges(&INPUTS, i64::MIN..=i64::MAX)?;
         Ok(())
     }

@@ -248,6 +248,20 @@ pub struct Emitter {
     failed: Vec<Failed>,
     counters: RowCounters,
     given_back: Option<Batch>,
+    gaps: Gaps,
+}
+
+/// How the rows that are left out of a result have changed, apart from the failed rows of the same call.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Gaps {
+    /// Rows that the source has rejected, and that `table` lacks for that reason.
+    pub left_out: u64,
+    /// Rows that were left out, and have been changed or deleted.
+    pub repaired: u64,
+    /// The result is computed from the start, so all rows that it lacks are counted again.
+    pub is_recomputed: bool,
 }
 
 impl Emitter {
@@ -273,6 +287,7 @@ impl Emitter {
                 .filter_map(|(error, kept)| kept.then_some(error))
                 .collect();
             self.filtered(is_added.false_count() as u64);
+            self.gaps.repaired += is_added.false_count() as u64;
             rows = rows.filter(&is_added).expect("each row has a mark");
         }
         if !errors.is_empty() {
@@ -319,6 +334,12 @@ impl Emitter {
     /// Takes all counts since the last call. Emitted and failed rows are not among them.
     pub fn take_counters(&mut self) -> RowCounters {
         std::mem::take(&mut self.counters)
+    }
+
+    /// What it has counted for a result that follows changes.
+    #[doc(hidden)]
+    pub fn gaps(&mut self) -> &mut Gaps {
+        &mut self.gaps
     }
 
     /// Takes the count of unchecked rows since the last call.

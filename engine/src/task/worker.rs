@@ -21,6 +21,7 @@ pub(crate) use self::barrier::SourceProgress;
 use self::inboxes::Inboxes;
 use super::Shared;
 use super::dead_letters::DeadLetterOutput;
+use super::missing_rows::MissingRowCounter;
 use super::sink::Output;
 use super::sink_retry::Refusals;
 use super::time_order::TimeOrder;
@@ -58,6 +59,7 @@ pub(crate) struct Worker {
     time_order: Option<TimeOrder>,
     output: Output,
     shares: UncommittedTotals,
+    missing_rows: Option<MissingRowCounter>,
     /// The last watermark of the input before the end of event time.
     watermark: Watermark,
     /// The same of the output, which a step may hold back.
@@ -114,6 +116,7 @@ impl Worker {
             id,
             name,
             progress: shared.progress.clone(),
+            missing_rows: MissingRowCounter::new(&shared.plan, id.node, shared.level),
             shared,
             metrics,
             dead,

@@ -173,4 +173,18 @@ pub enum TaskCount<'a> {
     Reached(&'a str),
     /// The rows that have failed in the step with this id.
     Failed(&'a str),
+    /// The rows that have failed, and are therefore left out of a result that follows changes.
+    LeftOut,
+    /// The rows that were left out of such a result, and have been changed or deleted since.
+    Repaired,
+    /// The steps that have computed such a result from the start, which counts its failed rows again.
+    Recomputed,
+}
+
+/// The rows that are left out of results at a checkpoint, because they have failed and their source still has them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MissingRows {
+    /// By the id of the last step that follows changes and that they have reached.
+    pub steps: BTreeMap<String, u64>,
 }

@@ -19,6 +19,8 @@ pub(super) struct Windows {
     steps: Vec<StepWindows>,
     /// The steps whose results leave out the rows of earlier runs.
     own_rows_only: Vec<String>,
+    /// The line about a result that lacks failed rows.
+    incomplete: Option<String>,
 }
 
 /// The last committed epoch, if the plan has such steps.
@@ -54,7 +56,9 @@ impl Windows {
             .filter(|step| step.op.incremental().is_none())
             .filter(|step| step.grouping().is_none_or(|grouping| grouping.emit == Emit::Final))
             .map(|step| step.name.clone());
-        Self { steps: StepWindows::all(plan, epoch), own_rows_only: own_rows_only.collect() }
+        let steps = StepWindows::all(plan, epoch);
+        let incomplete = summary::incomplete_result(&plan.pipeline, &steps);
+        Self { steps, own_rows_only: own_rows_only.collect(), incomplete }
     }
 
     /// Further lines of [`summary::text`].
@@ -66,14 +70,15 @@ impl Windows {
             .fold(String::new(), |text, line| text + "\n  " + &line)
     }
 
-    /// A line for each step whose results leave out the rows of earlier runs.
+    /// A line for each step whose results leave out the rows of earlier runs, and one if a result lacks failed rows.
     pub(super) fn partial_results(&self) -> impl Iterator<Item = String> {
-        self.own_rows_only.iter().map(|step| {
+        let partial = self.own_rows_only.iter().map(|step| {
             format!(
                 "{step}: its results cover only the rows of this run, not those of earlier runs; \
                  --reset reads all rows again"
             )
-        })
+        });
+        partial.chain(self.incomplete.clone())
     }
 
     /// Adds its keys to a [`summary::json`].

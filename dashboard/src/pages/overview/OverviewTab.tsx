@@ -10,6 +10,7 @@ import { Charts } from "./Charts";
 import { Runs, StageTotals } from "./Finished";
 import { GraphCard } from "./graph/GraphCard";
 import { LiveRows } from "./LiveRows";
+import { IncompleteResult } from "./IncompleteResult";
 import { OpenWindows } from "./OpenWindows";
 import { hasWindows, select, stageName, useSelection } from "./selection";
 import { StagePanel } from "./StagePanel";
@@ -64,6 +65,7 @@ export default function OverviewTab({ id, activity }: TabProps) {
                 <Sentence text={bottleneck.reason} />
               </Notice>
             )}
+            <IncompleteResult id={id} />
             {isFinished ? (
               <StageTotals id={id} graph={graph} activity={activity} />
             ) : (

@@ -102,6 +102,7 @@ impl Driver {
             RunCounts::remove(&mut totals);
         }
         step_ratio::add(&mut totals, plan, epoch, &acks, &self.state.codes);
+        crate::missing_rows::add(&mut totals, plan, &self.state.codes);
         self.carried.complete(plan, &mut acks);
         for ack in &mut acks {
             let node = plan.node(ack.task.node);

@@ -306,6 +306,7 @@ impl Aggregate {
         for ((group, value), exists) in groups.zip(values).zip(exists.values()) {
             let (key, old) = (&touched.keys[group], touched.results[group].as_deref());
             let new = next.next_if(|row| keys.get(*row) == key).map_or(&[][..], |row| results.get(row));
+            out.gaps().repaired += u64::from(old.is_some_and(<[u8]>::is_empty));
             store.set(key, &[], old.is_some(), &if exists { [&value, new].concat() } else { Vec::new() })?;
             changes.extend(
                 [(old.unwrap_or_default(), -1), (new, 1)]

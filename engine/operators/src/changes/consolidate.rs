@@ -11,7 +11,7 @@ use arrow::datatypes::SchemaRef;
 use conveyor_model::step::{Extension, Step};
 use conveyor_model::{Batch, Error, Result};
 
-use super::store::{Store, unknown_retraction};
+use super::store::{Store, Taken, unknown_retraction};
 use super::{Follow, operator};
 use crate::codec;
 use crate::failed::describe;
@@ -125,7 +125,7 @@ impl Follow for Consolidate {
         self.emit(self.rows.decode(rows.into_iter())?, &weights, store)
     }
 
-    fn recompute(&mut self, store: &mut Store) -> Result<()> {
+    fn recompute(&mut self, store: &mut Store, _: &mut Emitter) -> Result<()> {
         self.is_recomputing = true;
         store.state.set_fact(GENERATION, store.state.fact(GENERATION).unwrap_or(0) + 1);
         Ok(())
@@ -137,7 +137,7 @@ impl Follow for Consolidate {
         }
         store.drain(|store, held| {
             let (mut gone, mut weights) = (Vec::new(), Vec::new());
-            for [key, stored] in held {
+            for Taken { key, value: stored, .. } in held {
                 let (written, by) = read(stored)?;
                 if Some(by) == store.state.fact(GENERATION) {
                     store.set(key, &[], false, stored)?;

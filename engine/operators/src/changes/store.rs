@@ -31,6 +31,13 @@ pub(crate) enum Sign {
     Plus = 1,
 }
 
+/// A value that [`Store::drain`] has removed.
+pub(super) struct Taken {
+    pub(super) kind: usize,
+    pub(super) key: Vec<u8>,
+    pub(super) value: Vec<u8>,
+}
+
 pub(crate) struct Store {
     pub(crate) state: StepState,
     /// The exact number of values.
@@ -90,14 +97,11 @@ impl Store {
     }
 
     /// Removes all values, and passes them to `visit` with their keys, some at a time.
-    pub(super) fn drain(
-        &mut self,
-        mut visit: impl FnMut(&mut Self, &[[Vec<u8>; 2]]) -> Result<()>,
-    ) -> Result<()> {
+    pub(super) fn drain(&mut self, mut visit: impl FnMut(&mut Self, &[Taken]) -> Result<()>) -> Result<()> {
         let (mut some, mut bytes) = (Vec::new(), 0);
         self.values = 0;
-        self.state.take_values()(&mut |key, value| {
-            some.push([key.to_vec(), value.to_vec()]);
+        self.state.take_values()(&mut |ValueKey { kind, key, .. }, value| {
+            some.push(Taken { kind, key: key.to_vec(), value: value.to_vec() });
             bytes += key.len() + value.len();
             if some.len() < BATCH_ROWS && bytes < self.state.work_bytes() {
                 return Ok(());

@@ -6,8 +6,9 @@ use arrow::datatypes::DataType;
 use conveyor_model::changes::{CHANGE, Effect, LACKS_VALUES, MISSING, Op, TABLE};
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::step::{Extension, Step};
-use conveyor_model::{Batch, Error, Result};
+use conveyor_model::{Batch, Error, Result, level};
 
+use super::rejected;
 use super::store::{OUTPUT, Sign, Store};
 use super::tombstones::Tombstones;
 use super::{Follow, operator, settings};
@@ -30,6 +31,17 @@ struct Table {
     rows: RowCodec,
     has_one_log: bool,
     key_names: Vec<String>,
+    /// Earlier releases cannot read the state that it needs for that.
+    keeps_rejected: bool,
+}
+
+/// What a change leaves of its row.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    Written,
+    Deleted,
+    /// The source has the row, but could not convert it.
+    Rejected,
 }
 
 pub(crate) fn build(step: &Step, _: &Extension, context: &BuildContext<'_>) -> Result<Box<dyn Operator>> {
@@ -40,6 +52,7 @@ pub(crate) fn build(step: &Step, _: &Extension, context: &BuildContext<'_>) -> R
         rows: RowCodec::of_rows(&step.output)?,
         has_one_log: settings(step)?.has_one_log,
         key_names: grouping.key.clone(),
+        keeps_rejected: context.room.level() >= level::SIXTH,
     };
     operator(step, table, Store::new(step, &[], &[], grouping.retention.max_bytes, context)?, context)
 }
@@ -67,12 +80,13 @@ fn unclear(why: &str, help: &str) -> Error {
 }
 
 impl Table {
-    /// Takes changes in their order: the key, the row, and whether that stays.
+    /// Takes changes in their order: the key, the row, and what becomes of it.
     fn write(
         &self,
         rows: &RecordBatch,
-        mut changes: Vec<(&[u8], (usize, bool))>,
+        mut changes: Vec<(&[u8], (usize, Outcome))>,
         store: &mut Store,
+        out: &mut Emitter,
     ) -> Result<()> {
         // The last change of a key wins.
         changes.sort_unstable_by(|a, b| b.cmp(a));
@@ -83,8 +97,16 @@ impl Table {
             (self.rows.encode_rows(&old)?, self.rows.encode_rows(rows)?, self.key.columns(rows));
         let (mut retracted, mut added, mut writes) =
             (vec![0; old.num_rows()], vec![0; rows.num_rows()], Vec::new());
-        for ((bytes, (row, stays)), number) in changes.into_iter().zip(0..) {
-            let held = owners.binary_search(&number).ok();
+        let (tables, mut has_rejected) = (texts(rows, TABLE)?, rejected::has_any(store));
+        for ((bytes, (row, outcome)), number) in changes.into_iter().zip(0..) {
+            let (held, stays) = (owners.binary_search(&number).ok(), outcome == Outcome::Written);
+            if has_rejected {
+                rejected::remove(bytes, store, out)?;
+            }
+            if outcome == Outcome::Rejected && self.keeps_rejected {
+                rejected::add(bytes, tables.as_ref().and_then(|tables| text(tables, row)), store, out)?;
+                has_rejected = true;
+            }
             if !stays && key.iter().any(|column| column.is_null(row)) {
                 let help = "use the key of the source's table, which its deletes carry, and start again with `--reset`";
                 return Err(unclear("a delete has no value for a column of the step's `key`", help));
@@ -102,11 +124,13 @@ impl Table {
     }
 
     /// Emits the rows of one table, or all rows. Retracted ones are removed.
-    fn emit_all(sign: Sign, table: Option<&str>, store: &mut Store) -> Result<()> {
-        store.drain(|store, held| {
+    fn emit_all(sign: Sign, table: Option<&str>, store: &mut Store, out: &mut Emitter) -> Result<()> {
+        store.drain(|store, taken| {
+            let (held, keys): (Vec<_>, Vec<_>) = taken.iter().partition(|one| one.kind == OUTPUT);
+            keys.into_iter().try_for_each(|key| rejected::put_back(key, sign, table, store, out))?;
             let rows = store
                 .state
-                .decode_rows(OUTPUT, &Vec::from_iter(held.iter().flat_map(|[_, row]| row).copied()))?;
+                .decode_rows(OUTPUT, &Vec::from_iter(held.iter().flat_map(|row| &row.value).copied()))?;
             let tables = texts(&rows, TABLE)?.zip(table);
             let is_chosen = |row| tables.as_ref().is_none_or(|(of, table)| of.value(row) == *table);
             let weights =
@@ -117,7 +141,7 @@ impl Table {
                 OUTPUT,
                 i64::MAX,
                 &rows,
-                kept.map(|row| (held[row][0].as_slice(), row..row + 1)),
+                kept.map(|row| (held[row].key.as_slice(), row..row + 1)),
             )?;
             store.emit_weighted(&rows, &weights)
         })
@@ -155,7 +179,7 @@ impl Follow for Table {
         for row in 0..rows.num_rows() {
             if tombstones.as_ref().is_some_and(|tombstones| tombstones.has(row)) {
                 if key.iter().all(|column| column.is_valid(row)) {
-                    changes.push((keys.get(row), (row, false)));
+                    changes.push((keys.get(row), (row, Outcome::Deleted)));
                 }
                 continue;
             }
@@ -173,8 +197,9 @@ impl Follow for Table {
                     let why = "a column of the step's `key` is null or cannot be read, so the change identifies no row";
                     failed.add_row(row, || RowError::new(codes::CHANGE_UNCLEAR, why));
                 }
-                Effect::Write => changes.push((keys.get(row), (row, true))),
-                _ if matches!(op, Op::Delete | Op::Rejected) => changes.push((keys.get(row), (row, false))),
+                Effect::Write => changes.push((keys.get(row), (row, Outcome::Written))),
+                _ if op == Op::Delete => changes.push((keys.get(row), (row, Outcome::Deleted))),
+                _ if op == Op::Rejected => changes.push((keys.get(row), (row, Outcome::Rejected))),
                 Effect::Truncate if !self.has_one_log && store.state.fact(SPLIT_HASH) == Some(SEVERAL) => {
                     let help = "delete rows instead of truncating the table, or send its changes through one partition; then start again with `--reset`";
                     return Err(unclear(
@@ -183,8 +208,8 @@ impl Follow for Table {
                     ));
                 }
                 Effect::Truncate => {
-                    self.write(&rows, std::mem::take(&mut changes), store)?;
-                    Self::emit_all(Sign::Minus, tables.as_ref().map(|tables| tables.value(row)), store)?;
+                    self.write(&rows, std::mem::take(&mut changes), store, out)?;
+                    Self::emit_all(Sign::Minus, tables.as_ref().map(|tables| tables.value(row)), store, out)?;
                 }
                 _ => failed.add_row(row, || {
                     RowError::new(
@@ -197,14 +222,14 @@ impl Follow for Table {
         }
         out.folded((rows.num_rows() - failed.len()) as u64);
         failed.report(&batch, out)?;
-        self.write(&rows, changes, store)
+        self.write(&rows, changes, store, out)
     }
 
     fn apply(&mut self, _: HashRange, _: &mut Store, _: &mut Emitter) -> Result<()> {
         Ok(())
     }
 
-    fn recompute(&mut self, store: &mut Store) -> Result<()> {
-        Self::emit_all(Sign::Plus, None, store)
+    fn recompute(&mut self, store: &mut Store, out: &mut Emitter) -> Result<()> {
+        Self::emit_all(Sign::Plus, None, store, out)
     }
 }

@@ -48,6 +48,8 @@ pub struct ValueKey<'a> {
     pub suffix: &'a [u8],
 }
 
+type VisitValue<'a> = &'a mut dyn FnMut(ValueKey<'_>, &[u8]) -> Result<()>;
+
 /// The state of one subtask. Its methods fail if the disk cannot be read or written.
 pub struct StepState {
     kinds: Vec<Codec>,
@@ -358,8 +360,8 @@ impl StepState {
         Ok(count)
     }
 
-    /// Removes all those values, and returns a function that visits them with their partition keys.
-    pub(crate) fn take_values(&mut self) -> impl FnOnce(super::Visit<'_>) -> Result<()> + use<> {
+    /// Removes all those values, and returns a function that visits them.
+    pub(crate) fn take_values(&mut self) -> impl FnOnce(VisitValue<'_>) -> Result<()> + use<> {
         self.checkpoints.rewrite = true;
         let taken = std::mem::replace(
             &mut self.values,
@@ -367,7 +369,7 @@ impl StepState {
         );
         move |visit| {
             taken.each(&mut |key, value| {
-                visit(ValueKey::decode(key).expect("it was encoded here").1.key, &value[SLOT_BYTES..])
+                visit(ValueKey::decode(key).expect("it was encoded here").1, &value[SLOT_BYTES..])
             })
         }
     }

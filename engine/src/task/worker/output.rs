@@ -7,6 +7,7 @@ use conveyor_model::{Batch, Frame, Result, RowCounters, Watermark};
 use super::Worker;
 use crate::chain::Flow;
 use crate::edge::fan_out::Sent;
+use crate::task::missing_rows::MissingRowCounter;
 
 impl Worker {
     /// Does the chain's queued work. Large output comes in parts, each sent before the next is computed.
@@ -67,6 +68,10 @@ impl Worker {
                 *self.shares.open.codes.entry(count.to_string()).or_default() += rows;
             }
         }
+        if let Some(counter) = &self.missing_rows {
+            counter.add_failed(&flow.failed, &mut self.shares.open.codes);
+            MissingRowCounter::add_gaps(&flow.gaps, &mut self.shares.open.codes);
+        }
         let Flow { batches, failed, counters: mut delta, .. } = flow;
         if delta.produced > 0 {
             self.shared.ratio.produced(delta.produced, self.shared.now_us());
@@ -110,6 +115,9 @@ impl Worker {
             // An edge filters by its condition alone.
             let unmatched = filtered;
             let mut delta = RowCounters { rows_out, filtered, expanded, unmatched, ..RowCounters::default() };
+            if let Some(counter) = &self.missing_rows {
+                counter.add_failed(&sent.failed, &mut self.shares.open.codes);
+            }
             for (step, rows) in sent.failed {
                 delta.dead_letters += self.dead.typed(&step, rows).await?;
             }

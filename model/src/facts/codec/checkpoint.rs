@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::markers;
-use crate::facts::{CheckpointFacts, NodeFact, RecordsSplit, RunCounts, Stage, StateKey, TaskCount};
+use crate::facts::{
+    CheckpointFacts, MissingRows, NodeFact, RecordsSplit, RunCounts, Stage, StateKey, TaskCount,
+};
 use crate::manifest::{Manifest, StagedRef};
 use crate::state::StateRef;
 use crate::{Epoch, Position, RowCounters};
@@ -200,6 +202,25 @@ fn decode_stage(key: &str) -> Option<Stage> {
     }
 }
 
+impl MissingRows {
+    /// Decodes the counts among [`Manifest::totals`].
+    pub fn of(totals: &Totals) -> Self {
+        let count = |(key, counters): (&String, &RowCounters)| {
+            Some((key.strip_prefix(markers::MISSING_ROWS)?.to_owned(), counters.filtered))
+        };
+        Self { steps: totals.iter().filter_map(count).collect() }
+    }
+
+    /// Replaces the counts among the totals. They go into `filtered`, as those of [`RunCounts`] do.
+    pub fn store(&self, totals: &mut Totals) {
+        totals.retain(|key, _| !key.starts_with(markers::MISSING_ROWS));
+        for (step, &filtered) in self.steps.iter().filter(|(_, rows)| **rows > 0) {
+            let counters = RowCounters { filtered, ..RowCounters::default() };
+            totals.insert(format!("{}{step}", markers::MISSING_ROWS), counters);
+        }
+    }
+}
+
 impl<'a> TaskCount<'a> {
     /// Decodes a key. One without a marker is an error code.
     pub fn parse(key: &'a str) -> Self {
@@ -208,7 +229,12 @@ impl<'a> TaskCount<'a> {
         } else if let Some(step) = key.strip_prefix(markers::FAILED) {
             Self::Failed(step)
         } else {
-            Self::Code(key)
+            match key {
+                markers::LEFT_OUT => Self::LeftOut,
+                markers::REPAIRED => Self::Repaired,
+                markers::RECOMPUTED => Self::Recomputed,
+                _ => Self::Code(key),
+            }
         }
     }
 }
@@ -219,6 +245,9 @@ impl fmt::Display for TaskCount<'_> {
             Self::Code(code) => f.write_str(code),
             Self::Reached(step) => write!(f, "{}{step}", markers::REACHED),
             Self::Failed(step) => write!(f, "{}{step}", markers::FAILED),
+            Self::LeftOut => f.write_str(markers::LEFT_OUT),
+            Self::Repaired => f.write_str(markers::REPAIRED),
+            Self::Recomputed => f.write_str(markers::RECOMPUTED),
         }
     }
 }

@@ -79,12 +79,16 @@ pub const RECORDS_POSITION: &str = "requires-a-newer-version-of-conveyor#";
 pub const REACHED: &str = "#reached ";
 /// Before the id of a step: the rows that have failed in it.
 pub const FAILED: &str = "#failed ";
+pub(super) const LEFT_OUT: &str = "#left-out";
+pub(super) const REPAIRED: &str = "#repaired";
+pub(super) const RECOMPUTED: &str = "#recomputed";
 
 // Keys of `Manifest::totals`.
 
 pub(super) const RUN: &str = "#run";
 pub(super) const STEP_COUNTS: &str = "#step ";
 pub(super) const NODE_COUNTS: &str = "#node ";
+pub(super) const MISSING_ROWS: &str = "#missing ";
 
 // Keys of a connector's settings.
 

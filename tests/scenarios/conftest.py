@@ -88,14 +88,19 @@ def ch(server):
 
 
 @pytest.fixture
-def pg(server):
+def pg(server, request):
+    """In a module that sets IN_BERLIN, the database has that time zone and a German collation."""
     # The tests that need no server run without it.
     import psycopg
 
     url, name = f"postgres://postgres@127.0.0.1:{server('postgres').port}/", f"d{uuid.uuid4().hex}"
     with psycopg.connect(url + "postgres", autocommit=True) as first:
         first.execute(f"ALTER USER postgres PASSWORD '{SCRAM_SECRET}'")
-        first.execute(f"CREATE DATABASE {name}")
+        if getattr(request.module, "IN_BERLIN", False):
+            first.execute(f"CREATE DATABASE {name} TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'de-DE'")
+            first.execute(f"ALTER DATABASE {name} SET timezone = 'Europe/Berlin'")
+        else:
+            first.execute(f"CREATE DATABASE {name}")
     with psycopg.connect(url + name, autocommit=True) as connection:
         connection.url = url + name
         connection.changes = lambda tables: {"postgres": {"url": url + name, "password": PASSWORD, "tables": [tables], "slot": name}}

@@ -73,6 +73,10 @@ def test_a_result_follows_changes(pg, lake, job):
     pg.execute("DELETE FROM a WHERE id < 3")
     job.run()
     assert lake.rows() == [{"k": None, "n": 1}]
+    pg.execute("UPDATE a SET k = 'y'")
+    job.run("run", "--reset")
+    assert lake.rows() == [{"k": "y", "n": 1}]
+    job.spec["sink"]["iceberg"]["schemaChanges"] = "halt"
     job.fails("already has rows", "run", "--reset")
 
 

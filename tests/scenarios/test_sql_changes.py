@@ -12,6 +12,7 @@ from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 from queries import COLUMNS, Queries
 from rigs import PASSWORD, SEED, reserved_port
 
+IN_BERLIN = True
 TOTALS = "SELECT k, count(*) AS n, max(v) AS most FROM a GROUP BY k"
 
 
@@ -129,6 +130,7 @@ def test_clickhouse_and_kafka_follow(source, ch, server, job):
             reaches(job, source, TOTALS, rows)
         job.kill()
     # Neither target would lose the keys that are gone by now.
+    ch("ALTER TABLE t ADD COLUMN of_its_user String")
     for name in "plain", "house":
         define(job, source, {name: (TOTALS, sinks[name])}).fails("nothing was changed", "run", "--reset")
     ch("TRUNCATE TABLE t")

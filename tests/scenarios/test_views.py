@@ -8,8 +8,10 @@ from pathlib import Path
 import psycopg
 import pytest
 from answers import difference
-from rigs import PASSWORD, until
+from queries import COLUMNS, Queries
+from rigs import PASSWORD, SEED, until
 
+IN_BERLIN = True
 SHOP = """CREATE TYPE state AS ENUM ('new', 'paid');
     CREATE TABLE customers (id serial PRIMARY KEY, name varchar(20), country text, tags text[]);
     CREATE TABLE orders (id serial PRIMARY KEY, customer int, shop text, amount numeric(8, 2), items int, cents bigint, placed timestamptz, state state,
@@ -291,3 +293,21 @@ def test_a_new_table_does_not_stall_the_others_behind_an_open_transaction(pg, jo
         pg.execute("INSERT INTO a VALUES (3)")
         job.until(lambda: not differs(pg, "TABLE a", "copy.a"))
     job.until(lambda: not differs(pg, "TABLE b", "copy.b") and not differs(pg, "TABLE a", "copy.a"))
+
+
+@pytest.mark.parametrize("seed", range(SEED, SEED + int(os.environ.get("CHANGE_SEEDS", 1))))
+def test_generated_views_work_as_printed(pg, job, seed):
+    dice = Queries(seed, ["a", "b"], for_changes=True)
+    pg.execute(f"CREATE TABLE a (id serial PRIMARY KEY, {COLUMNS}); CREATE TABLE b (LIKE a INCLUDING ALL)")
+    names = [f"r{number}" for number in range(8)]
+    for name in names:
+        pg.execute(f"CREATE VIEW v{name} AS {dice.query(dice.randrange(2))}")
+    del view(job, pg).spec["sink"]
+    job.spec["steps"] = [{"name": name, "sql": pg.execute(f"SELECT pg_get_viewdef('v{name}')").fetchone()[0]} for name in names]
+    job.spec["sinks"] = [{"name": name, "from": name, **sink(pg, table=name)} for name in names]
+    for _ in range(2):
+        for table in "ab":
+            pg.execute(f"DELETE FROM {table} WHERE id % 3 = 0")
+            pg.cursor().executemany(f"INSERT INTO {table} (k, v, s, d) VALUES (%s, %s, %s, %s)", [dice.row() for _ in range(20)])
+        job.run()
+        assert not {step["sql"]: found for step in job.spec["steps"] if (found := differs(pg, f"TABLE v{step['name']}", step["name"]))}

@@ -1,5 +1,6 @@
 //! The sink. Its writer stages the rows that fit the table, and its committer inserts them.
 
+mod attempts;
 mod changes;
 mod committer;
 mod config;
@@ -11,6 +12,7 @@ mod layout;
 mod ledger;
 mod rebuild;
 mod recovery;
+mod result;
 mod trash;
 mod writer;
 
@@ -53,7 +55,8 @@ async fn check(
     let (client, name) = (config.server.client()?, config.name()?);
     let table = Table::describe(&client, &name)
         .await?
-        .filter(|table| !rebuild::is_outdated(config, schema, table) || config.existing.is_none());
+        .filter(|table| !rebuild::is_outdated(config, schema, table) || config.existing.is_none())
+        .filter(|table| !result::is_outdated(config, schema, table));
     Layout::of_rows(config, schema, table.as_ref())?;
     let must_not_repeat =
         config.mode == WriteMode::Append && config.existing.is_none() && delivery == Delivery::ExactlyOnce;
@@ -201,6 +204,7 @@ impl ReplicaSink for TableSink {
             return Ok(Vec::new());
         }
         let table = Table::describe(&config.server.client()?, &config.name()?).await?;
+        let table = table.filter(|table| !result::is_outdated(&config, &request.schema, table));
         let columns = table.iter().flat_map(|table| &table.columns);
         Ok(columns
             .filter_map(|there| {

@@ -9,6 +9,7 @@ mod evolve;
 mod expire;
 mod ledger;
 mod merge;
+mod own_columns;
 mod rebuild;
 mod renames;
 mod search;
@@ -118,7 +119,7 @@ impl TypedSink for TableSink {
     }
 
     async fn table_columns(&self, config: Config) -> Result<Vec<arrow::datatypes::Field>> {
-        rebuild::fixed_columns(&config).await
+        own_columns::fixed_columns(&config).await
     }
 
     fn output_info(&self, config: Config, _: &SchemaRef, _: Mode) -> OutputInfo {
@@ -137,7 +138,10 @@ impl TypedSink for TableSink {
             return target.own_creation().map(|_| Probe::of(["the table will be created"]));
         };
         table.manifests(table.metadata.current()).await?;
-        let is_same = target.fitted(&table)?.metadata.current_schema_id == table.metadata.current_schema_id;
+        let is_replaced = own_columns::is_own_result(&target, &table);
+        let fitted =
+            if is_replaced { own_columns::evolved(&target, &table)? } else { target.fitted(&table)? };
+        let is_same = fitted.metadata.current_schema_id == table.metadata.current_schema_id;
         let version = format!("format version {}", table.metadata.format_version);
         Ok(Probe::of([
             version.as_str(),
@@ -189,7 +193,8 @@ impl ReplicaSink for TableSink {
         if config.has_many() {
             return Ok(Vec::new());
         }
-        let table = Catalog::new(&config.connection)?.find(&config.name()?).await?;
+        let (name, target) = (config.name()?, Target::new(config, request.schema.clone())?);
+        let table = target.catalog.find(&name).await?.filter(|of| !own_columns::is_own_result(&target, of));
         let columns = table.iter().flat_map(|table| &table.metadata.schema().fields);
         Ok(columns
             .filter_map(|there| {

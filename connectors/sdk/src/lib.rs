@@ -18,6 +18,8 @@ pub mod reread;
 pub mod retry;
 pub mod rounding;
 pub mod settings;
+#[doc(hidden)]
+pub mod spelling;
 pub mod staged;
 pub mod tables;
 #[cfg(feature = "tls")]

@@ -132,6 +132,16 @@ fn catalogs_and_columns_of_tables() {
 }
 
 #[test]
+fn the_same_tasks_in_every_kind_of_table() {
+    pytest(&["test_every_table.py"]);
+}
+
+#[test]
+fn incomplete_results() {
+    pytest(&["test_incomplete_results.py"]);
+}
+
+#[test]
 fn views_and_copies_follow_migrations() {
     pytest(&["test_views.py", "test_copy_definitions.py"]);
 }

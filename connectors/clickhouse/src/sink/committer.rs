@@ -15,19 +15,20 @@ use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Delivery;
 use conveyor_model::rebuild::Clearable;
 use conveyor_model::relational::is_keyed_result;
+use conveyor_model::results::ResultEpoch;
 use conveyor_model::sink::{Committer, Holdings, SinkContext, Staging};
 use conveyor_model::text::hex;
 use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Error, Result};
+use conveyor_model::{Epoch, Error, Result, level};
 use sha2::{Digest as _, Sha256};
 
 use super::config::{Config, WriteMode};
-use super::ddl;
 use super::layout::Layout;
 use super::ledger::{Current, Ledger, State};
 use super::recovery::{Insert, new_mark};
 use super::trash::DatabaseTrash;
+use super::{attempts, ddl, grants, result};
 use crate::client::{Client, broken};
 use crate::codes;
 use crate::sql::{TableName, list, literal, quoted};
@@ -46,6 +47,10 @@ pub(super) struct Publisher {
     holder: Option<Holder>,
     /// The tables whose greatest `_version` has been read.
     versioned: BTreeSet<TableName>,
+    /// The next epoch has a whole result.
+    is_whole: bool,
+    /// All members can replace the table of a result, so a created one is marked for that.
+    marks_results: bool,
     pub(super) retry: Retry,
 }
 
@@ -64,6 +69,8 @@ impl Publisher {
             state: State::default(),
             holder: None,
             versioned: BTreeSet::new(),
+            is_whole: false,
+            marks_results: false,
             retry,
         })
     }
@@ -80,7 +87,12 @@ impl Publisher {
             };
             let name = |at: usize| name_of(&staged[at], &entry.life, epoch, at);
             let current = self.state.current.as_ref().map(|current| &current.object);
-            let at = next.or_else(|| (0..staged.len()).find(|at| current == Some(&name(*at)))).unwrap_or(0);
+            let begun = next.or_else(|| (0..staged.len()).find(|at| current == Some(&name(*at))));
+            if self.is_whole && begun.is_none() && self.replace_result(epoch, staged).await? {
+                *next = Some(staged.len());
+                continue;
+            }
+            let at = begun.unwrap_or(0);
             let Some(one) = staged.get(at) else {
                 (self.state.entry, self.state.current) = (entry, None);
                 return self.ledger.write(&self.state).await;
@@ -93,6 +105,43 @@ impl Publisher {
             self.retry.on_progress();
             *next = Some(at + 1);
         }
+    }
+
+    /// The table of a result, if the sink may replace it.
+    async fn replaceable(&self) -> Result<Option<Table>> {
+        let Self { config, client, context, .. } = self;
+        let table = Table::describe(client, &config.name()?).await?;
+        let Some(table) = table.filter(|table| result::is_own(config, &context.schema, table)) else {
+            return Ok(None);
+        };
+        Ok(grants::can_exchange(client, config).await?.then_some(table))
+    }
+
+    /// Exchanges the table for one with the rows of this epoch. Returns false if they can be inserted as usual.
+    async fn replace_result(&mut self, epoch: Epoch, staged: &[StagedRef]) -> Result<bool> {
+        let (name, client) = (self.config.name()?, self.client.clone());
+        let Some(old) = self.replaceable().await? else { return Ok(false) };
+        if !result::is_outdated(&self.config, &self.context.schema, &old)
+            && ddl::is_empty(&client, &name).await?
+        {
+            return Ok(false);
+        }
+        let prefix = attempts::prefix(&self.context.pipeline, name.clone());
+        let new = attempts::new_name(&prefix);
+        self.ledger.version += 1;
+        let exchange = async {
+            result::fill(self, (&new, &old), staged, self.ledger.version).await?;
+            // A process that was replaced stops here, or its successor drops `new` before it writes a later epoch.
+            self.state = self.ledger.read().await?;
+            self.state.entry.committed(epoch, self.context.incarnation, self.holder.as_ref())?;
+            ddl::run(&client, &[format!("EXCHANGE TABLES {new} AND {name}")]).await
+        };
+        let exchanged = exchange.await;
+        let dropped = attempts::drop_all(&client, if exchanged.is_ok() { &prefix } else { &new }).await;
+        exchanged.and(dropped)?;
+        self.versioned.remove(&name);
+        (self.state.reset, self.state.tables) = (self.context.forgotten, [(name.to_string(), None)].into());
+        self.ledger.write(&self.state).await.map(|()| true)
     }
 
     async fn apply(&mut self, object: String, rows: &RecordBatch) -> Result<()> {
@@ -210,6 +259,7 @@ impl Publisher {
         if has_written
             || Table::describe(&self.client, &name).await?.is_none()
             || ddl::is_empty(&self.client, &name).await?
+            || self.state.entry.epoch.is_some() && self.replaceable().await?.is_some()
         {
             return Ok(());
         }
@@ -246,7 +296,11 @@ impl Publisher {
             _ => {}
         }
         let statements = match &found {
-            None if self.config.create => ddl::create_table(&self.client, &self.config, layout, true).await?,
+            None if self.config.create => {
+                let is_marked = self.marks_results && is_keyed_result(&self.context.schema);
+                let mark = if is_marked { result::layout_mark(layout) } else { String::new() };
+                ddl::create_table(&self.client, &self.config, layout, true, &mark).await?
+            }
             Some(table) if follows && !layout.truncates => {
                 ddl::follow(&self.client, &self.config, layout, table).await?
             }
@@ -388,6 +442,18 @@ impl Committer for Publisher {
             Table::describe(&self.client, &name).await?.is_none()
                 || ddl::is_empty(&self.client, &name).await?,
         ))
+    }
+
+    async fn can_replace_result(&mut self) -> Result<bool> {
+        Ok(self.ledger().await?.is_some() && self.replaceable().await?.is_some())
+    }
+
+    fn set_result(&mut self, epoch: ResultEpoch) {
+        self.is_whole = epoch.is_whole;
+    }
+
+    fn set_level(&mut self, newest: u32) {
+        self.marks_results = newest >= level::SIXTH;
     }
 
     async fn owner(&mut self) -> Result<Option<String>> {

@@ -51,12 +51,13 @@ pub(super) fn change_columns(layout: &Layout, table: &Table) -> Option<Vec<Strin
         return None;
     }
     let (mut changes, mut place) = (Vec::new(), "FIRST".to_owned());
-    for (name, kind) in &layout.columns {
+    let is_of_engine = |name: &str| !layout.key.is_empty() && [VERSION, DELETED].contains(&name);
+    for (name, kind) in layout.columns.iter().filter(|(name, _)| !is_of_engine(name)) {
         let verb = if table.column(name).is_some() { "MODIFY" } else { "ADD" };
         changes.push(format!("{verb} COLUMN {} {kind} {place}", quoted(name)));
         place = format!("AFTER {}", quoted(name));
     }
-    let dropped = table.columns.iter().filter(|found| !layout.has(&found.name));
+    let dropped = table.columns.iter().filter(|found| !layout.has(&found.name) && !is_of_engine(&found.name));
     changes.extend(dropped.map(|found| format!("DROP COLUMN {}", quoted(&found.name))));
     Some(vec![format!("ALTER TABLE {} {}", layout.table, changes.join(", "))])
 }
@@ -103,11 +104,13 @@ fn column((name, kind): &(String, String), comment: &str) -> String {
     format!("{} {kind} COMMENT {}", quoted(name), literal(comment))
 }
 
+/// `mark` is the comment of `_version`.
 pub(super) async fn create_table(
     client: &Client,
     config: &Config,
     layout: &Layout,
     marks_inserts: bool,
+    mark: &str,
 ) -> Result<Vec<String>> {
     let comment = if config.has_many() { OURS } else { "" };
     let mut columns = Vec::from_iter(
@@ -117,7 +120,9 @@ pub(super) async fn create_table(
             .filter(|(name, _)| layout.key.is_empty() || name != DELETED)
             .map(|one| column(one, comment)),
     );
-    columns.extend((config.mode != WriteMode::Append).then(|| format!("{VERSION} UInt64")));
+    columns.extend(
+        (config.mode != WriteMode::Append).then(|| format!("{VERSION} UInt64 COMMENT {}", literal(mark))),
+    );
     columns.extend((!layout.key.is_empty()).then(|| format!("{DELETED} UInt8")));
     if marks_inserts && layout.key.is_empty() && !layout.has(crate::table::INSERT) {
         columns.extend(super::guarantee::insert_column());
@@ -186,7 +191,7 @@ pub(super) async fn follow(
     if has_new_key && is_free && table.comment == OURS {
         return Ok([
             vec![format!("DROP TABLE {name} SYNC")],
-            create_table(client, config, layout, true).await?,
+            create_table(client, config, layout, true, "").await?,
         ]
         .concat());
     }

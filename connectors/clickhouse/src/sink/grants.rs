@@ -2,8 +2,8 @@
 
 use conveyor_model::{Error, Result};
 
+use super::attempts;
 use super::config::{Config, WriteMode};
-use super::rebuild::ATTEMPT;
 use crate::client::Client;
 use crate::codes;
 use crate::sql::{TableName, quoted};
@@ -15,6 +15,25 @@ async fn is_missing(client: &Client, grant: &str) -> bool {
         .text(client.post(&[]).body(format!("CHECK GRANT {grant}")))
         .await
         .is_ok_and(|has| has.trim() == "0")
+}
+
+/// Those of these grants that the user lacks for the tables of attempts.
+async fn missing_beside(client: &Client, config: &Config, grants: &[&str]) -> Result<Vec<String>> {
+    let (name, mut missing) = (config.name()?, Vec::new());
+    let database: String = client.value(&format!("SELECT {}", name.database_value())).await?;
+    let attempt = TableName { name: format!("{}0", attempts::PREFIX), ..name };
+    for grant in grants {
+        if is_missing(client, &format!("{grant} ON {attempt}")).await {
+            missing.push(format!("{grant} ON {}.*", quoted(&database)));
+        }
+    }
+    Ok(missing)
+}
+
+/// Whether the user may replace the table of a result.
+pub(super) async fn can_exchange(client: &Client, config: &Config) -> Result<bool> {
+    let grants = ["SELECT", "INSERT", "CREATE TABLE", "DROP TABLE", "ALTER COLUMN"];
+    Ok(missing_beside(client, config, &grants).await?.is_empty())
 }
 
 /// A rebuild fills another table of the same database, and exchanges the two.
@@ -34,14 +53,9 @@ pub(super) async fn check(client: &Client, config: &Config, is_rebuild: bool) ->
         }
     }
     if is_rebuild {
-        let name = config.name()?;
-        let database: String = client.value(&format!("SELECT {}", name.database_value())).await?;
-        let attempt = TableName { name: format!("{ATTEMPT}0"), ..name };
-        for grant in ["SELECT", "INSERT", "CREATE TABLE", "DROP TABLE"] {
-            if is_missing(client, &format!("{grant} ON {attempt}")).await {
-                missing.push(format!("{grant} ON {}.*", quoted(&database)));
-            }
-        }
+        missing.extend(
+            missing_beside(client, config, &["SELECT", "INSERT", "CREATE TABLE", "DROP TABLE"]).await?,
+        );
     }
     if missing.is_empty() {
         return Ok(());

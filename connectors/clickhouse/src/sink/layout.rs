@@ -1,11 +1,11 @@
 //! The columns that are written to a table, and their types there. Each staged object carries its layout.
 
-use conveyor_connector_sdk::rounding;
+use conveyor_connector_sdk::{rounding, spelling};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch, new_empty_array};
-use arrow::datatypes::{Field, Schema};
+use arrow::datatypes::{Field, FieldRef, Schema};
 use arrow::util::display::array_value_to_string;
 use conveyor_connector_sdk::settings::invalid;
 use conveyor_connector_sdk::tables::Definition;
@@ -52,11 +52,12 @@ pub(super) struct Layout {
 impl Layout {
     pub(super) fn of_rows(config: &Config, schema: &Schema, table: Option<&Table>) -> Result<Self> {
         let (name, is_changes) = (config.name()?, config.mode == WriteMode::Changes);
-        let key = checked_key(config, schema, table)?;
+        let (schema, own_key) = &spelled(config, schema, table);
+        let key = checked_key(config, own_key, schema, table)?;
         let adds_columns = config.create && table.is_none_or(|table| table.comment == CREATED);
         let mut columns = Vec::new();
         for field in schema.fields() {
-            let (column, is_key) = (field.name().as_str(), config.key.contains(field.name()));
+            let (column, is_key) = (field.name().as_str(), own_key.contains(field.name()));
             let is_optional =
                 is_changes && !is_key && [CHANGE, TABLE, SEQ, LSN, TIME, MISSING].contains(&column);
             let own = declaration(&Field::clone(field).with_nullable(
@@ -179,7 +180,10 @@ impl Layout {
             .and_then(|column| column.as_primitive_opt::<arrow::datatypes::UInt8Type>());
         let (mut columns, mut refused) = (Vec::new(), BTreeMap::new());
         for (name, kind) in &self.columns {
-            let column = rows.column(rows.schema_ref().index_of(name).map_err(broken)?);
+            let is_alike = |field: &FieldRef| field.name().to_lowercase() == name.to_lowercase();
+            let at = rows.schema_ref().index_of(name);
+            let at = at.or_else(|error| rows.schema_ref().fields().iter().position(is_alike).ok_or(error));
+            let column = rows.column(at.map_err(broken)?);
             let zoned = config.use_column_zone.then(|| in_zone_of(column, kind)).flatten();
             let (converted, misfits) = fitted(&self.table, name, zoned.as_ref().unwrap_or(column), kind)?;
             let takes_default = config.null_as_default || self.is_own && column.data_type().is_nested();
@@ -234,13 +238,31 @@ impl Layout {
     }
 }
 
+/// The columns of the rows and `key`, as the table spells them. Changes name their columns in `_missing` too, so they keep theirs.
+fn spelled(config: &Config, schema: &Schema, table: Option<&Table>) -> (Schema, Vec<String>) {
+    let own = Vec::from_iter(schema.fields().iter().map(|field| field.name().as_str()));
+    let columns = table.iter().filter(|_| config.mode != WriteMode::Changes).flat_map(|table| &table.columns);
+    let theirs = Vec::from_iter(columns.map(|column| column.name.as_str()));
+    let spell = |name: &String| spelling::in_table(name, &own, &theirs).to_owned();
+    let fields = schema.fields().iter().map(|field| Field::clone(field).with_name(spell(field.name())));
+    (
+        Schema::new_with_metadata(Vec::from_iter(fields), schema.metadata().clone()),
+        config.key.iter().map(spell).collect(),
+    )
+}
+
 /// The key by which rows are replaced. Fails if the table would not keep the newest row of each.
-fn checked_key(config: &Config, schema: &Schema, table: Option<&Table>) -> Result<Vec<String>> {
+fn checked_key(
+    config: &Config,
+    own_key: &[String],
+    schema: &Schema,
+    table: Option<&Table>,
+) -> Result<Vec<String>> {
     let (name, is_changes) = (config.name()?, config.mode == WriteMode::Changes);
     let key = match table {
         _ if config.mode == WriteMode::Append => Vec::new(),
-        Some(table) if config.key.is_empty() => table.key(),
-        _ => config.key.clone(),
+        Some(table) if own_key.is_empty() => table.key(),
+        _ => own_key.to_vec(),
     };
     if config.mode != WriteMode::Append && key.is_empty() {
         return Err(invalid(format!("{name} has no key to replace rows by")).help("set `key`"));

@@ -11,7 +11,6 @@ use conveyor_connector_sdk::replace::{self, Existing};
 use conveyor_connector_sdk::staged::Entry;
 use conveyor_connector_sdk::trash::TableRecord;
 use conveyor_model::facts::alterable;
-use conveyor_model::hash::fnv1a;
 use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::rebuild::{ADVICE_FOR_PARTITIONS, Clearable, Rebuild, Replacement};
@@ -22,17 +21,14 @@ use conveyor_model::{Epoch, Result};
 
 use super::committer::Publisher;
 use super::config::Config;
-use super::ddl;
 use super::layout::Layout;
 use super::ledger::{Ledger, State};
+use super::{attempts, ddl};
 use crate::client::is_access_denied;
 use crate::source::reads_table;
 use crate::sql::{TableName, literal};
 use crate::table::{Table, unfit};
 use crate::types::Type;
-
-/// Starts the name of the table that an attempt fills.
-pub(super) const ATTEMPT: &str = "conveyor_rebuild_";
 
 pub(super) struct Replacer {
     sink: Publisher,
@@ -161,7 +157,7 @@ impl Replacer {
                     Some(changes) => {
                         [vec![format!("CREATE TABLE {new} AS {}", config.name()?)], changes].concat()
                     }
-                    None => ddl::create_table(client, config, &layout, false).await?,
+                    None => ddl::create_table(client, config, &layout, false, "").await?,
                 }
             }
         };
@@ -315,20 +311,6 @@ impl Replacer {
             replaced => replaced,
         }
     }
-
-    /// Drops the tables of this pipeline's attempts, also those of runs that were killed.
-    async fn drop_attempts(&self, prefix: &TableName) -> Result<()> {
-        let query = format!(
-            "SELECT name FROM system.tables WHERE database = {} AND startsWith(name, {})",
-            prefix.database_value(),
-            literal(&prefix.name)
-        );
-        let names = self.sink.client.rows::<(String,)>(&query).await?;
-        for (name,) in names {
-            ddl::drop_table(&self.sink.client, &TableName { name, ..prefix.clone() }).await?;
-        }
-        Ok(())
-    }
 }
 
 #[async_trait]
@@ -365,18 +347,13 @@ impl Committer for Replacer {
     }
 
     async fn commit(&mut self, _: Epoch, staged: &[StagedRef], _: bool) -> Result<()> {
-        let name = self.sink.config.name()?;
-        let prefix = TableName {
-            name: format!("{ATTEMPT}{:016x}_", fnv1a(format!("{} {name}", self.sink.context.pipeline))),
-            ..name
-        };
+        let prefix = attempts::prefix(&self.sink.context.pipeline, self.sink.config.name()?);
         loop {
-            let new = TableName {
-                name: format!("{}{}", prefix.name, uuid::Uuid::new_v4().simple()),
-                ..prefix.clone()
-            };
+            let new = attempts::new_name(&prefix);
             let replaced = self.replace(&new, staged).await;
-            if let Err(error) = self.drop_attempts(if replaced.is_ok() { &prefix } else { &new }).await {
+            if let Err(error) =
+                attempts::drop_all(&self.sink.client, if replaced.is_ok() { &prefix } else { &new }).await
+            {
                 tracing::warn!(%error, "{new} could not be dropped; the next run will retry");
             }
             match replaced {

@@ -23,7 +23,7 @@ use super::changes::{Action, actions, add_origins, is_listed};
 use super::config::{Config, WriteMode};
 use super::layout::Layout;
 use super::ledger::Ledger;
-use super::{dry_run, rebuild};
+use super::{dry_run, rebuild, result};
 use crate::client::{Client, broken};
 use crate::codes;
 use crate::sql::{TableName, literal};
@@ -127,6 +127,7 @@ impl Writer {
                 Ok(mut table) => {
                     table.take_if(|table| {
                         self.is_rebuild && rebuild::is_outdated(&self.config, &self.schema, table)
+                            || result::is_outdated(&self.config, &self.schema, table)
                     });
                     self.tables.insert(name.clone(), table);
                 }

@@ -14,15 +14,17 @@ use conveyor_model::life::Holder;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::rebuild::Clearable;
 use conveyor_model::relational::is_keyed_result;
+use conveyor_model::results::ResultEpoch;
 use conveyor_model::sink::{Committer, Holdings, SinkContext, Staging};
 use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
-use conveyor_model::{Epoch, Error, Result};
+use conveyor_model::{Epoch, Error, Result, level};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::config::WriteMode;
 use super::ledger::{LINEAGE, Ledger, Record};
 use super::merge::{Merge, Work};
+use super::own_columns::{self, COLUMNS_MARK, is_own_result};
 use super::staged::{self, Part, Step};
 use super::target::{COMMITTED, Target, check_version};
 use super::{append, compact, evolve, expire, trash};
@@ -52,10 +54,11 @@ pub(super) struct Publisher {
     manifests: BTreeMap<TableName, Manifests>,
     /// Staged files may be old only at the first commit.
     has_committed: bool,
+    /// The next epoch has a whole result.
+    is_whole: bool,
+    /// See [`Record::replaces`].
+    replaces: bool,
 }
-
-/// The table property with the [mark](replace::mark) of a rebuild. A snapshot that has it in its summary sets it.
-pub(super) const COLUMNS_MARK: &str = "conveyor.rebuild";
 
 fn replaced(table: &TableName) -> Error {
     unfit(table, "it was dropped, renamed or restored, and lacks rows that were written to it")
@@ -79,6 +82,8 @@ impl Publisher {
             tables: None,
             manifests: BTreeMap::new(),
             has_committed: false,
+            is_whole: false,
+            replaces: false,
         }
     }
 
@@ -150,6 +155,7 @@ impl Publisher {
             record.entry.claimed(by, &self.ledger.release()).map_err(|error| error.in_split(&table.name))?;
         let accepts_rows = config.mode != WriteMode::Changes
             || self.context.pipeline.is_replay()
+            || record.replaces && is_own_result(&self.target, &table)
             || config.keep_existing_rows && !is_keyed_result(&self.context.schema);
         if !accepts_rows && entry.epoch <= self.context.forgotten && table.has_data_files().await? {
             return Err(unfit(&table.name, "it already has rows, which the changes may never delete").help(
@@ -163,11 +169,11 @@ impl Publisher {
     }
 
     /// Loads a table, or creates that of a first snapshot.
-    async fn table(&self, name: &TableName, first: &StagedRef) -> Result<Table> {
+    async fn table(&self, name: &TableName, first: Option<&StagedRef>) -> Result<Table> {
         if let Some(table) = self.target.catalog.find(name).await? {
             return check_version(&table).map(|()| table);
         }
-        let (part, _) = Part::get(first, &*self.staging).await?;
+        let (part, _) = Part::get(first.ok_or_else(|| replaced(name))?, &*self.staging).await?;
         let lacks_rows =
             part.step == Step::Changes && (self.target.config.snapshots || self.seen.contains_key(name));
         if part.uuid.is_some() || lacks_rows {
@@ -194,7 +200,14 @@ impl Publisher {
         let source = record
             .source
             .filter(|_| self.target.config.has_many() || record.entry.epoch > self.context.forgotten);
-        Ok(Some(Record { entry, source, more: false, tables: self.tables, ..record }))
+        Ok(Some(Record {
+            entry,
+            source,
+            more: false,
+            tables: self.tables,
+            replaces: self.replaces,
+            ..record
+        }))
     }
 
     /// The table with the newest epoch. The copy of a table that gets no more rows may have been dropped.
@@ -245,7 +258,7 @@ impl Publisher {
         staged: &[&StagedRef],
         work: &mut Work,
     ) -> Result<Option<Table>> {
-        let table = self.table(name, staged[0]).await?;
+        let table = self.table(name, staged.first().copied()).await?;
         let found = self.ledger.read(&table)?;
         let is_new = found.is_none();
         let Some(mut record) = self.advanced(name, found, epoch)? else { return Ok(None) };
@@ -259,17 +272,19 @@ impl Publisher {
         }
         record.more = more;
         let (mut edit, mut merge, mut work) = (Edit::default(), None, Some(work));
-        let (mut evolved, mut unused) = (table.clone(), Vec::new());
+        let is_replaced = self.is_whole && is_own_result(&self.target, &table);
+        let target = if is_replaced { own_columns::evolved(&self.target, &table)? } else { table.clone() };
+        let (mut evolved, mut unused) = (target.clone(), Vec::new());
         for (at, staged) in staged.iter().enumerate() {
             let (mut part, batches) = Part::get(staged, &*self.staging).await?;
-            super::renames::update(&table, &self.target.schema, &mut part);
+            super::renames::update(&target, &self.target.schema, &mut part);
             let follows_rows =
                 at == 0 && part.step == Step::Changes && self.target.config.snapshots && part.uuid.is_none();
             if part.uuid.as_ref().is_some_and(|uuid| *uuid != metadata.table_uuid) || is_new && follows_rows {
                 return Err(replaced(name));
             }
-            let has_changed = part.uuid.is_some() && self.target.has_changed(&table, &part.fields);
-            if has_changed {
+            let has_changed = part.uuid.is_some() && self.target.has_changed(&target, &part.fields);
+            if has_changed && !is_replaced {
                 evolved = self.target.with_columns(&table).map_err(|error| error.help(COMMITTED))?;
             }
             if let Step::Append(mut files) = part.step {
@@ -281,7 +296,7 @@ impl Publisher {
                 continue;
             }
             if let Some(work) = work.take() {
-                let live = self.live(&table).await?;
+                let live = if is_replaced { Vec::new() } else { self.live(&table).await? };
                 merge = Some(Merge::new(&self.target, work, evolved.clone(), live, record.clone()));
             }
             merge.as_mut().expect("it was made").add(part, batches).await?;
@@ -291,6 +306,11 @@ impl Publisher {
             (unused, evolved, record) = (merge.unused(&edit), merge.table, merge.record);
         } else if !self.has_committed {
             check_files(&table, &edit).await?;
+        }
+        if is_replaced {
+            edit.removed = self.live(&table).await?;
+            edit.summary
+                .insert(COLUMNS_MARK.to_owned(), own_columns::mark(&evolved.metadata.schema().fields));
         }
         let table = self.send(&table, evolved, edit, record).await?;
         expire::remove(&table, unused).await;
@@ -414,6 +434,22 @@ impl Committer for Publisher {
         Ok(Some(!table.has_data_files().await?))
     }
 
+    async fn can_replace_result(&mut self) -> Result<bool> {
+        let Some(table) = self.target.catalog.find(&self.target.config.name()?).await? else {
+            return Ok(false);
+        };
+        Ok(is_own_result(&self.target, &table)
+            && self.ledger.read(&table)?.is_some_and(|record| record.replaces))
+    }
+
+    fn set_result(&mut self, epoch: ResultEpoch) {
+        self.is_whole = epoch.is_whole;
+    }
+
+    fn set_level(&mut self, newest: u32) {
+        self.replaces = newest >= level::SIXTH && is_keyed_result(&self.context.schema);
+    }
+
     /// With `{_table}`, there is no ledger before the first rows.
     fn check_has(&self, epoch: Epoch) -> Result<()> {
         match self.has_dropped
@@ -445,6 +481,10 @@ impl Committer for Publisher {
         let mut by_table = BTreeMap::<_, Vec<_>>::new();
         for part in staged {
             by_table.entry(staged::table_of(part)?).or_default().push(part);
+        }
+        if self.is_whole {
+            // An empty result replaces the earlier one too.
+            by_table.entry(self.target.config.name()?).or_default();
         }
         let new = by_table.keys().filter(|name| !self.seen.contains_key(name)).count();
         self.tables = self.target.config.has_many().then_some(self.seen.len() + new);

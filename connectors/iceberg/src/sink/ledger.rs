@@ -27,6 +27,9 @@ pub(super) struct Record {
     /// With `{_table}`: the ids of the columns that this table has now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) columns: Vec<i32>,
+    /// All members of its writer can replace the rows of a result. Earlier releases drop this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) replaces: bool,
 }
 
 /// The table property with its [lineage](conveyor_connector_sdk::lineage). A snapshot that has it in its summary sets it.

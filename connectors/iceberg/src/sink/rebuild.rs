@@ -6,8 +6,6 @@ use async_trait::async_trait;
 use conveyor_connector_sdk::lineage::{Earlier, Lineage};
 use conveyor_connector_sdk::replace::{self, Existing};
 use conveyor_connector_sdk::trash::TableRecord;
-use conveyor_model::cold_sort::ColdSort as _;
-use conveyor_model::facts::alterable;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::rebuild::{ADVICE_FOR_PARTITIONS, Clearable, Rebuild, Replacement};
 use conveyor_model::sink::Committer;
@@ -15,18 +13,15 @@ use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Result};
 
-use super::committer::{COLUMNS_MARK, Publisher, check_files};
-use super::config::Config;
-use super::evolve::{self, Evolution};
+use super::committer::{Publisher, check_files};
 use super::ledger::{LINEAGE, Ledger, Record};
+use super::own_columns::{COLUMNS_MARK, evolved, follows_rows, mark, marked_creation};
 use super::staged::{Part, Step};
 use super::target::{Target, written_fields};
 use super::{expire, trash};
-use crate::catalog::Catalog;
 use crate::errors::unfit;
 use crate::snapshot::{Edit, rows_of};
 use crate::spec::manifest::{Content, DataFile};
-use crate::spec::types::{Field, Type};
 use crate::table::Table;
 
 pub(super) struct Replacer {
@@ -35,38 +30,6 @@ pub(super) struct Replacer {
     rebuild: Rebuild,
     lineage: Lineage,
     replacement: Replacement,
-}
-
-/// A type without the ids of its members, which the catalog assigns.
-fn shape(kind: &Type) -> String {
-    let members = kind.members().iter().map(|member| format!("{}: {}", member.name, shape(&member.kind)));
-    if kind.members().is_empty() {
-        kind.to_string()
-    } else {
-        format!("<{}>", Vec::from_iter(members).join(", "))
-    }
-}
-
-fn mark(fields: &[Field]) -> String {
-    replace::mark(fields.iter().map(|field| (&field.name, shape(&field.kind))))
-}
-
-fn follows_rows(config: &Config, table: &Table) -> bool {
-    config.existing != Some(Existing::ReplacePartitions)
-        && table.metadata.properties.get(COLUMNS_MARK) == Some(&mark(&table.metadata.schema().fields))
-}
-
-/// The columns whose types inferred ones should follow.
-pub(super) async fn fixed_columns(config: &Config) -> Result<Vec<arrow::datatypes::Field>> {
-    if config.has_many() {
-        return Ok(Vec::new());
-    }
-    let Some(table) = Catalog::new(&config.connection)?.find(&config.name()?).await? else {
-        return Ok(Vec::new());
-    };
-    let (columns, is_own) =
-        (written_fields(&table).into_iter().map(|field| field.arrow()), follows_rows(config, &table));
-    Ok(columns.map(|column| if is_own { alterable(column) } else { column }).collect())
 }
 
 /// Identifies the table, the columns and the partitions for which files are written.
@@ -80,39 +43,9 @@ pub(super) async fn tables(target: &Target) -> Result<(Table, Table)> {
     let name = target.config.name()?;
     let table = match target.catalog.find(&name).await? {
         Some(table) => table,
-        None => {
-            let (mut request, mut fields) = (target.own_creation()?, Vec::new());
-            Evolution { table: &name, alters: true, replaces: false, last_id: 0 }.members(
-                &mut fields,
-                &target.own_fields(None)?,
-                "",
-            )?;
-            request["properties"][COLUMNS_MARK] = mark(&fields).into();
-            target.catalog.create(&name, &request).await?
-        }
+        None => target.catalog.create(&name, &marked_creation(target)?).await?,
     };
     evolved(target, &table).map(|evolved| (table, evolved))
-}
-
-fn evolved(target: &Target, table: &Table) -> Result<Table> {
-    if !follows_rows(&target.config, table) || !target.alters() {
-        return target.fitted(table);
-    }
-    let (own, mut schema, mut reduced) =
-        (target.own_fields(Some(table))?, table.metadata.schema().clone(), table.clone());
-    let is_partition =
-        |field: &Field| table.metadata.default_spec().fields.iter().any(|of| of.source_id == field.id);
-    // A column of another type is added again, with a new id.
-    schema.fields.retain(|field| {
-        is_partition(field)
-            || own.iter().any(|new| new.name == field.name && shape(&new.kind) == shape(&field.kind))
-    });
-    evolve::set_schema(&mut reduced, schema, table.metadata.last_column_id);
-    let mut evolved = target.fitted(&reduced)?;
-    let (mut schema, last_id) = (evolved.metadata.schema().clone(), evolved.metadata.last_column_id);
-    schema.fields.cold_sort_by_key(|field| own.iter().position(|new| new.name == field.name));
-    evolve::set_schema(&mut evolved, schema, last_id);
-    Ok(evolved)
 }
 
 fn rows_by_partition<'a>(files: impl Iterator<Item = &'a DataFile>) -> BTreeMap<String, u64> {

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::config::{Config, SchemaChanges, WriteMode};
 use super::evolve::{self, Evolution, target_of};
-use super::renames;
+use super::{own_columns, renames};
 use crate::catalog::Catalog;
 use crate::codes;
 use crate::conform::{By, conform, same_name};
@@ -166,8 +166,8 @@ impl Target {
             || now.iter().filter(is_required).any(|field| !before.contains(field))
     }
 
-    /// The single table with the columns that the rows need.
-    pub(super) fn with_columns(&self, table: &Table) -> Result<Table> {
+    /// Refuses a table whose rows cannot be found by the key.
+    fn check_key_columns(&self, table: &Table) -> Result<()> {
         let (own, fields) = (self.own_fields(Some(table))?, &table.metadata.schema().fields);
         let has_rows = |of: &Snapshot| of.summary.get("total-records").is_none_or(|count| count != "0");
         if let Some(name) = self
@@ -183,6 +183,16 @@ impl Target {
             )
             .help("give the column that name, or change `key`"));
         }
+        Ok(())
+    }
+
+    /// The single table with the columns that the rows need.
+    pub(super) fn with_columns(&self, table: &Table) -> Result<Table> {
+        self.check_key_columns(table).and_then(|()| self.with_added_columns(table))
+    }
+
+    fn with_added_columns(&self, table: &Table) -> Result<Table> {
+        let own = self.own_fields(Some(table))?;
         let (mut schema, last_id) = (table.metadata.schema().clone(), table.metadata.last_column_id);
         let mut evolution = Evolution { table: &table.name, alters: self.alters(), replaces: false, last_id };
         evolution.members(&mut schema.fields, &own, "")?;
@@ -194,7 +204,13 @@ impl Target {
     /// The single table as it would take the rows.
     pub(super) fn fitted(&self, table: &Table) -> Result<Table> {
         check_version(table)?;
-        let evolved = self.with_columns(table)?;
+        self.check_key_columns(table).and_then(|()| self.fitted_if_empty(table))
+    }
+
+    /// The same, for a commit that removes its earlier rows.
+    pub(super) fn fitted_if_empty(&self, table: &Table) -> Result<Table> {
+        check_version(table)?;
+        let evolved = self.with_added_columns(table)?;
         let shown = |transform: &Transform, column: &str| format!("{transform}({column})").to_lowercase();
         let fields =
             table.metadata.default_spec().fields.iter().filter(|field| field.transform != Transform::Void);
@@ -240,15 +256,22 @@ impl Target {
         let name = self.config.name()?;
         match self.catalog.find(&name).await? {
             Some(table) => check_version(&table).map(|()| table),
+            None if is_keyed_result(&self.schema) => {
+                self.catalog.create(&name, &own_columns::marked_creation(self)?).await
+            }
             None => self.catalog.create(&name, &self.own_creation()?).await,
         }
     }
 
     /// The single table, after creating or altering it. Several processes may do this at once.
+    /// The sink's own table of a result is only altered together with its rows, so it is returned as it will be then.
     pub(super) async fn open(&self) -> Result<Table> {
         let mut retry = self.config.connection.catalog.retry();
         let attempt = async || {
             let table = self.created().await?;
+            if own_columns::is_own_result(self, &table) {
+                return own_columns::evolved(self, &table);
+            }
             match evolve::updates(&table, &mut self.fitted(&table)?) {
                 updates if updates.is_empty() => Ok(table),
                 updates => self.catalog.commit(&table, updates).await,

@@ -10,10 +10,31 @@ use crate::connection::Connection;
 use crate::sql::{TableName, list, literal, quoted};
 use crate::types::declaration;
 
-/// The comment of a table that gets new columns, until someone else alters its columns. Rebuilds and results have another one.
+/// The mark of a table that gets new columns, until someone else alters its columns. Rebuilds and results have another one.
 fn mark(table: &Table) -> String {
     let columns = list(table.columns.iter().map(|column| format!("{} {}", column.name, column.sql)));
-    literal(&format!("Created by Conveyor ({:016x})", fnv1a(columns)))
+    format!("Created by Conveyor ({:016x})", fnv1a(columns))
+}
+
+/// Matches each mark.
+const ANY_MARK: &str = "^Created by (Conveyor|a Conveyor rebuild) [(][0-9a-f]{16}[)]$";
+
+/// Whether a table has this mark as its comment, or as that of its row type.
+pub(super) async fn has_mark(connection: &Connection, table: &Table, mark: &str) -> Result<bool> {
+    let comments = "obj_description(oid, 'pg_class'), obj_description(reltype, 'pg_type')";
+    let condition = format!("oid = {} AND {} IN ({comments})", table.oid, literal(mark));
+    Ok(connection.is(&format!("EXISTS (SELECT FROM pg_class WHERE {condition})")).await?)
+}
+
+/// Marks a table in both places, but leaves a comment of its users. A dump restores only the table's comment.
+pub(super) async fn set_mark(connection: &Connection, table: &Table, mark: &str) -> Result<()> {
+    let is_free =
+        format!("coalesce(obj_description({}, 'pg_class') ~ {}, true)", table.oid, literal(ANY_MARK));
+    let objects = if connection.is(&is_free).await? { &["TYPE", "TABLE"][..] } else { &["TYPE"] };
+    for object in objects {
+        connection.run(&format!("COMMENT ON {object} {} IS {}", table.name.sql(), literal(mark))).await?;
+    }
+    Ok(())
 }
 
 /// Runs an `ALTER TABLE` within a transaction. New readers wait behind it, so it soon gives up, and the caller retries as after an outage.
@@ -29,7 +50,7 @@ pub(super) async fn alter(connection: &Connection, table: &TableName, clauses: &
 pub(super) async fn mark_created(connection: &Connection, settings: &Settings) -> Result<()> {
     if settings.mode != WriteMode::Changes {
         let table = Table::get(connection, &settings.table).await?;
-        connection.run(&format!("COMMENT ON TABLE {} IS {}", table.name.sql(), mark(&table))).await?;
+        set_mark(connection, &table, &mark(&table)).await?;
     }
     Ok(())
 }
@@ -47,9 +68,7 @@ pub(super) async fn add_columns(
     if !settings.create || settings.mode == WriteMode::Changes || clauses.is_empty() {
         return Ok(false);
     }
-    let is_marked =
-        format!("obj_description({}, 'pg_class') IS NOT DISTINCT FROM {}", table.oid, mark(table));
-    if !connection.is(&is_marked).await? {
+    if !has_mark(connection, table, &mark(table)).await? {
         return Ok(false);
     }
     alter(connection, &table.name, &clauses).await?;

@@ -8,9 +8,9 @@ use conveyor_model::facts::alterable;
 use crate::catalog::Table;
 use crate::connection::Connection;
 use crate::sink::Settings;
-use crate::sink::own_table::alter;
+use crate::sink::own_table::{self, alter};
 use crate::sink::target::{Target, check_capitals, create};
-use crate::sql::{TableName, list, literal, quoted};
+use crate::sql::{TableName, list, quoted};
 use crate::types::Builtin;
 
 fn mark(table: &Table) -> String {
@@ -22,9 +22,7 @@ pub(in crate::sink) async fn follows_rows(
     settings: &Settings,
     table: &Table,
 ) -> Result<bool> {
-    let is_marked =
-        format!("obj_description({}, 'pg_class') IS NOT DISTINCT FROM {}", table.oid, literal(&mark(table)));
-    Ok(settings.create && connection.is(&is_marked).await?)
+    Ok(settings.create && own_table::has_mark(connection, table, &mark(table)).await?)
 }
 
 /// The columns whose types inferred ones should follow. The server itself parses text for the others.
@@ -123,5 +121,5 @@ pub(super) async fn adapt(connection: &Connection, settings: &Settings, schema: 
 
 /// Records that the table's current columns follow the rows.
 pub(in crate::sink) async fn set_mark(connection: &Connection, table: &Table) -> Result<()> {
-    Ok(connection.run(&format!("COMMENT ON TABLE {} IS {}", table.name.sql(), literal(&mark(table)))).await?)
+    own_table::set_mark(connection, table, &mark(table)).await
 }

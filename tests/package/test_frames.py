@@ -2,6 +2,8 @@
 
 import os
 import random
+import subprocess
+import sys
 from datetime import date, datetime, timezone
 from decimal import Decimal
 from pathlib import Path
@@ -264,3 +266,14 @@ def test_lists_without_an_order_have_matching_positions():
     assert conveyor.sql(query + "t", t=frame).to_pylist() == expected
     # The text of a call names its stored state.
     assert "array_agg(weight)" in str(START.aggregate(compute=compute).sink("out").plan(inputs={"in": frame}).document)
+
+
+def test_a_result_waits_for_an_import_in_another_thread(tmp_path):
+    (tmp_path / "polars.py").write_text("import time, __main__\n__main__.begun.set()\ntime.sleep(0.5)\nclass Series: pass\nLazyFrame = Series\n")
+    program = """import threading
+from conveyor_service._frames import as_rows
+begun = threading.Event()
+threading.Thread(target=__import__, args=["polars"]).start()
+begun.wait()
+assert as_rows([{"n": 1}], [], False) == [{"n": 1}]"""
+    subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=True, timeout=120)

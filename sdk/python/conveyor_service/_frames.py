@@ -1,6 +1,7 @@
 """Gives a function's rows what the engine does not keep of a data frame: time zones, categories and the index."""
 
 import functools
+import importlib
 import json
 import sys
 from collections.abc import Mapping
@@ -71,9 +72,14 @@ class Labels:
         return column
 
 
+def _loaded(name: str) -> Any:
+    """A module, if it is in use. Another thread may still be importing it, which this waits for."""
+    return sys.modules.get(name) and importlib.import_module(name)
+
+
 def as_rows(result: Any, index: list[str], may_be_total: bool) -> Any:
     """Turns series, lazy frames and totals into something that has plain columns. `index` names the levels of the input's index."""
-    pandas, polars = sys.modules.get("pandas"), sys.modules.get("polars")
+    pandas, polars = _loaded("pandas"), _loaded("polars")
     if polars and isinstance(result, (polars.LazyFrame, polars.Series)):
         return result.collect() if isinstance(result, polars.LazyFrame) else result.to_frame()
     if pandas and isinstance(result, pandas.Series):

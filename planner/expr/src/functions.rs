@@ -74,7 +74,7 @@ pub fn has_added_function(sql: &str) -> bool {
 
 /// Whether SQL has a function or a form that plans before format 6 cannot have.
 pub fn needs_sixth_level(sql: &str) -> bool {
-    let is_new = |name: &String| [kernels::ORDER_KEY, IN_ZONE].contains(&name.as_str());
+    let is_new = |name: &String| name == IN_ZONE || kernels::SINCE_SIXTH.contains(&name.as_str());
     has_new_form(sql) || called_functions(sql).iter().any(is_new)
 }
 
@@ -101,6 +101,7 @@ mod tests {
         to_timestamp_seconds to_unixtime trunc try_cast_to_type union_extract union_tag upper uuid version \
         with_metadata json_array_length json_exists json_extract json_extract_path json_extract_path_text \
         json_extract_string json_keys json_type json_typeof json_valid __run_start age epoch_ms exact_round \
+        exact_decimal interval_days interval_hours \
         interval_text iso_time make_timestamp order_key round_ties_even strptime to_json_member try_strptime whole_months";
 
     #[test]

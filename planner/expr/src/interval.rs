@@ -84,3 +84,27 @@ pub(crate) fn clock_in_words(text: &str) -> String {
         text.split_whitespace().map(|word| if word.contains(':') { in_words(word) } else { word.to_owned() });
     Vec::from_iter(words).join(" ")
 }
+
+/// `P1Y2DT-3.5S` of ISO 8601, as PostgreSQL sends it, in such words. `None` for other text.
+pub(crate) fn iso_in_words(text: &str) -> Option<String> {
+    let text = text.strip_prefix('P')?;
+    let (date, time) = text.split_once('T').unwrap_or((text, ""));
+    let mut words = Vec::new();
+    for (part, is_time) in [(date, false), (time, true)] {
+        for amount in part.split_inclusive(|letter: char| letter.is_ascii_uppercase()) {
+            let (count, letter) = amount.split_at_checked(amount.len() - 1)?;
+            let unit = match (letter, is_time) {
+                ("Y", false) => "years",
+                ("M", false) => "months",
+                ("W", false) => "weeks",
+                ("D", false) => "days",
+                ("H", true) => "hours",
+                ("M", true) => "minutes",
+                ("S", true) => "seconds",
+                _ => return None,
+            };
+            words.push(format!("{count} {unit}"));
+        }
+    }
+    (!words.is_empty()).then(|| words.join(" "))
+}

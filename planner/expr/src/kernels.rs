@@ -1,6 +1,7 @@
 //! Scalar functions that DataFusion lacks.
 
 mod calendar;
+mod exact_decimal;
 mod exact_round;
 mod order_key;
 mod parse_time;
@@ -31,6 +32,9 @@ pub(crate) const RUN_START: &str = "__run_start";
 /// The function that gives numbers and times an integer of the same order. Format level 6 has added it.
 pub(crate) const ORDER_KEY: &str = "order_key";
 
+/// The functions that only format level 6 and later ones have.
+pub(crate) const SINCE_SIXTH: [&str; 4] = [ORDER_KEY, "exact_decimal", "interval_days", "interval_hours"];
+
 /// The function that rounds a formula over decimals without an error of floats.
 pub(crate) const EXACT_ROUND: &str = "exact_round";
 
@@ -44,9 +48,10 @@ enum Kind {
     Interval,
     Integer,
     Float,
+    Decimal,
     Any,
 }
-use Kind::{Any, Float, Instant, Integer, Interval, Text, Texts, Time};
+use Kind::{Any, Decimal, Float, Instant, Integer, Interval, Text, Texts, Time};
 
 type Run = fn(&[ArrayRef]) -> Result<ArrayRef>;
 
@@ -71,8 +76,11 @@ const PUBLIC: &[Definition] = &[
 
 /// Those that only the planner writes. Stored plans call them by these names.
 const INTERNAL: &[Definition] = &[
+    ("exact_decimal", &[Any], 1, Decimal, exact_decimal::run),
     ("exact_round", &[Any; 256], 4, Text, exact_round::run),
     ("format_value", &[Any, Text], 2, Text, text::format_value),
+    ("interval_days", &[Interval], 1, Interval, |all| calendar::interval_part(all, true)),
+    ("interval_hours", &[Interval], 1, Interval, |all| calendar::interval_part(all, false)),
     ("interval_text", &[Any], 1, Text, calendar::interval_text),
     ("iso_time", &[Text, Text], 1, Text, parse_time::iso_time),
     (ORDER_KEY, &[Any], 1, Integer, order_key::run),
@@ -119,6 +127,7 @@ impl Kind {
             Interval => INTERVAL,
             Integer => DataType::Int64,
             Float => DataType::Float64,
+            Decimal => exact_decimal::TYPE,
             Any => return None,
         })
     }

@@ -27,7 +27,7 @@ pub(crate) fn instant(local: &str, zone: &str) -> String {
 }
 
 /// An instant plus or minus an interval. Days and months are steps in the calendar of the zone, and hours are elapsed time.
-/// `None` for an interval that has only hours, or whose days are not known apart from its hours.
+/// `None` for an interval that has only hours.
 pub(crate) fn shifted(
     time: &Expr,
     op: &Operator,
@@ -37,13 +37,30 @@ pub(crate) fn shifted(
     let by_days = instant(&format!("{} {op} $2", local("$1", zone)), zone);
     match (Units::of(interval), split(interval)?) {
         (Units { has_days: true, has_hours: false }, _) => template(&by_days, &[time, interval]).map(Some),
-        // As in DuckDB, subtracting reverses the order of the two steps.
-        (_, Some([days, hours])) if *op == Operator::Minus => {
-            template(&by_days, &[&template("$1 - $2", &[time, &hours])?, &days]).map(Some)
+        (_, Some([days, hours])) => in_two_steps(&by_days, time, op, [&days, &hours]).map(Some),
+        (Units { has_days: false, has_hours: true }, _) => Ok(None),
+        // Its units are only known from its value. Without days, a time in the hour that the clocks repeat must stay in it.
+        _ => {
+            let [days, hours] =
+                ["days", "hours"].map(|part| template(&format!("interval_{part}($1)"), &[interval]));
+            let by_days =
+                format!("CASE WHEN $2 = INTERVAL '0 days' THEN CAST($1 AS TIMESTAMPTZ) ELSE {by_days} END");
+            in_two_steps(&by_days, time, op, [&days?, &hours?]).map(Some)
         }
-        (_, Some([days, hours])) => {
-            template(&format!("({by_days} {op} $3)"), &[time, &days, &hours]).map(Some)
-        }
-        _ => Ok(None),
+    }
+}
+
+/// `by_days` is a template for the time and the days.
+fn in_two_steps(
+    by_days: &str,
+    time: &Expr,
+    op: &Operator,
+    [days, hours]: [&Expr; 2],
+) -> Result<Expr, ExprError> {
+    // As in DuckDB, subtracting reverses the order of the two steps.
+    if *op == Operator::Minus {
+        template(by_days, &[&template("$1 - $2", &[time, hours])?, days])
+    } else {
+        template(&format!("({by_days} {op} $3)"), &[time, days, hours])
     }
 }

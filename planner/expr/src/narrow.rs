@@ -17,7 +17,7 @@ use datafusion_expr::{
 use datafusion_physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 
 use crate::functions::CONFIG;
-use crate::interval::clock_in_words;
+use crate::interval::{clock_in_words, iso_in_words};
 use crate::udf;
 
 /// A cast for which [`is_needed`] holds. What does not fit is null if it is safe, and an error if not.
@@ -103,7 +103,7 @@ impl ExactCast {
                 return Ok(made);
             }
             let plain = |text: &str| match self.to {
-                DataType::Interval(_) => clock_in_words(text),
+                DataType::Interval(_) => iso_in_words(text).unwrap_or_else(|| clock_in_words(text)),
                 _ => without_exponent(text).unwrap_or_else(|| text.to_owned()),
             };
             let texts = cast(values, &DataType::Utf8View)?;

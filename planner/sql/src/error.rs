@@ -108,6 +108,9 @@ impl ExprError {
                 if text.contains("arithmetic expression date + string") {
                     return error.help("to add a time of day that is text, write CAST(… AS TIME)");
                 }
+                if text.contains("arithmetic expression timestamp") && text.contains("+ string") {
+                    return error.help("to add an interval that is text, write CAST(… AS INTERVAL)");
+                }
                 if text.contains("arithmetic expression") && text.contains("string") {
                     let help = "text is not a number: write CAST(… AS DOUBLE), or give the column a type in the source's `schema`";
                     return error.help(help);

@@ -14,6 +14,9 @@ impl Translator<'_> {
             Expr::BinaryOp { left, op: Operator::Divide, right } => {
                 return Ok(self.is_integer(left)? && self.is_integer(right)?);
             }
+            Expr::BinaryOp { left, op: Operator::Multiply, right } => {
+                return self.make_room([left, right]).map(|()| false);
+            }
             Expr::BinaryOp {
                 left,
                 op:
@@ -69,6 +72,19 @@ impl Translator<'_> {
             _ => return Ok(false),
         }
         Ok(true)
+    }
+
+    /// A product has the digits after the point of both factors, so a third plain `numeric` would leave two before it.
+    /// A factor that is such a product already gives up those that it does not use.
+    fn make_room(&self, factors: [&mut Expr; 2]) -> Result<()> {
+        let scales = factors.each_ref().map(|factor| match self.type_of(factor) {
+            Ok(DataType::Decimal128(_, scale)) => scale,
+            _ => 0,
+        });
+        let products = factors.into_iter().zip(scales).filter(|(_, scale)| *scale >= 24);
+        products
+            .filter(|_| scales[0] + scales[1] > 30)
+            .try_for_each(|(factor, _)| wrap(factor, "exact_decimal($1)"))
     }
 
     /// Replaces a quotient of decimals with the float that is nearest to its exact value. In floats, `3.30 / 3` is less than 1.1.

@@ -142,3 +142,12 @@ fn print(months: i64, days: i64, micros: i64) -> String {
     }
     parts.join(" ")
 }
+
+/// The months and days of an interval, or else the rest.
+pub(super) fn interval_part(all: &[ArrayRef], is_days: bool) -> Result<ArrayRef> {
+    let part = |of: IntervalMonthDayNano| match is_days {
+        true => IntervalMonthDayNano::new(of.months, of.days, 0),
+        false => IntervalMonthDayNano::new(0, 0, of.nanoseconds),
+    };
+    Ok(Arc::new(all[0].as_primitive::<IntervalMonthDayNanoType>().unary::<_, IntervalMonthDayNanoType>(part)))
+}

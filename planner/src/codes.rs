@@ -67,7 +67,7 @@ pub(crate) const NOT_AN_OBJECT: &str = "not-an-object";
 /// No rows remain for the `otherwise` sink. Give the other sink a `when`. (input)
 pub(crate) const NOTHING_LEFT: &str = "nothing-left";
 /// A query orders text by its bytes, and its database orders that text by a collation. (warning)
-pub(crate) const OTHER_COLLATION: &str = "other-collation";
+pub const OTHER_COLLATION: &str = "other-collation";
 /// A number or duration is outside its allowed range. (input)
 pub(crate) const OUT_OF_BOUNDS: &str = "out-of-bounds";
 /// The source or step cannot use the requested `parallelism`. Remove it. (warning)

@@ -47,6 +47,8 @@ mod text;
 pub mod types;
 mod yaml;
 
+#[doc(hidden)]
+pub use codes::OTHER_COLLATION;
 pub use compile::services::{Answers, Question, questions};
 pub use compile::{Catalog, Compiled, Options, compile, compile_with};
 pub use conveyor_query::read_options::for_script;

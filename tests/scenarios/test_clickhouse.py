@@ -121,7 +121,7 @@ def test_a_ledger_that_is_lost_during_the_first_checkpoint_stops_the_sink(ch, jo
     [
         ("(n Int64, v UInt64) ENGINE = ReplacingMergeTree(v) ORDER BY n", "append", "older rows would replace"),
         ("(n Int64, v UInt64) ENGINE = ReplacingMergeTree(v) ORDER BY n", "upsert", "older rows would replace"),
-        ("(N Int64) ENGINE = MergeTree ORDER BY N", "append", "rename: {n: N}"),
+        ("(m Int64) ENGINE = MergeTree ORDER BY m", "append", "no column `n`"),
         ("(n DateTime) ENGINE = MergeTree ORDER BY n", "append", "DateTime there"),
         ("(n Int64, _version UInt64) ENGINE = MergeTree ORDER BY n", "upsert", "engine is not"),
         ("(n Int64, d Date, _version UInt64) ENGINE = ReplacingMergeTree(_version) ORDER BY (n, d)", "upsert", "ordered by"),

@@ -71,6 +71,24 @@ def test_a_load_adds_columns(out, rows, job, mode):
     assert sorted((row["n"], row["note"]) for row in found) == [(0, None), (1, "x"), (2, None)]
 
 
+@pytest.mark.parametrize("mode", ["append", "upsert"])
+def test_a_load_widens_columns(out, rows, job, mode):
+    def add(row, **types):
+        job.add([row])
+        source = {"file": {"path": "in/*.ndjson"}, "schema": {"n": "int64", "large": "int64"} | types}
+        return job.define(source, out.having(mode=mode, **({"key": ["n"]} if mode == "upsert" else {}))).run()
+
+    add({"n": 1, "count": 1, "price": 1.5, "weight": 1, "large": 2**53 + 1}, count="int32", price="decimal(4, 2)", weight="int64")
+    wide = {"count": "int64", "price": "decimal(9, 2)", "note": "string"}
+    add({"n": 2, "count": 2**40, "price": 12345.25}, weight="int64", **wide)
+    add({"n": 3, "weight": 2.5}, weight="float64", **wide)
+    add({"n": 4, "large": 0.5}, weight="float64", large="float64", **wide)
+    found = {row["n"]: row for row in (rows() if mode == "upsert" else out.rows())}
+    assert (found[1]["price"], found[2]["price"], int(found[2]["count"]), int(found[1]["large"])) == (1.5, 12345.25, 2**40, 2**53 + 1)
+    # Iceberg cannot turn integers into floats, and no table does that if it would round one.
+    assert sorted(found) == ([1, 2] if "iceberg" in out.sink else [1, 2, 3]) and len(found) + len(job.dead_letters()) == 4
+
+
 @pytest.mark.parametrize("more", [{}, {"mode": "upsert", "key": ["N"]}])
 def test_a_header_with_capitals_loads(out, rows, job, other, more):
     own = more | {"key": ["n"]} if more else {}

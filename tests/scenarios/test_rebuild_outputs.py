@@ -144,8 +144,9 @@ def test_a_cluster_rebuilds_at_each_apply_and_resume(out, job, monkeypatch):
 
 
 @outputs("pg")
-def test_a_reset_keeps_the_rows_of_a_table_that_does_not_fit(out, job):
+def test_a_reset_keeps_the_rows_of_a_table_that_does_not_fit(out, pg, job):
     export(job, numbered(0, 2))
+    pg.execute("CREATE TABLE t (n bigint)")
     job.define(sink=out.sink, edition=2).run()
     job.define(sink=out.sink, edition=2, steps=[{"compute": {"more": "n"}}]).fails("misfit", "run", "--reset")
     assert out.numbers() == [0, 1]

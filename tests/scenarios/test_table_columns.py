@@ -40,15 +40,16 @@ def test_a_view_keeps_working_through_a_night_without_values(pg, job):
     pg.execute("CREATE VIEW report AS SELECT price / 2 AS half, shipped + 3 AS due FROM t")
     load(job, table(pg, existing="replace"), "id,price,shipped\n3,3,\n").run()
     assert pg.execute("TABLE report").fetchall() == [(1.5, None)]
+    load(job, table(pg, existing="replace"), "id,price,shipped\n3,free,\n").fails("the view `report` reads it")
 
 
 def test_clickhouse_keeps_what_users_have_added(ch, job):
     load(job, ch.at(existing="replace"), "n,price,gone\n1,2,x\n").run()
-    ch("ALTER TABLE t ADD INDEX by_n n TYPE minmax, ADD CONSTRAINT positive CHECK n > 0")
+    ch("ALTER TABLE t ADD INDEX by_n n TYPE minmax, ADD CONSTRAINT positive CHECK n > 0, MODIFY COMMENT 'Prices'")
     for _ in range(2):
         load(job, ch.at(existing="replace"), "note,n,price\na,2,2.5\n").run()
         [[statement]] = ch("SHOW CREATE t")
-        assert "INDEX by_n" in statement and "CONSTRAINT positive" in statement
+        assert "INDEX by_n" in statement and "CONSTRAINT positive" in statement and "'Prices'" in statement
         assert ch("SELECT * FROM t FORMAT JSONEachRow") == [{"note": "a", "n": 2, "price": 2.5}]
 
 
@@ -111,3 +112,12 @@ def test_an_edit_that_waits_for_a_report_lets_others_read(pg, job):
         pg.execute("SET lock_timeout = '60s'")
         assert not differs(pg)
     job.until(lambda: not differs(pg, edited))
+
+
+def test_a_column_that_a_view_reads_stays_and_takes_the_rows_that_fit(pg, job):
+    for kind, values in ("int64", [1]), ("float64", [2, 2.5]):
+        job.add({"n": n} for n in values)
+        said = job.define({"file": {"path": "in/*.ndjson"}, "schema": {"n": kind}}, table(pg)).run()
+        pg.execute("CREATE OR REPLACE VIEW report AS TABLE t")
+    assert pg.execute("TABLE report ORDER BY 1").fetchall() == [(1,), (2,)] and len(job.dead_letters()) == 1
+    assert "cannot become double precision" in said

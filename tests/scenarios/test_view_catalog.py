@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 
 import pytest
 from answers import difference
@@ -62,6 +63,7 @@ def test_a_users_function_is_not_replaced_by_a_built_in_one(shop, job):
 def test_an_order_that_depends_on_a_collation_is_named(shop, job, sql, warns):
     shop.execute('ALTER TABLE users ALTER name TYPE varchar(20) COLLATE "en-x-icu"')
     said = view(job, shop, sql, []).run("plan")
+    assert ("other-collation" in job.run("run", "--quiet")) == warns
     assert ("`users.name` by its bytes, and the database by the collation en-x-icu" in said, "collation" in said) == (warns, warns)
 
 
@@ -110,3 +112,38 @@ def test_a_join_is_kept_in_clickhouse(shop, ch, job):
         shop.execute(change)
         job.run()
         assert not difference(ch("SELECT id, name FROM t FINAL"), shop.execute(sql).fetchall())
+
+
+def test_a_renamed_table_and_a_lost_data_directory_need_no_truncate(shop, job, other):
+    sql = "SELECT id, name FROM users"
+    view(job, shop, sql, ["id"]).run()
+    shop.execute("ALTER TABLE result RENAME TO live; DELETE FROM users WHERE id = 1")
+    other.name = "stranger"
+    view(other, shop, sql, ["id"], table="live").fails("already has rows")
+    view(job, shop, sql, ["id"], table="live").run()
+    assert not differs(shop, sql, "live")
+    shutil.rmtree(job.folder / ".conveyor")
+    shop.execute("DELETE FROM users WHERE id = 2")
+    job.fails("ledger-ahead")
+    shop.execute(job.log().split("run `")[-1].split("`")[0])
+    job.run()
+    assert not differs(shop, sql, "live")
+
+
+def test_products_of_plain_numbers_are_exact(shop, job):
+    shop.execute("""CREATE TABLE lines (id int PRIMARY KEY, price numeric, count numeric, discount numeric, tax numeric);
+        INSERT INTO lines VALUES (1, 19.99, 3, 0.15, 0.19), (2, 250000, 4, 0, 0.075), (3, NULL, 1, 0, 0);
+        CREATE VIEW gross AS SELECT id, price * count * (1 - discount) AS net, (price * count) * ((1 - discount) * (1 + tax)) AS paid FROM lines""")
+    sql = "SELECT sum(net) AS net, sum(paid) AS paid FROM gross"
+    view(job, shop, sql, []).run()
+    assert not differs(shop, sql) and not job.dead_letters()
+    shop.execute("UPDATE lines SET price = 0.1234567, count = 0.1234567 WHERE id = 1")
+    assert "incomplete" in job.run() and "round it first" in str(job.dead_letters())
+
+
+def test_an_interval_column_is_added_after_the_advised_cast(shop, job):
+    shop.execute("""ALTER TABLE users ADD period interval;
+        UPDATE users SET joined = '2026-03-28 23:30', period = (ARRAY['1 year 1 month', '1 day 03:00:00.5', '-2 days -01:30'])[id]::interval""")
+    view(job, shop, "SELECT id, joined + period AS ends FROM users", ["id"]).fails("CAST(… AS INTERVAL)")
+    view(job, shop, sql := "SELECT id, joined + CAST(period AS INTERVAL) AS ends FROM users", ["id"]).run()
+    assert not differs(shop, sql)

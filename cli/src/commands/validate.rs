@@ -81,7 +81,8 @@ pub(super) fn print(global: &Global, diagnostics: &[Diagnostic]) {
     }
     let errors = diagnostics.iter().filter(|d| d.severity == Severity::Error).count();
     for diagnostic in diagnostics {
-        if !global.quiet || diagnostic.severity == Severity::Error {
+        let is_about_result = diagnostic.code == conveyor_planner::OTHER_COLLATION;
+        if !global.quiet || diagnostic.severity == Severity::Error || is_about_result {
             talk(format_args!("{diagnostic}\n"));
         }
     }

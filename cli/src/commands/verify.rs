@@ -23,7 +23,8 @@ pub(super) const REPAIR: &str = "stop the writes to the source, and let the pipe
     see `conveyorctl dlq ls`, or copy their table again with `conveyorctl verify MANIFEST --recopy TABLE`";
 
 const REPAIR_RESULT: &str = "stop the writes to the source, and let the pipeline catch up; if rows still differ, see `conveyorctl dlq ls`. \
-    If someone has changed the result's table, empty it: the pipeline fills it again";
+    If someone has changed the result's table, empty it: the pipeline fills it again. A `string_agg` or `array_agg` needs an `ORDER BY` to be equal, \
+    and the order of text differs where `plan` warns of `other-collation`";
 
 /// A table of the source, and its copy if that exists.
 type Pair = (Box<dyn TableReader>, Option<Box<dyn TableReader>>);

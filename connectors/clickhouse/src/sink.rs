@@ -10,6 +10,7 @@ mod grants;
 mod guarantee;
 mod layout;
 mod ledger;
+mod own_columns;
 mod rebuild;
 mod recovery;
 mod result;
@@ -205,7 +206,10 @@ impl ReplicaSink for TableSink {
         }
         let table = Table::describe(&config.server.client()?, &config.name()?).await?;
         let table = table.filter(|table| !result::is_outdated(&config, &request.schema, table));
+        let widened =
+            Vec::from_iter(table.iter().flat_map(|of| own_columns::widened(&config, &request.schema, of)));
         let columns = table.iter().flat_map(|table| &table.columns);
+        let columns = columns.filter(|there| widened.iter().all(|(column, _)| column.name != there.name));
         Ok(columns
             .filter_map(|there| {
                 let own = request.schema.field_with_name(&there.name).ok()?;

@@ -158,6 +158,12 @@ impl Table {
         conveyor_connector_sdk::replace::mark(self.columns.iter().map(|column| (&column.name, &column.kind)))
     }
 
+    /// Whether that is the comment of the table, or of one of its columns, where it outlasts a comment of users.
+    pub(crate) fn has_columns_mark(&self) -> bool {
+        let mark = self.columns_mark();
+        self.comment == mark || self.columns.iter().any(|column| column.comment == mark)
+    }
+
     /// A setting that the table overrides.
     pub(crate) fn setting(&self, name: &str) -> Option<u64> {
         let words = split(&self.storage, ' ');

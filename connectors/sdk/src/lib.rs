@@ -25,6 +25,8 @@ pub mod tables;
 #[cfg(feature = "tls")]
 pub mod tls;
 pub mod trash;
+#[doc(hidden)]
+pub mod widening;
 
 /// The version of Arrow whose batches and schemas connectors exchange with Conveyor.
 pub use arrow;

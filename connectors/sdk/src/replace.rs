@@ -14,6 +14,8 @@ use crate::staged::Entry;
 /// Takes the place of the sink's name in the ledger entry that [`record`] makes.
 pub const SINK: &str = "#rebuild";
 
+const MARK: &str = "Created by a Conveyor rebuild (";
+
 /// The setting `existing` of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Settings)]
 #[non_exhaustive]
@@ -63,7 +65,13 @@ pub fn check_own(table: impl Display, rows: u64, recorded: &Entry) -> Result<()>
 /// has altered them, so they follow the rows.
 pub fn mark(columns: impl IntoIterator<Item = (impl Display, impl Display)>) -> String {
     let all = String::from_iter(columns.into_iter().map(|(name, kind)| format!("{name} {kind}\n")));
-    format!("Created by a Conveyor rebuild ({:016x})", fnv1a(all))
+    format!("{MARK}{:016x})", fnv1a(all))
+}
+
+/// Whether a comment is the [`mark`] of any columns.
+#[doc(hidden)]
+pub fn is_mark(comment: &str) -> bool {
+    comment.starts_with(MARK)
 }
 
 /// What to do after the data directory was lost; see [`Committer::start_over`](conveyor_model::sink::Committer::start_over).

@@ -28,7 +28,7 @@ use super::layout::Layout;
 use super::ledger::{Current, Ledger, State};
 use super::recovery::{Insert, new_mark};
 use super::trash::DatabaseTrash;
-use super::{attempts, ddl, grants, result};
+use super::{attempts, ddl, grants, own_columns, result};
 use crate::client::{Client, broken};
 use crate::codes;
 use crate::sql::{TableName, list, literal, quoted};
@@ -49,8 +49,8 @@ pub(super) struct Publisher {
     versioned: BTreeSet<TableName>,
     /// The next epoch has a whole result.
     is_whole: bool,
-    /// All members can replace the table of a result, so a created one is marked for that.
-    marks_results: bool,
+    /// All members can replace the table of a result, so created tables are marked.
+    marks_tables: bool,
     pub(super) retry: Retry,
 }
 
@@ -70,7 +70,7 @@ impl Publisher {
             holder: None,
             versioned: BTreeSet::new(),
             is_whole: false,
-            marks_results: false,
+            marks_tables: false,
             retry,
         })
     }
@@ -297,8 +297,8 @@ impl Publisher {
         }
         let statements = match &found {
             None if self.config.create => {
-                let is_marked = self.marks_results && is_keyed_result(&self.context.schema);
-                let mark = if is_marked { result::layout_mark(layout) } else { String::new() };
+                let is_marked = self.marks_tables && !self.config.has_many();
+                let mark = if is_marked { own_columns::layout_mark(layout) } else { String::new() };
                 ddl::create_table(&self.client, &self.config, layout, true, &mark).await?
             }
             Some(table) if follows && !layout.truncates => {
@@ -314,7 +314,10 @@ impl Publisher {
                 .extend(statements[0].starts_with("ALTER").then(|| (name.to_string(), source.clone())));
             self.ledger.write(&self.state).await?;
         }
-        ddl::run(&self.client, &statements).await?;
+        match &found {
+            Some(table) => own_columns::alter(&self.client, name, table, &statements).await?,
+            None => ddl::run(&self.client, &statements).await?,
+        }
         self.state.tables.insert(name.to_string(), source);
         let table = if statements.is_empty() { found } else { Table::describe(&self.client, name).await? };
         table.ok_or_else(|| ddl::missing(name))
@@ -453,7 +456,7 @@ impl Committer for Publisher {
     }
 
     fn set_level(&mut self, newest: u32) {
-        self.marks_results = newest >= level::SIXTH;
+        self.marks_tables = newest >= level::SIXTH;
     }
 
     async fn owner(&mut self) -> Result<Option<String>> {
@@ -469,6 +472,7 @@ impl Committer for Publisher {
         if is_keyed_result(&self.context.schema) {
             self.check_empty().await?;
         }
+        own_columns::widen(&self.client, &self.config, &self.context.schema).await?;
         self.holder = Some(by.clone());
         self.ledger.write(&self.state).await?;
         self.policy.expire(&self.trash, &self.context, &by.life).await;

@@ -104,7 +104,7 @@ fn column((name, kind): &(String, String), comment: &str) -> String {
     format!("{} {kind} COMMENT {}", quoted(name), literal(comment))
 }
 
-/// `mark` is the comment of `_version`.
+/// `mark` is the comment of `_version` or `_insert`.
 pub(super) async fn create_table(
     client: &Client,
     config: &Config,
@@ -125,7 +125,7 @@ pub(super) async fn create_table(
     );
     columns.extend((!layout.key.is_empty()).then(|| format!("{DELETED} UInt8")));
     if marks_inserts && layout.key.is_empty() && !layout.has(crate::table::INSERT) {
-        columns.extend(super::guarantee::insert_column());
+        columns.extend(super::guarantee::insert_column(mark));
     }
     let (engine, order) = match layout.key.is_empty() {
         true => ("MergeTree".to_owned(), &config.key),

@@ -123,8 +123,8 @@ impl Guarantee {
             true => format!(
                 "{limit}. For exactly once, run `ALTER TABLE {} ADD COLUMN {}, ADD {}`",
                 table.to_string().replace('`', "\""),
-                insert_column()[0],
-                insert_column()[1]
+                insert_column("")[0],
+                insert_column("")[1]
             ),
             false => limit,
         })
@@ -132,6 +132,11 @@ impl Guarantee {
 }
 
 /// The definitions of the column that marks inserts, and of its index. `SELECT *` and the inserts of others do not see it.
-pub(super) fn insert_column() -> [String; 2] {
-    [format!("{INSERT} UInt64 MATERIALIZED 0"), format!("INDEX {INSERT} {INSERT} TYPE minmax GRANULARITY 1")]
+pub(super) fn insert_column(comment: &str) -> [String; 2] {
+    let comment =
+        if comment.is_empty() { String::new() } else { format!(" COMMENT {}", crate::sql::literal(comment)) };
+    [
+        format!("{INSERT} UInt64 MATERIALIZED 0{comment}"),
+        format!("INDEX {INSERT} {INSERT} TYPE minmax GRANULARITY 1"),
+    ]
 }

@@ -91,7 +91,7 @@ impl Layout {
             fitted(&name, column, &new_empty_array(field.data_type()), &kind)?;
             columns.push((column.to_owned(), kind));
         }
-        let is_own = adds_columns || table.is_some_and(|table| table.comment == table.columns_mark());
+        let is_own = adds_columns || table.is_some_and(Table::has_columns_mark);
         Self { is_own, table: name, source: None, origins: BTreeSet::new(), columns, key, truncates: false }
             .completed(config)
     }

@@ -26,7 +26,7 @@ use super::ledger::{Ledger, State};
 use super::{attempts, ddl};
 use crate::client::is_access_denied;
 use crate::source::reads_table;
-use crate::sql::{TableName, literal};
+use crate::sql::{TableName, literal, quoted};
 use crate::table::{Table, unfit};
 use crate::types::Type;
 
@@ -38,9 +38,7 @@ pub(super) struct Replacer {
 }
 
 fn follows_rows(config: &Config, table: &Table) -> bool {
-    config.create
-        && config.existing != Some(Existing::ReplacePartitions)
-        && table.comment == table.columns_mark()
+    config.create && config.existing != Some(Existing::ReplacePartitions) && table.has_columns_mark()
 }
 
 /// Whether a rebuild has created the table for other columns, so that the next one changes them.
@@ -163,9 +161,23 @@ impl Replacer {
         };
         ddl::run(client, &statements).await?;
         let table = Table::describe(client, new).await?.ok_or_else(|| ddl::missing(new))?;
-        let comment = model.map_or_else(|| table.columns_mark(), |model| model.comment.clone());
-        if comment != table.comment {
-            ddl::run(client, &[format!("ALTER TABLE {new} MODIFY COMMENT {}", literal(&comment))]).await?;
+        let is_free = |comment: &str| comment.is_empty() || replace::is_mark(comment);
+        let mark = table.columns_mark();
+        let of_users = old.map(|old| &old.comment).filter(|comment| model.is_some() || !is_free(comment));
+        let comment = of_users.unwrap_or(&mark);
+        if *comment != table.comment {
+            ddl::run(client, &[format!("ALTER TABLE {new} MODIFY COMMENT {}", literal(comment))]).await?;
+        }
+        if model.is_none()
+            && let Some(column) = table.columns.iter().find(|column| is_free(&column.comment))
+        {
+            let marking =
+                format!("ALTER TABLE {new} COMMENT COLUMN {} {}", quoted(&column.name), literal(&mark));
+            match ddl::run(client, &[marking]).await {
+                // The table's comment is then the only mark.
+                Err(error) if is_access_denied(&error) => {}
+                other => other?,
+            }
         }
         Ok(table)
     }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, UInt64Array};
 use arrow::datatypes::Schema;
-use conveyor_connector_sdk::replace;
 use conveyor_model::Result;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::relational::is_keyed_result;
@@ -16,20 +15,9 @@ use super::committer::Publisher;
 use super::config::Config;
 use super::ddl;
 use super::layout::{CREATED, Layout};
+use super::own_columns::{is_marked, layout_mark};
 use crate::sql::{TableName, literal};
-use crate::table::{DELETED, Table, VERSION};
-
-/// The comment of the column `_version`, from the names and types of the others. The table's own comment is left to its users.
-pub(super) fn mark<'a>(columns: impl Iterator<Item = (&'a String, &'a String)>) -> String {
-    // The server prints a type with other spaces and quotes than it was given.
-    let plain = |kind: &str| kind.replace([' ', '\n', '`', '"'], "");
-    let own = columns.filter(|(name, _)| ![VERSION, DELETED].contains(&name.as_str()));
-    replace::mark(BTreeSet::from_iter(own.map(|(name, kind)| (name, plain(kind)))))
-}
-
-pub(super) fn layout_mark(layout: &Layout) -> String {
-    mark(layout.columns.iter().map(|(name, kind)| (name, kind)))
-}
+use crate::table::{Table, VERSION};
 
 /// Whether the sink has created the table, nobody has altered its columns, and an exchange would replace all its rows.
 pub(super) fn is_own(config: &Config, schema: &Schema, table: &Table) -> bool {
@@ -37,9 +25,7 @@ pub(super) fn is_own(config: &Config, schema: &Schema, table: &Table) -> bool {
         && is_keyed_result(schema)
         && table.views.is_empty()
         && !table.is_replicated()
-        && table.column(VERSION).is_some_and(|version| {
-            version.comment == mark(table.columns.iter().map(|column| (&column.name, &column.kind)))
-        })
+        && is_marked(table)
 }
 
 fn has_key(table: &Table, key: &[String]) -> bool {

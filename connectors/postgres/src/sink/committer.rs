@@ -26,7 +26,7 @@ use super::key_range::KeyRange;
 use super::ledger::Ledger;
 use super::lines::Action;
 use super::merge::{BATCH, apply};
-use super::own_table::identify_rows;
+use super::own_table::{identify_rows, widen_columns};
 use super::rejected_keys::{self, Change};
 use super::replay_order::NewestChanges;
 use super::target::Target;
@@ -144,11 +144,15 @@ impl Publisher {
         if result.is_whole {
             result::replace(connection, &self.settings, &self.context.schema).await?;
         }
-        if staged.is_empty() {
-            return Ok(0);
-        }
         // Its lock keeps a `TRUNCATE` from coming between the two checks.
-        let target = Target::open(connection, &self.settings, &self.context.schema).await?;
+        let target = match staged {
+            [] => None,
+            _ => Some(Target::open(connection, &self.settings, &self.context.schema).await?),
+        };
+        if result.is_whole {
+            result::record_owner(connection, &self.settings, &self.context).await?;
+        }
+        let Some(target) = target else { return Ok(0) };
         let was_empty = !result.is_whole && result::is_empty(connection, &self.settings.table).await?;
         self.create_temporary(connection, &target).await?;
         let mut refused = None;
@@ -357,8 +361,9 @@ impl Committer for Publisher {
     }
 
     async fn can_replace_result(&mut self) -> Result<bool> {
-        Ok(self.ledger().await?.is_some()
-            && result::own_table(&self.take_connection().await?, &self.settings).await?.is_some())
+        let has_ledger = self.ledger().await?.is_some();
+        result::is_replaceable(&self.take_connection().await?, &self.settings, &self.context, has_ledger)
+            .await
     }
 
     fn set_result(&mut self, epoch: ResultEpoch) {
@@ -441,9 +446,9 @@ impl Committer for Publisher {
         }
         let table = &self.settings.table;
         let is_replaced = self.replaces
-            && entry.epoch.is_some()
             && is_keyed_result(&self.context.schema)
-            && result::own_table(&connection, &self.settings).await?.is_some();
+            && result::is_replaceable(&connection, &self.settings, &self.context, entry.epoch.is_some())
+                .await?;
         if !has_written
             && is_keyed_result(&self.context.schema)
             && !result::is_empty(&connection, table).await?
@@ -461,6 +466,7 @@ impl Committer for Publisher {
         {
             identify_rows(&connection, &own).await?;
         }
+        widen_columns(&connection, &self.settings, &self.context.schema).await?;
         if let Some(refused) = self.ledger.refused_so_far(&connection).await? {
             tracing::warn!(sink = %self.context.name, "{refused}");
         }

@@ -77,7 +77,11 @@ impl Lines {
                 texts(array, column.base)?,
                 array.logical_nulls(),
                 target.key.contains(&column.name),
-                matches!(column.base.builtin(), Builtin::DATE | Builtin::TIMESTAMP | Builtin::TIMESTAMPTZ),
+                !target.rules.has_date_order
+                    && matches!(
+                        column.base.builtin(),
+                        Builtin::DATE | Builtin::TIMESTAMP | Builtin::TIMESTAMPTZ
+                    ),
             ));
         }
         let write = |row: usize, action: Action, text: &mut Vec<u8>| {
@@ -91,10 +95,11 @@ impl Lines {
                 text.extend_from_slice(itoa::Buffer::new().format(row).as_bytes());
                 text.extend_from_slice(&[b'\t', action as u8, b'\t']);
             }
-            for ((texts, nulls, in_key, has_dates), (field, column)) in columns.iter().zip(&target.columns) {
+            for ((texts, nulls, in_key, needs_order), (field, column)) in columns.iter().zip(&target.columns)
+            {
                 let identifies = *in_key || target.key.is_empty();
                 match action.needs(identifies) || action == Action::Truncate && column.name == TABLE {
-                    true if *has_dates && texts.is_valid(row) && is_ambiguous(texts.value(row)) => {
+                    true if *needs_order && texts.is_valid(row) && is_ambiguous(texts.value(row)) => {
                         return Err(ambiguous(column, texts.value(row)));
                     }
                     true if texts.is_valid(row) => escape(texts.value(row).as_bytes(), text),

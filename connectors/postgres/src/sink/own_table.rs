@@ -1,8 +1,9 @@
 //! Alters the tables that the sink has created.
 
-use arrow::datatypes::Schema;
-use conveyor_model::Result;
+use arrow::datatypes::{DataType, Field, Schema};
+use conveyor_connector_sdk::widening::{EXACT_IN_FLOAT, wider};
 use conveyor_model::hash::fnv1a;
+use conveyor_model::{Kind, Result};
 
 use super::{Settings, WriteMode};
 use crate::catalog::Table;
@@ -19,9 +20,10 @@ fn mark(table: &Table) -> String {
 /// Matches each mark.
 const ANY_MARK: &str = "^Created by (Conveyor|a Conveyor rebuild) [(][0-9a-f]{16}[)]$";
 
-/// Whether a table has this mark as its comment, or as that of its row type.
+/// Whether a table has this mark as its comment, or as the first line of that of its row type.
 pub(super) async fn has_mark(connection: &Connection, table: &Table, mark: &str) -> Result<bool> {
-    let comments = "obj_description(oid, 'pg_class'), obj_description(reltype, 'pg_type')";
+    let comments =
+        "obj_description(oid, 'pg_class'), split_part(obj_description(reltype, 'pg_type'), chr(10), 1)";
     let condition = format!("oid = {} AND {} IN ({comments})", table.oid, literal(mark));
     Ok(connection.is(&format!("EXISTS (SELECT FROM pg_class WHERE {condition})")).await?)
 }
@@ -73,6 +75,50 @@ pub(super) async fn add_columns(
     }
     alter(connection, &table.name, &clauses).await?;
     mark_created(connection, settings).await.map(|()| true)
+}
+
+/// Widens the columns that cannot hold the types of the rows, if the table has that mark. It rewrites the table, so only a start does it.
+pub(super) async fn widen_columns(
+    connection: &Connection,
+    settings: &Settings,
+    schema: &Schema,
+) -> Result<()> {
+    if !settings.create || settings.mode == WriteMode::Changes {
+        return Ok(());
+    }
+    let Some(table) = Table::find(connection, &settings.table).await? else { return Ok(()) };
+    let widened = Vec::from_iter(schema.fields().iter().filter_map(|field| {
+        let kind = table.column(field.name())?.base.arrow();
+        let new = wider(&kind, field.data_type())?;
+        let becomes_float = kind.is_integer() && new == DataType::Float64;
+        Some((quoted(field.name()), declaration(&Field::new("", new, true))?, becomes_float))
+    }));
+    if widened.is_empty() || !has_mark(connection, &table, &mark(&table)).await? {
+        return Ok(());
+    }
+    for (name, kind, becomes_float) in widened {
+        let is_rounded = format!(
+            "EXISTS (SELECT FROM {} WHERE {name} NOT BETWEEN -{EXACT_IN_FLOAT} AND {EXACT_IN_FLOAT})",
+            table.name.sql()
+        );
+        connection.run("BEGIN; SET LOCAL statement_timeout = 0").await?;
+        let altered = async {
+            if !becomes_float || !connection.is(&is_rounded).await? {
+                alter(connection, &table.name, &format!("ALTER {name} TYPE {kind}")).await?;
+            }
+            mark_created(connection, settings).await
+        };
+        let altered = altered.await;
+        connection.run(if altered.is_ok() { "COMMIT" } else { "ROLLBACK" }).await?;
+        match altered {
+            // A view may read the column. The rows that fit it can still be written.
+            Err(error) if error.kind() != Kind::Unavailable => {
+                tracing::warn!(%error, "{name} of {} cannot become {kind}", table.name);
+            }
+            other => other?,
+        }
+    }
+    Ok(())
 }
 
 /// Gives a table without a primary key a replica identity if a publication of all tables needs one. The server would refuse deletes.

@@ -4,7 +4,7 @@ use arrow::datatypes::Schema;
 use conveyor_model::changes::CHANGE;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::results::target_emptied;
-use conveyor_model::sink::Staging;
+use conveyor_model::sink::{SinkContext, Staging};
 use conveyor_model::{Error, Result};
 
 use super::Settings;
@@ -16,7 +16,7 @@ use super::target::{Target, delete_all, same};
 use crate::catalog::Table;
 use crate::codes;
 use crate::connection::Connection;
-use crate::sql::{TableName, joined, names, quoted};
+use crate::sql::{TableName, joined, literal, names, quoted};
 
 /// Starts the name of the constraint of a created table's key.
 const KEY: &str = "conveyor_key_";
@@ -29,6 +29,37 @@ pub(super) async fn own_table(connection: &Connection, settings: &Settings) -> R
     let is_referenced = format!("EXISTS (SELECT FROM pg_constraint WHERE confrelid = {})", table.oid);
     Ok((columns::follows_rows(connection, settings, &table).await? && !connection.is(&is_referenced).await?)
         .then_some(table))
+}
+
+/// The comment of the row type of a table that has this sink's result. Unlike the ledger, it stays through a rename.
+fn owner_mark(table: &Table, context: &SinkContext) -> String {
+    literal(&format!("{}\nThe result of {}/{}", columns::mark(table), context.pipeline, context.name))
+}
+
+/// Records that the sink's own table has its result.
+pub(super) async fn record_owner(
+    connection: &Connection,
+    settings: &Settings,
+    context: &SinkContext,
+) -> Result<()> {
+    let Some(table) = own_table(connection, settings).await? else { return Ok(()) };
+    Ok(connection
+        .run(&format!("COMMENT ON TYPE {} IS {}", table.name.sql(), owner_mark(&table, context)))
+        .await?)
+}
+
+/// Whether the table is the sink's own, and has rows of no other writer. `has_ledger` tells that the sink has written under this name.
+pub(super) async fn is_replaceable(
+    connection: &Connection,
+    settings: &Settings,
+    context: &SinkContext,
+    has_ledger: bool,
+) -> Result<bool> {
+    let Some(table) = own_table(connection, settings).await? else { return Ok(false) };
+    let comment =
+        format!("(SELECT obj_description(reltype, 'pg_type') FROM pg_class WHERE oid = {})", table.oid);
+    Ok(has_ledger
+        || connection.is(&format!("{comment} IS NOT DISTINCT FROM {}", owner_mark(&table, context))).await?)
 }
 
 /// Whether a table is missing or has no rows.
@@ -73,7 +104,7 @@ pub(super) async fn as_altered(
     if let Some(table) = own_table(connection, settings).await? {
         let clauses = columns::alterations(connection, settings, &written(schema), &table).await?;
         if let Some(clauses) = &clauses {
-            check_views(connection, &table, clauses).await?;
+            columns::check_views(connection, &table, clauses).await?;
         }
         if clauses.is_some() || !settings.key.is_empty() && !has_key(&table, &settings.key) {
             let statement = super::target::create(
@@ -88,23 +119,6 @@ pub(super) async fn as_altered(
         }
     }
     Target::open(connection, settings, schema).await
-}
-
-/// Refuses to drop or convert a column that a view reads, before the checkpoint that would need it.
-async fn check_views(connection: &Connection, table: &Table, clauses: &str) -> Result<()> {
-    let query = format!(
-        "SELECT ev_class::regclass, attname FROM pg_depend JOIN pg_rewrite r ON r.oid = objid JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
-        WHERE classid = 'pg_rewrite'::regclass AND refobjid = {}", table.oid);
-    let rows = connection.rows(&query).await?;
-    let Some((view, column)) = rows
-        .iter()
-        .filter_map(|row| row.get(0).zip(row.get(1)))
-        .find(|(_, column)| clauses.contains(&quoted(column)))
-    else {
-        return Ok(());
-    };
-    Err(Error::bad_input(codes::POSTGRES_TABLE_MISFIT, format!("the column `{column}` of `{}` cannot follow the query, because the view `{view}` reads it", table.name))
-        .help("drop the view, run the pipeline, and create the view again; or keep the column with its type in the query, with a cast"))
 }
 
 /// Empties and alters the sink's own table before it gets the whole result. Any other table is empty already.

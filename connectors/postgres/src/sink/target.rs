@@ -56,6 +56,8 @@ pub(super) struct Rules {
     pub(super) cascades: bool,
     /// The sink may look at the rows, which `append` does not need.
     pub(super) readable: bool,
+    /// Someone has set the order of day and month for the database or the role. That of the server only follows its locale.
+    pub(super) has_date_order: bool,
 }
 
 const RULES: &str = "
@@ -68,7 +70,10 @@ const RULES: &str = "
         EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisexclusion) AS exclusion,
         EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND confrelid = c.oid) AS references_itself,
         EXISTS (SELECT FROM pg_constraint WHERE confrelid = c.oid AND confdeltype IN ('c', 'n', 'd')) AS cascades,
-        has_table_privilege(c.oid, 'SELECT') AS readable
+        has_table_privilege(c.oid, 'SELECT') AS readable,
+        EXISTS (SELECT FROM pg_db_role_setting, unnest(setconfig) setting WHERE setting ~* '^datestyle=.*(dmy|mdy|ymd)'
+            AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+            AND setrole IN (0, (SELECT oid FROM pg_roles WHERE rolname = session_user))) AS has_date_order
     FROM pg_class c";
 
 impl Target {

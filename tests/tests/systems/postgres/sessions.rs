@@ -37,14 +37,13 @@ fn queries_and_tables_keep_the_zone_and_the_order_of_dates() {
     rig.ok(&["run", "--reset", MANIFEST]);
     assert_eq!(db.sql("SELECT wall = '2025-07-01 00:00Z' FROM wall"), ["t"]);
 
-    for (query, table, advice) in [
-        ("SELECT 1 AS id", "Copy2", r#"table: 'public."Copy2"'"#),
-        (r#"SELECT 1 AS "ID""#, "t", "rename: {ID: id}"),
-    ] {
-        job(query, table);
-        let said = rig.refused(&["plan", "--check", MANIFEST]);
-        assert!(said.contains(advice), "{said}");
-    }
+    job("SELECT 1 AS id", "Copy2");
+    let said = rig.refused(&["plan", "--check", MANIFEST]);
+    assert!(said.contains(r#"table: 'public."Copy2"'"#), "{said}");
+
+    job(r#"SELECT 4 AS "ID""#, "t");
+    rig.ok(&["run", "--reset", MANIFEST]);
+    assert_eq!(db.sql("SELECT max(id) FROM t"), ["4"]);
 }
 
 #[test]

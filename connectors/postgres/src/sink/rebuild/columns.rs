@@ -2,10 +2,11 @@
 
 use arrow::datatypes::{Field, Schema};
 use conveyor_connector_sdk::replace;
-use conveyor_model::Result;
 use conveyor_model::facts::alterable;
+use conveyor_model::{Error, Result};
 
 use crate::catalog::Table;
+use crate::codes;
 use crate::connection::Connection;
 use crate::sink::Settings;
 use crate::sink::own_table::{self, alter};
@@ -13,7 +14,7 @@ use crate::sink::target::{Target, check_capitals, create};
 use crate::sql::{TableName, list, quoted};
 use crate::types::Builtin;
 
-fn mark(table: &Table) -> String {
+pub(in crate::sink) fn mark(table: &Table) -> String {
     replace::mark(table.columns.iter().map(|column| (&column.name, &column.sql)))
 }
 
@@ -90,6 +91,27 @@ pub(in crate::sink) async fn alterations(
     Ok((!all.is_empty()).then(|| list(all)))
 }
 
+/// Refuses to drop or convert a column that a view reads, before the checkpoint that would need it.
+pub(in crate::sink) async fn check_views(
+    connection: &Connection,
+    table: &Table,
+    clauses: &str,
+) -> Result<()> {
+    let query = format!(
+        "SELECT ev_class::regclass, attname FROM pg_depend JOIN pg_rewrite r ON r.oid = objid JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
+        WHERE classid = 'pg_rewrite'::regclass AND refobjid = {}", table.oid);
+    let rows = connection.rows(&query).await?;
+    let Some((view, column)) = rows
+        .iter()
+        .filter_map(|row| row.get(0).zip(row.get(1)))
+        .find(|(_, column)| clauses.contains(&quoted(column)))
+    else {
+        return Ok(());
+    };
+    Err(Error::bad_input(codes::POSTGRES_TABLE_MISFIT, format!("the column `{column}` of `{}` cannot follow the rows, because the view `{view}` reads it", table.name))
+        .help("drop the view, run the pipeline, and create the view again; or keep the column with its type, with a cast"))
+}
+
 /// The table as the commit will find it, after deleting its rows. Nothing is changed. Call it within a transaction.
 pub(in crate::sink) async fn as_replaced(
     connection: &Connection,
@@ -103,6 +125,7 @@ pub(in crate::sink) async fn as_replaced(
     let (table, copy) = (Table::get(connection, &settings.table).await?, temporary().sql());
     let like = format!("CREATE TABLE {copy} (LIKE {} INCLUDING ALL)", table.name.sql());
     if let Some(clauses) = alterations(connection, settings, schema, &table).await? {
+        check_views(connection, &table, &clauses).await?;
         return describe(connection, settings, schema, format!("{like}; ALTER TABLE {copy} {clauses}")).await;
     }
     let target = Target::open(connection, settings, schema).await?;

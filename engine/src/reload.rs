@@ -80,6 +80,7 @@ pub(crate) fn result_epoch(plan: &Plan, node: &str, checkpoint: &Manifest) -> Op
     let mut epoch = ResultEpoch::default();
     epoch.rows = results::rows(plan, sink, checkpoint);
     epoch.is_whole = facts.restored.is_none() && facts.has(node, NodeFact::WholeAfter(parent));
+    epoch.is_reloadable = epoch.is_whole && results::can_reload(plan);
     Some(epoch)
 }
 

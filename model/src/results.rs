@@ -56,6 +56,14 @@ pub fn can_recompute(plan: &Plan) -> bool {
     !nodes.is_empty() && nodes.iter().all(is_held)
 }
 
+/// Whether the sources can give all that input again. Other sources may no longer have the rows that a result was made of.
+#[doc(hidden)]
+pub fn can_reload(plan: &Plan) -> bool {
+    let reloadable = reloadable(plan);
+    can_recompute(plan)
+        && plan.nodes.iter().all(|node| !starts_with(node, TABLE) || reloadable.contains_key(&node.name))
+}
+
 /// The step that follows changes and is nearest before the end of a node.
 #[doc(hidden)]
 pub fn nearest<'p>(plan: &'p Plan, node: &'p Node) -> Option<&'p Step> {
@@ -97,6 +105,8 @@ pub struct ResultEpoch {
     pub rows: u64,
     /// The epoch has all rows of the result, and no deletes for the earlier ones.
     pub is_whole: bool,
+    /// It is whole, and the sources could give its input again if the pipeline's state were lost.
+    pub is_reloadable: bool,
 }
 
 /// The error after which the manifest is planned and started again, without the user.

@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 from answers import difference
-from test_views import differs, view
+from test_views import differs, sink, view
 
 USERS = """CREATE TABLE users (id int PRIMARY KEY, email text NOT NULL UNIQUE, nick text UNIQUE, name varchar(20), balance numeric, joined timestamptz);
     INSERT INTO users VALUES (1, 'a@x', NULL, ' iPad ', 19.99, '2026-05-15 12:00+00'), (2, 'b@x', NULL, 'Zune', 0.49, '2026-03-29 00:30+00'),
@@ -147,3 +147,15 @@ def test_an_interval_column_is_added_after_the_advised_cast(shop, job):
     view(job, shop, "SELECT id, joined + period AS ends FROM users", ["id"]).fails("CAST(… AS INTERVAL)")
     view(job, shop, sql := "SELECT id, joined + CAST(period AS INTERVAL) AS ends FROM users", ["id"]).run()
     assert not differs(shop, sql)
+
+
+def test_a_result_whose_input_may_be_gone_is_not_replaced_without_its_state(pg, job):
+    job.add([{"id": 1}])
+    job.define(sink=sink(pg, ["id"]), steps=[{"table": {"key": ["id"]}}]).run()
+    for folder in ".conveyor", "in":
+        shutil.rmtree(job.folder / folder)
+    (job.folder / "in").mkdir()
+    job.add([{"id": 2}])
+    pg.execute("DELETE FROM conveyor_ledger")
+    job.fails("already has rows")
+    assert pg.execute("TABLE result").fetchall() == [(1,)]

@@ -149,7 +149,7 @@ impl Publisher {
             [] => None,
             _ => Some(Target::open(connection, &self.settings, &self.context.schema).await?),
         };
-        if result.is_whole {
+        if result.is_reloadable {
             result::record_owner(connection, &self.settings, &self.context).await?;
         }
         let Some(target) = target else { return Ok(0) };

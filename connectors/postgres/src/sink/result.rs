@@ -36,7 +36,7 @@ fn owner_mark(table: &Table, context: &SinkContext) -> String {
     literal(&format!("{}\nThe result of {}/{}", columns::mark(table), context.pipeline, context.name))
 }
 
-/// Records that the sink's own table has its result.
+/// Records that the sink's own table has its result. A start without state then replaces the rows, so they must not be the only copy.
 pub(super) async fn record_owner(
     connection: &Connection,
     settings: &Settings,

@@ -3,9 +3,9 @@
 use conveyor_model::facts::stop::StopCause;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Forget, Node, Plan, SinkPlan};
-use conveyor_model::relational::{TABLE, is_keyed_result};
+use conveyor_model::relational::is_keyed_result;
 use conveyor_model::replica::continues_result;
-use conveyor_model::results::{self, can_recompute, consolidation, reloadable, starts_with};
+use conveyor_model::results::{self, can_recompute, consolidation};
 use conveyor_model::{Epoch, Error, Result};
 
 use super::{Checks, Request};
@@ -66,13 +66,9 @@ pub(super) async fn check_reset(checks: &Checks<'_>, request: Request<'_>) -> Re
 }
 
 fn decide_reset(plan: &Plan, sink: &SinkPlan, content: Answer<Content>) -> Result<()> {
-    let reloadable = reloadable(plan);
-    // Other sources may no longer have the rows that the result was made of.
-    let has_input = can_recompute(plan)
-        && plan.nodes.iter().all(|node| !starts_with(node, TABLE) || reloadable.contains_key(&node.name));
     match content {
         Answer::Given(Content::Empty | Content::Unknown) => Ok(()),
-        Answer::Given(Content::Replaceable(_)) if has_input => Ok(()),
+        Answer::Given(Content::Replaceable(_)) if results::can_reload(plan) => Ok(()),
         Answer::Given(Content::Replaceable(_) | Content::Rows) => {
             Err(used(sink, "a reset would not replace them"))
         }

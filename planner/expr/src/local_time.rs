@@ -4,7 +4,7 @@ use conveyor_sql::ast::{BinaryOperator as Operator, Expr};
 use conveyor_sql::tree::{arguments, name_of, string, template};
 
 use crate::ExprError;
-use crate::interval::{Units, split};
+use crate::interval::{Units, length, split};
 
 /// The call that gives the distance of a frame a zone, as in `in_zone(INTERVAL 7 DAYS, 'Europe/Berlin')`.
 pub(crate) const IN_ZONE: &str = "in_zone";
@@ -38,7 +38,7 @@ pub(crate) fn shifted(
     match (Units::of(interval), split(interval)?) {
         (Units { has_days: true, has_hours: false }, _) => template(&by_days, &[time, interval]).map(Some),
         (_, Some([days, hours])) => in_two_steps(&by_days, time, op, [&days, &hours]).map(Some),
-        (Units { has_days: false, has_hours: true }, _) => Ok(None),
+        (Units { has_days: false, has_hours }, _) if has_hours || length(interval).is_some() => Ok(None),
         // Its units are only known from its value. Without days, a time in the hour that the clocks repeat must stay in it.
         _ => {
             let [days, hours] =

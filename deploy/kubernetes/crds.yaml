@@ -2934,7 +2934,7 @@ spec:
                                   type: string
                                   nullable: true
                                 routingKey:
-                                  description: "The routing key or, for a topic exchange, a pattern such as `orders.*`. Default: #."
+                                  description: "The routing key or, for a topic exchange, a pattern such as `orders.*`. A direct exchange requires one. Default: #."
                                   type: string
                                   nullable: true
                             nullable: true
@@ -9053,7 +9053,7 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               path:
-                                description: "A folder, or a URL such as `s3://BUCKET/lake`. It needs no server."
+                                description: "A folder, or a URL such as `s3://BUCKET/lake`. It needs no server. A source or a lookup also takes a file `….metadata.json`."
                                 type: string
                                 nullable: true
                               url:
@@ -9233,7 +9233,7 @@ spec:
                                 nullable: true
                             nullable: true
                           table:
-                            description: "The table, as `namespace.table`."
+                            description: "The table, as `namespace.table`. Required unless `catalog.path` is a metadata file."
                             type: string
                             nullable: true
                           onOverwrite:
@@ -10384,7 +10384,7 @@ spec:
                                   type: string
                                   nullable: true
                                 routingKey:
-                                  description: "The routing key or, for a topic exchange, a pattern such as `orders.*`. Default: #."
+                                  description: "The routing key or, for a topic exchange, a pattern such as `orders.*`. A direct exchange requires one. Default: #."
                                   type: string
                                   nullable: true
                             nullable: true
@@ -12390,7 +12390,7 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         path:
-                          description: "A folder, or a URL such as `s3://BUCKET/lake`. It needs no server."
+                          description: "A folder, or a URL such as `s3://BUCKET/lake`. It needs no server. A source or a lookup also takes a file `….metadata.json`."
                           type: string
                           nullable: true
                         url:
@@ -12570,7 +12570,7 @@ spec:
                           nullable: true
                       nullable: true
                     table:
-                      description: "The table, as `namespace.table`."
+                      description: "The table, as `namespace.table`. Required unless `catalog.path` is a metadata file."
                       type: string
                       nullable: true
                     onOverwrite:
@@ -13721,7 +13721,7 @@ spec:
                             type: string
                             nullable: true
                           routingKey:
-                            description: "The routing key or, for a topic exchange, a pattern such as `orders.*`. Default: #."
+                            description: "The routing key or, for a topic exchange, a pattern such as `orders.*`. A direct exchange requires one. Default: #."
                             type: string
                             nullable: true
                       nullable: true
@@ -15271,7 +15271,7 @@ spec:
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   path:
-                                    description: "A folder, or a URL such as `s3://BUCKET/lake`. It needs no server."
+                                    description: "A folder, or a URL such as `s3://BUCKET/lake`. It needs no server. A source or a lookup also takes a file `….metadata.json`."
                                     type: string
                                     nullable: true
                                   url:
@@ -15451,7 +15451,7 @@ spec:
                                     nullable: true
                                 nullable: true
                               table:
-                                description: "The table, as `namespace.table`."
+                                description: "The table, as `namespace.table`. Required unless `catalog.path` is a metadata file."
                                 type: string
                                 nullable: true
                               endpoint:
@@ -18026,7 +18026,7 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         path:
-                          description: "A folder, or a URL such as `s3://BUCKET/lake`. It needs no server."
+                          description: "A folder, or a URL such as `s3://BUCKET/lake`. It needs no server. A source or a lookup also takes a file `….metadata.json`."
                           type: string
                           nullable: true
                         url:
@@ -18206,7 +18206,7 @@ spec:
                           nullable: true
                       nullable: true
                     table:
-                      description: "The table, as `namespace.table`."
+                      description: "The table, as `namespace.table`. Required unless `catalog.path` is a metadata file."
                       type: string
                       nullable: true
                     endpoint:
@@ -19788,7 +19788,7 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         path:
-                          description: "A folder, or a URL such as `s3://BUCKET/lake`. It needs no server."
+                          description: "A folder, or a URL such as `s3://BUCKET/lake`. It needs no server. A source or a lookup also takes a file `….metadata.json`."
                           type: string
                           nullable: true
                         url:
@@ -20879,7 +20879,7 @@ spec:
                       type: string
                       nullable: true
                     create:
-                      description: "Creates the table if it does not exist. With `{_table}`, also alters tables as those of the source are altered. Default: true."
+                      description: "Creates the table if it does not exist, and adds new columns to a table that it has created. With `{_table}`, also alters tables as those of the source are altered. Default: true."
                       type: boolean
                       nullable: true
                     ledger:

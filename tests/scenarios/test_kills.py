@@ -9,6 +9,9 @@ def sized(kind, server):
     """The queue, its rows, and how its server is restarted. moto keeps nothing, so it only loses its connections."""
     queue = KINDS[kind](server)
     rows = {"sqs-moto": 150 + ROWS // 2000, "sqs-fifo": 500 + ROWS // 20}.get(kind, ROWS)
+    if kind == "rabbitmq-quorum":
+        # The broker saves the name of a new queue about a second later. If it is killed before that, the queue never takes a message again.
+        until(lambda: any(queue.name.encode() in file.read_bytes() for file in queue.server.data.glob("data/*/quorum/*/names.dets")))
     return queue, rows, queue.proxied().cut if kind == "sqs-moto" else queue.server.restart
 
 

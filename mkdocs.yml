@@ -98,6 +98,7 @@ nav:
       - changes.md
       - concepts/guarantees.md
       - concepts/rebuilds.md
+      - concepts/savepoints.md
       - concepts/deletion.md
       - concepts/event-time.md
       - schemas.md

@@ -198,7 +198,7 @@ impl Node {
     /// # Errors
     /// If the dead letters' place cannot be opened.
     pub fn components(&self, plan: &Plan, registry: Registry) -> Result<EngineComponents> {
-        let dlq = DeadLetterStore::new(self.letters_place(plan)?, Arc::new(SystemClock::new()))?;
+        let dlq = DeadLetterStore::of_plan(&self.place, plan, Arc::new(SystemClock::new()))?;
         Ok(self.components_with(dlq, registry))
     }
 
@@ -211,7 +211,7 @@ impl Node {
         tried: LetterNumbers,
         life: &str,
     ) -> Result<EngineComponents> {
-        let dlq = DeadLetterStore::new(self.letters_place(plan)?, Arc::new(SystemClock::new()))?;
+        let dlq = DeadLetterStore::of_plan(&self.place, plan, Arc::new(SystemClock::new()))?;
         let dlq = dlq.of_life(life).with_attempts(Arc::new(move |operator, row| {
             Ok(1 + tried.get(&letter_id(operator, row).key())?)
         }));
@@ -254,7 +254,7 @@ impl Node {
         let Some(plan) = self.store.plan_before(id, &committed.manifest, version).await? else {
             return Ok(None);
         };
-        let dlq = DeadLetterStore::new(self.letters_place(&plan)?, Arc::new(SystemClock::new()))?;
+        let dlq = DeadLetterStore::of_plan(&self.place, &plan, Arc::new(SystemClock::new()))?;
         Ok(Some(PreviousPlan { plan: Arc::new(plan), dlq: Arc::new(dlq) }))
     }
 

@@ -98,8 +98,7 @@ impl Host {
         }
         let clock = self.components.clock.clone();
         let dead_letters = |plan: &Plan| -> Result<Arc<DeadLetterStore>> {
-            let place = conveyor_store::dlq::place(&self.config.store, plan)?;
-            Ok(Arc::new(DeadLetterStore::new(place, clock.clone())?))
+            Ok(Arc::new(DeadLetterStore::of_plan(&self.config.store, plan, clock.clone())?))
         };
         let committed = deploy.committed.map(committed_from_wire).transpose()?;
         let before = match &committed {

@@ -38,16 +38,7 @@ pub fn sync_folder(folder: &Path) -> io::Result<()> {
 
 /// Durably creates a folder and its parents.
 pub fn make_folder(folder: &Path) -> io::Result<()> {
-    if folder.as_os_str().is_empty() || folder.is_dir() {
-        return Ok(());
-    }
-    let parent = folder.parent().unwrap_or(Path::new("."));
-    make_folder(parent)?;
-    match fs::create_dir(folder) {
-        Err(e) if e.kind() != ErrorKind::AlreadyExists => return Err(e),
-        _ => {}
-    }
-    sync_folder(parent)
+    Root::NONE.make_folder(folder)
 }
 
 /// Durably creates many folders and their parents, syncing each parent only once.
@@ -68,46 +59,94 @@ pub fn make_folders(folders: &[PathBuf]) -> io::Result<()> {
 
 /// Atomically creates a file, through a temporary one, unless the name is taken.
 pub fn create(path: &Path, bytes: &[u8]) -> io::Result<Created> {
-    create_with(path, bytes, |_, _| 0)
+    Root::NONE.create(path, bytes)
 }
 
 /// The same for a file that is unlikely to be read soon, and so bypasses the page cache if it can.
 pub fn create_uncached(path: &Path, bytes: &[u8]) -> io::Result<Created> {
-    create_with(path, bytes, write_direct)
-}
-
-/// `prefix` writes the first bytes, and returns their number.
-fn create_with(path: &Path, bytes: &[u8], prefix: fn(&Path, &[u8]) -> usize) -> io::Result<Created> {
-    let folder = path.parent().unwrap_or(Path::new("."));
-    make_folder(folder)?;
-    let aside = aside_of(path);
-    let written = File::create_new(&aside).and_then(|file| {
-        let done = prefix(&aside, bytes);
-        file.write_all_at(&bytes[done..], done as u64)?;
-        file.sync_all()?;
-        drop(file);
-        fail::fail_point!("store-after-put-write");
-        name_new(&aside, path)
-    });
-    // The temporary name is no longer needed, whatever the outcome.
-    none_if_absent(fs::remove_file(&aside))?;
-    let created = written?;
-    fail::fail_point!("store-after-put-link");
-    sync_folder(folder)?;
-    Ok(created)
+    Root::NONE.create_uncached(path, bytes)
 }
 
 /// Renames a file, unless the new name is taken.
 pub fn rename_new(from: &Path, to: &Path) -> io::Result<Created> {
-    let folder = to.parent().unwrap_or(Path::new("."));
-    make_folder(folder)?;
-    let created = name_new(from, to)?;
-    fail::fail_point!("store-after-move-link");
-    sync_folder(folder)?;
-    if created == Created::New {
-        none_if_absent(fs::remove_file(from))?;
+    Root::NONE.rename_new(from, to)
+}
+
+/// A folder that writes never create. They create the missing folders below it, and fail with `NotFound` if it is gone.
+#[derive(Debug, Clone, Copy)]
+pub struct Root<'a>(Option<&'a Path>);
+
+impl<'a> Root<'a> {
+    /// Writes create all missing folders.
+    pub const NONE: Self = Self(None);
+
+    /// The paths of the writes must begin with `folder`.
+    pub fn new(folder: &'a Path) -> Self {
+        Self(Some(folder))
     }
-    Ok(created)
+
+    /// See [`make_folder`].
+    pub fn make_folder(self, folder: &Path) -> io::Result<()> {
+        if folder.as_os_str().is_empty() || self.0 == Some(folder) || folder.is_dir() {
+            return Ok(());
+        }
+        let parent = folder.parent().unwrap_or(Path::new("."));
+        self.make_folder(parent)?;
+        match fs::create_dir(folder) {
+            Err(e) if e.kind() != ErrorKind::AlreadyExists => return Err(e),
+            _ => {}
+        }
+        sync_folder(parent)
+    }
+
+    /// See [`create`].
+    pub fn create(self, path: &Path, bytes: &[u8]) -> io::Result<Created> {
+        self.create_with(path, bytes, |_, _| 0)
+    }
+
+    /// See [`create_uncached`].
+    pub fn create_uncached(self, path: &Path, bytes: &[u8]) -> io::Result<Created> {
+        self.create_with(path, bytes, write_direct)
+    }
+
+    /// `prefix` writes the first bytes, and returns their number.
+    fn create_with(
+        self,
+        path: &Path,
+        bytes: &[u8],
+        prefix: fn(&Path, &[u8]) -> usize,
+    ) -> io::Result<Created> {
+        let folder = path.parent().unwrap_or(Path::new("."));
+        self.make_folder(folder)?;
+        let aside = aside_of(path);
+        let written = File::create_new(&aside).and_then(|file| {
+            let done = prefix(&aside, bytes);
+            file.write_all_at(&bytes[done..], done as u64)?;
+            file.sync_all()?;
+            drop(file);
+            fail::fail_point!("store-after-put-write");
+            name_new(&aside, path)
+        });
+        // The temporary name is no longer needed, whatever the outcome.
+        none_if_absent(fs::remove_file(&aside))?;
+        let created = written?;
+        fail::fail_point!("store-after-put-link");
+        sync_folder(folder)?;
+        Ok(created)
+    }
+
+    /// See [`rename_new`].
+    pub fn rename_new(self, from: &Path, to: &Path) -> io::Result<Created> {
+        let folder = to.parent().unwrap_or(Path::new("."));
+        self.make_folder(folder)?;
+        let created = name_new(from, to)?;
+        fail::fail_point!("store-after-move-link");
+        sync_folder(folder)?;
+        if created == Created::New {
+            none_if_absent(fs::remove_file(from))?;
+        }
+        Ok(created)
+    }
 }
 
 /// Preserves a file under a second name, unaffected if the first is replaced. Never modify it in place.

@@ -23,6 +23,8 @@ use crate::{codes, paths};
 /// Returns a row's attempt count, including this attempt, from the step id and the row. The default is 1.
 pub type Attempts = Arc<dyn Fn(&str, &RowRef) -> Result<u32> + Send + Sync>;
 
+const USUAL_FOLDER: &str = "dlq";
+
 /// A plan's dead-letter location: its own path, or `dlq` under the store's location.
 pub fn location(store: &str, plan: &Plan) -> String {
     plan.dlq.path.clone().unwrap_or_else(|| usual_location(store))
@@ -30,7 +32,7 @@ pub fn location(store: &str, plan: &Plan) -> String {
 
 /// The default dead-letter location under the store's location.
 pub fn usual_location(store: &str) -> String {
-    format!("{}/dlq", store.trim_end_matches('/'))
+    format!("{}/{USUAL_FOLDER}", store.trim_end_matches('/'))
 }
 
 /// Like [`location`], with connection settings: the plan's own, or the store's.
@@ -60,16 +62,22 @@ pub struct DeadLetterStore {
 impl DeadLetterStore {
     /// Opens a directory (created if it does not exist) or an object-store URL.
     pub fn new(place: impl Into<StoreLocation>, clock: Arc<dyn Clock>) -> Result<Self> {
-        Ok(Self {
-            objects: objects::open(&place.into())?,
-            clock,
-            attempts: None,
-            life: None,
-            published: Arc::default(),
-        })
+        Ok(Self::with_objects(objects::open(&place.into())?, clock))
     }
 
-    #[cfg(test)]
+    /// Opens the [`place`] of a plan's dead letters. It never creates the directory of the store.
+    ///
+    /// # Errors
+    /// As [`place`], and `store-gone` if the dead letters belong in a store whose directory is missing.
+    pub fn of_plan(store: &StoreLocation, plan: &Plan, clock: Arc<dyn Clock>) -> Result<Self> {
+        let place = place(store, plan)?;
+        let objects = match plan.dlq.path {
+            Some(_) => objects::open(&place)?,
+            None => objects::open_in_store(store, USUAL_FOLDER, &place)?,
+        };
+        Ok(Self::with_objects(objects, clock))
+    }
+
     pub(crate) fn with_objects(objects: Arc<dyn Objects>, clock: Arc<dyn Clock>) -> Self {
         Self { objects, clock, attempts: None, life: None, published: Arc::default() }
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use async_trait::async_trait;
 use bytes::Bytes;
 use conveyor_model::{Error, Result};
-use conveyor_objects::files::{self, ASIDE, make_folder, none_if_absent};
+use conveyor_objects::files::{ASIDE, Root, make_folder, none_if_absent};
 
 use super::{Created, Objects};
 use crate::codes;
@@ -17,8 +17,35 @@ use crate::codes;
 pub(crate) struct Local {
     root: PathBuf,
     location: String,
-    /// Device and inode of the root, if it must not be replaced.
-    held: Option<(u64, u64)>,
+    held: Option<Held>,
+}
+
+/// The store's directory, which must be neither replaced nor created again.
+#[derive(Debug, Clone)]
+struct Held {
+    folder: PathBuf,
+    /// Its device and inode.
+    place: (u64, u64),
+}
+
+impl Held {
+    fn new(folder: &Path) -> Result<Self> {
+        let found = fs::canonicalize(folder).and_then(|real| Ok(Self { place: place(&real)?, folder: real }));
+        let found = none_if_absent(found).map_err(|e| failure("open the store's directory", folder, e))?;
+        found.ok_or_else(|| gone(folder))
+    }
+
+    /// The directory may be moved during `work`, which would then take a stored object for a missing one.
+    fn guard<T>(&self, work: impl FnOnce(Root<'_>) -> Result<T>) -> Result<T> {
+        self.check()?;
+        let done = work(Root::new(&self.folder));
+        self.check()?;
+        done
+    }
+
+    fn check(&self) -> Result<()> {
+        if place(&self.folder).ok() == Some(self.place) { Ok(()) } else { Err(gone(&self.folder)) }
+    }
 }
 
 impl Local {
@@ -37,9 +64,16 @@ impl Local {
 
     /// Pins the root directory, so that a replacement is detected.
     pub(crate) fn held(mut self) -> Result<Self> {
-        let found = place(&self.root).map_err(|e| failure("open the store's directory", &self.root, e))?;
-        self.held = Some(found);
+        self.held = Some(Held::new(&self.root)?);
         Ok(self)
+    }
+
+    /// Opens the folder `name` of a store's directory, and pins that directory.
+    pub(crate) fn in_store(store: &Path, name: &str, location: &str) -> Result<Self> {
+        let held = Held::new(store)?;
+        let root = held.folder.join(name);
+        held.guard(|store| store.make_folder(&root).map_err(|e| failure("create a folder", &root, e)))?;
+        Ok(Self { root, location: location.to_owned(), held: Some(held) })
     }
 
     fn path(&self, key: &str) -> PathBuf {
@@ -51,15 +85,16 @@ impl Local {
         &self,
         what: &'static str,
         key: &str,
-        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(Root<'_>, &Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T> {
         let path = self.path(key);
-        let (root, held) = (self.root.clone(), self.held);
+        let held = self.held.clone();
         let done = tokio::task::spawn_blocking(move || {
-            if held.is_some_and(|held| place(&root).ok() != Some(held)) {
-                return Err(gone(&root));
+            let work = |root: Root<'_>| work(root, &path).map_err(|e| failure(what, &path, e));
+            match held {
+                Some(held) => held.guard(work),
+                None => work(Root::NONE),
             }
-            work(&path).map_err(|e| failure(what, &path, e))
         })
         .await;
         done.unwrap_or_else(|e| {
@@ -73,10 +108,11 @@ impl Local {
 impl Objects for Local {
     async fn create(&self, key: &str, bytes: Bytes) -> Result<Created> {
         // State is read only after a restart.
-        let create = if key.ends_with(".state") { files::create_uncached } else { files::create };
-        self.blocking("write an object", key, move |path| {
+        let is_state = key.ends_with(".state");
+        self.blocking("write an object", key, move |root, path| {
+            let create = if is_state { Root::create_uncached } else { Root::create };
             fail::fail_point!("store-before-put");
-            let created = retry_if_folder_removed(|| create(path, &bytes));
+            let created = retry_if_folder_removed(|| create(root, path, &bytes));
             fail::fail_point!("store-after-put");
             created
         })
@@ -84,14 +120,14 @@ impl Objects for Local {
     }
 
     async fn get(&self, key: &str) -> Result<Option<Bytes>> {
-        self.blocking("read an object", key, |path| {
+        self.blocking("read an object", key, |_, path| {
             none_if_absent(fs::read(path)).map(|b| b.map(Bytes::from))
         })
         .await
     }
 
     async fn size(&self, key: &str) -> Result<Option<u64>> {
-        self.blocking("inspect an object", key, |path| {
+        self.blocking("inspect an object", key, |_, path| {
             none_if_absent(fs::metadata(path)).map(|m| m.map(|m| m.len()))
         })
         .await
@@ -99,9 +135,9 @@ impl Objects for Local {
 
     async fn rename(&self, from: &str, to: &str) -> Result<Created> {
         let to = self.path(to);
-        self.blocking("publish an object", from, move |from| {
+        self.blocking("publish an object", from, move |root, from| {
             fail::fail_point!("store-before-move");
-            let renamed = retry_if_folder_removed(|| files::rename_new(from, &to));
+            let renamed = retry_if_folder_removed(|| root.rename_new(from, &to));
             fail::fail_point!("store-after-move");
             renamed
         })
@@ -110,7 +146,7 @@ impl Objects for Local {
 
     async fn delete(&self, key: &str) -> Result<()> {
         let root = self.root.clone();
-        self.blocking("delete an object", key, move |path| {
+        self.blocking("delete an object", key, move |_, path| {
             fail::fail_point!("store-before-delete");
             none_if_absent(fs::remove_file(path))?;
             remove_empty_folders(&root, path);
@@ -121,7 +157,7 @@ impl Objects for Local {
 
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>> {
         let root = self.root.clone();
-        self.blocking("list objects", prefix, move |folder| {
+        self.blocking("list objects", prefix, move |_, folder| {
             let mut found = Vec::new();
             walk(&root, folder, &mut found)?;
             found.sort();
@@ -203,4 +239,38 @@ fn failure(what: &str, path: &Path, cause: io::Error) -> Error {
         _ => Error::runtime(codes::STORE_IO, format!("could not {what}")),
     };
     error.because(cause).in_split(path.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_store_that_is_moved_during_an_operation_is_not_created_again() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = dir.path().join("store");
+        let moved = dir.path().join("moved");
+        let own = Local::open(&store, "store").and_then(Local::held).expect("it opens");
+        let letters = Local::in_store(&store, "dlq", "store/dlq").expect("it opens");
+        let operations: [fn(Root<'_>, &Path) -> io::Result<()>; 3] = [
+            |root, path| root.create(path, b"1").map(drop),
+            |root, path| root.rename_new(&path.with_extension("staged"), path).map(drop),
+            |_, path| none_if_absent(fs::read(path)).map(drop),
+        ];
+        for objects in [own, letters] {
+            for operation in operations {
+                let paths = [store.clone(), moved.clone()];
+                let done = objects.blocking("test", "a/b", move |root, path| {
+                    fs::rename(&paths[0], &paths[1])?;
+                    operation(root, path)
+                });
+                assert_eq!(done.await.expect_err("it is gone").code(), codes::STORE_GONE);
+                let opened = Local::in_store(&store, "dlq", "store/dlq");
+                assert_eq!(opened.expect_err("it is gone").code(), codes::STORE_GONE);
+                assert!(!store.exists());
+                fs::rename(&moved, &store).expect("it comes back");
+            }
+            assert_eq!(objects.create("a/b", Bytes::new()).await.expect("it is back"), Created::New);
+        }
+    }
 }

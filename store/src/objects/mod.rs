@@ -65,6 +65,18 @@ pub(crate) fn open_held(place: &StoreLocation) -> Result<Arc<dyn Objects>> {
     }
 }
 
+/// Opens `place`, which is the folder `name` of an open store. The store's directory is pinned as by [`open_held`].
+pub(crate) fn open_in_store(
+    store: &StoreLocation,
+    name: &str,
+    place: &StoreLocation,
+) -> Result<Arc<dyn Objects>> {
+    match local_path(&store.location) {
+        Some(path) => Ok(Arc::new(Local::in_store(path, name, &place.location)?)),
+        None => open(place),
+    }
+}
+
 /// Opens a directory or an object-store URL. A directory that does not exist is not created, and has no objects.
 pub(crate) fn open_existing(place: &StoreLocation) -> Result<Arc<dyn Objects>> {
     match local_path(&place.location) {

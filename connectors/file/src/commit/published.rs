@@ -37,7 +37,11 @@ pub(super) async fn ledgers(target: &Target) -> Result<Vec<String>> {
             let names = aside(root.join(RESERVED), |folder| {
                 let mut names = Vec::new();
                 for entry in std::fs::read_dir(folder)? {
-                    names.extend(entry?.file_name().into_string());
+                    let entry = entry?;
+                    // The temporary file of a lock has a name like that of a ledger.
+                    if entry.path().is_dir() {
+                        names.extend(entry.file_name().into_string());
+                    }
                 }
                 Ok(names)
             });
@@ -145,5 +149,20 @@ impl Listings {
         }
         // An earlier version may have encoded the name differently.
         Ok(self.0[folder].contains(name) || target.exists_encoded(path).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_temporary_file_of_a_killed_run_is_no_ledger() {
+        let dir = tempfile::tempdir().unwrap();
+        let reserved = dir.path().join(RESERVED);
+        std::fs::create_dir_all(reserved.join("default.sales.out")).unwrap();
+        std::fs::write(reserved.join(".turn-0123456789abcdef-1234.tmp~"), "").unwrap();
+        let target = Target::Local(Arc::new(dir.path().to_owned()));
+        assert_eq!(ledgers(&target).await.unwrap(), ["default.sales.out"]);
     }
 }

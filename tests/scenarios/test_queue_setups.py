@@ -102,18 +102,26 @@ def test_a_failed_start_releases_the_messages_that_are_still_on_their_way(server
 
 
 def test_a_reconnect_repeats_no_message_without_an_id(server, job):
-    queue, api = RabbitMq(server("rabbitmq")), Api(200)
+    class CuttingApi(Api):
+        """An idle source may ask for a checkpoint at any time. None can cover a turn while its last row has no answer."""
+
+        def answer(self, request, body):
+            if json.loads(body)["n"] in (1, 2):
+                proxy.delay = None
+                proxy.cut()
+            return super().answer(request, body)
+
+    queue, api = RabbitMq(server("rabbitmq")), CuttingApi(200)
     proxy = queue.proxied()
     job.define(queue.source(uniqueIds=False, commitDelay="1h"), api.sink, mode="streaming", checkpoint={"interval": "1h"}).start()
     for turn in 1, 2, 3:
+        # With all messages waiting, the source is not idle between the returned ones and the new ones.
         queue.publish([{"n": 0}] * 4 + [{"n": turn}], message_id=None)
+        proxy.delay = 0
         job.until(lambda turn=turn: turn in api.numbers)
         if turn < 3:
             # A broker may return messages only after the source has reconnected. If new ones overtake them, they repeat.
-            proxy.delay = None
-            proxy.cut()
             job.until(lambda turn=turn: queue.count() == 5 * turn)
-            proxy.delay = 0
     job.stop()
     assert sorted(api.numbers) == [0] * 12 + [1, 2, 3]
 

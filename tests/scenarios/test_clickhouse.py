@@ -41,6 +41,23 @@ def test_an_insert_without_a_clear_answer_arrives_once(ch, job):
     assert not left and ch.numbers() == list(range(100))
 
 
+@pytest.mark.parametrize("arrives", [True, False])
+def test_a_job_that_was_killed_during_an_insert_can_be_reset(arrives, ch, job):
+    def kill(send):
+        if arrives:
+            send()
+        job.started[-1].kill()
+
+    intercept(ch, "deduplication_token", lambda send: send(), kill)
+    job.add(numbered(0, 5))
+    job.define(sink=ch.at(), edition=2).run()
+    job.add(numbered(5, 8))
+    assert job.start().wait(120) == -9
+    assert ch.count() == (8 if arrives else 5)
+    job.run("run", "--reset")
+    assert ch.numbers() == list(range(8))
+
+
 def test_another_writer_does_not_prevent_a_repeat(ch, job):
     left = intercept(ch, "deduplication_token", lambda send: send() and ch("INSERT INTO t (n) VALUES (-1)") or None)
     job.add(numbered(0, 5))

@@ -157,12 +157,7 @@ class User:
             self.target_of[self.name] = self.dice.choice(self.targets)
         into = self.target_of[self.name]
         file = self.manifest("job", [{"filter": f"n > -{self.dice.randint(1, 2)}"}], into.sink, laterRuns="incremental")
-        # A reset empties a table before its run, so the rows whose input is there at that time are superseded.
-        present = {json.loads(one.read_text())["n"] for one in self.input_files()}
-        before = self.published[into.name]
         self.start(file, into, *flags)
-        if not into.has_files:
-            self.owed[into.name] -= {row[0] for row in before - into.published()} & present
 
     def reset(self):
         self.job("--reset")

@@ -74,14 +74,36 @@ def test_a_copy_of_a_project_does_not_destroy_the_first_ones_rows(out, more, tra
 
 
 @each_table
-def test_a_reset_deletes_only_what_it_writes_again(out, trashed, job):
+def test_a_reset_moves_the_rows_of_a_table_to_the_trash(out, trashed, job):
     job.add(numbered(0, 2))
     job.define(sink=out.sink, edition=2).run()
-    job.run(*RESET)
-    assert entries(job) == []
+    assert (trashed(job.run(*RESET)), out.numbers()) == ([0, 1], [0, 1])
     only_input(job, [{"n": 2}])
     job.fails("--accept-state-loss moves them to the trash", *RESET)
     assert (trashed(job.run(*RESET, "--accept-state-loss")), out.numbers()) == ([0, 1], [2])
+
+
+@pytest.mark.parametrize("out", ["ch", "lake"], indirect=True)
+def test_a_reset_keeps_a_partition_that_another_pipeline_has_replaced_with_as_many_rows(out, trashed, job, other, request):
+    if "clickhouse" in out.sink:
+        request.getfixturevalue("ch")("CREATE TABLE t (n Int64) ENGINE = MergeTree PARTITION BY n % 3 ORDER BY n")
+    partitions = {"partitionBy": ["truncate(10, n)"]} if "iceberg" in out.sink else {}
+    job.add([{"n": 0}, {"n": 10}, {"n": 20}])
+    job.define(sink=out.having(**partitions), edition=2).run()
+    other.add([{"n": 3}])
+    other.name = "other"
+    other.define(sink=out.having(existing="replacePartitions", **partitions), edition=2).run()
+    assert out.numbers() == [3, 10, 20]
+    assert (trashed(job.run(*RESET)), out.numbers()) == ([3, 10, 20], [0, 10, 20])
+
+
+def test_a_reset_keeps_a_row_that_was_edited_by_hand(pg, job):
+    job.add([{"n": 1}])
+    job.define(sink=in_postgres(pg), edition=2).run()
+    pg.execute("UPDATE t SET n = 2")
+    job.run(*RESET)
+    [entry] = entries(job)
+    assert pg.execute(entry["query"]).fetchall() == [(2,)]
 
 
 @each_table
@@ -229,7 +251,8 @@ def test_values_that_someone_else_has_entered_are_not_superseded(later_runs, fla
     pg.execute("CREATE TABLE t (id serial, n int, loaded timestamptz DEFAULT now(), note text)")
     job.add(numbered(0, 3))
     job.define(sink={"postgres": {"url": pg.url, "password": PASSWORD, "table": "t"}}, edition=2, laterRuns=later_runs).run()
-    assert job.run("run", "--quiet", *flags) == ""
+    # A reset always uses the trash.
+    assert bool(job.run("run", "--quiet", *flags)) == bool(flags)
     pg.execute("UPDATE t SET note = 'checked' WHERE n = 1")
     query = re.search(r"SELECT \* FROM [^`]*", job.run("run", *flags))[0]
     assert pg.execute(f"SELECT n, note FROM ({query}) kept WHERE note IS NOT NULL").fetchall() == [(1, "checked")]

@@ -115,8 +115,6 @@ impl<T: TableTrash> Trash for Opened<T> {
 pub struct Policy {
     /// See [`Committer::set_trash_retention`](conveyor_model::sink::Committer::set_trash_retention).
     pub retention: Retention,
-    /// See [`Committer::supersede_earlier_output`](conveyor_model::sink::Committer::supersede_earlier_output).
-    pub is_superseded: bool,
 }
 
 impl Policy {
@@ -128,9 +126,6 @@ impl Policy {
         cause: Cause,
         table: impl Display,
     ) -> Option<TableRecord> {
-        if cause == Cause::Reset && self.is_superseded {
-            return None;
-        }
         let (unique, now_us) = (uuid::Uuid::new_v4().to_string(), context.clock.wall_us());
         let removal = Record::new((&context.pipeline, life), cause, &unique, self.retention, now_us)?;
         Some(TableRecord { removal, table: table.to_string(), rows: 0 })

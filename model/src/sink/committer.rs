@@ -86,7 +86,7 @@ pub trait Committer: Send {
     fn keep_earlier_output(&mut self) {}
 
     /// Says that the sources have all input of the output from before the last reset, so a sink that replaces this output needs no
-    /// [trash](crate::trash). Called before anything is committed or cleared.
+    /// [trash](crate::trash). Called before anything is committed. It does not apply to [`Self::clear`].
     fn supersede_earlier_output(&mut self) {}
 
     /// Sets how long removed output stays in the [trash](crate::trash). Called before anything is removed.
@@ -138,6 +138,12 @@ pub trait Committer: Send {
     /// As for [`Committer::ledger`].
     async fn clearable(&mut self) -> Result<Option<Clearable>> {
         Ok(None)
+    }
+
+    /// Whether the target may have rows of the epoch after the one that [`Self::ledger`] has last read.
+    /// That is so after an interrupted commit, if the sink cannot write its rows and its ledger in one step.
+    fn has_partial_commit(&self) -> bool {
+        false
     }
 
     /// Removes the rows and then the ledger, so that the pipeline can start over. The caller has checked that the user wants this.

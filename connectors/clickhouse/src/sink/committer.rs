@@ -395,8 +395,8 @@ impl Committer for Publisher {
         Ok(Some(Clearable::Table(ddl::count(&self.client, &self.config.name()?).await?)))
     }
 
-    fn supersede_earlier_output(&mut self) {
-        self.policy.is_superseded = true;
+    fn has_partial_commit(&self) -> bool {
+        self.state.current.is_some()
     }
 
     fn set_trash_retention(&mut self, retention: Retention) {

@@ -389,10 +389,6 @@ impl Committer for Publisher {
         Ok(Some(Clearable::Table(rows_of(&self.live(&table).await?))))
     }
 
-    fn supersede_earlier_output(&mut self) {
-        self.policy.is_superseded = true;
-    }
-
     fn set_trash_retention(&mut self, retention: Retention) {
         self.policy.retention = retention;
     }

@@ -381,10 +381,6 @@ impl Committer for Publisher {
         Ok(Some(Clearable::Table(target::count(&self.take_connection().await?, &self.settings.table).await?)))
     }
 
-    fn supersede_earlier_output(&mut self) {
-        self.trash.is_superseded = true;
-    }
-
     fn set_trash_retention(&mut self, retention: Retention) {
         self.trash.retention = retention;
     }
@@ -397,9 +393,7 @@ impl Committer for Publisher {
         if target::count(&connection, &settings.table).await? > 0 {
             // The rows stay if the run could not write new ones.
             let table = Target::open(&connection, settings, &context.schema).await?.table;
-            let mut policy = self.trash;
-            policy.is_superseded &=
-                !trash::has_other_values(&connection, settings, &context.schema, &table).await?;
+            let policy = self.trash;
             if let Some(record) = policy.record(context, &life, Cause::Reset, &settings.table) {
                 trashed = trash::keep(&connection, settings, policy, record, (&table, "true")).await?;
             }

@@ -10,7 +10,7 @@ mod outcome;
 mod rebuild;
 mod replaced;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use conveyor_model::log::PipelineState;
 use conveyor_model::plan::{NodeOutput, Plan};
@@ -19,7 +19,6 @@ use conveyor_model::reset::Superseded;
 use conveyor_model::{Incarnation, NodeId, Result};
 
 pub(super) use self::orders::Orders;
-use self::outcome::Outcome;
 use super::input::MissingInput;
 use super::{Checks, Request};
 
@@ -27,8 +26,9 @@ use super::{Checks, Request};
 #[derive(Debug)]
 pub(super) struct Removals {
     orders: Orders,
-    /// The nodes of the sinks whose targets are cleared before the reset, and what becomes of their rows.
-    cleared: BTreeMap<NodeId, Outcome>,
+    /// The nodes of the sinks whose targets are cleared before the reset.
+    /// Their rows always go to the trash: a table does not record who wrote a row, and another writer may have kept the count equal.
+    cleared: BTreeSet<NodeId>,
     /// The names of the sinks that replace their output during the run, and need no trash for it.
     superseded: BTreeSet<String>,
     /// A new value for [`Store::missing_input`](conveyor_store::Store::missing_input).
@@ -47,13 +47,13 @@ pub(super) async fn orders(checks: &Checks<'_>, given: Request<'_>) -> Result<Or
 pub(super) async fn list(checks: &Checks<'_>, request: Request<'_>, orders: Orders) -> Result<Removals> {
     let Request { state, plan, accept, .. } = request;
     let mut all =
-        Removals { orders, cleared: BTreeMap::new(), superseded: BTreeSet::new(), missing_input: None };
+        Removals { orders, cleared: BTreeSet::new(), superseded: BTreeSet::new(), missing_input: None };
     if is_rebuild(plan) {
         all.missing_input = rebuild::check(checks, request).await?;
     } else if accept.reset {
         all.cleared = cleared::choose(checks, request, &all.orders).await?;
         let mut rest = plan.clone();
-        for node in all.cleared.keys() {
+        for node in &all.cleared {
             rest.nodes[node.0 as usize].output = NodeOutput::Edges;
         }
         if state.committed.is_some() || !all.cleared.is_empty() {
@@ -85,12 +85,8 @@ impl Removals {
     ) -> Result<()> {
         let id = &plan.pipeline;
         let after = PipelineState { forgotten: state.newest_published(), ..state.clone() };
-        for (node, sink) in plan.sinks() {
-            let Some(outcome) = self.cleared.get(&node.id) else { continue };
+        for (node, sink) in plan.sinks().filter(|(node, _)| self.cleared.contains(&node.id)) {
             let mut target = checks.targets.open(plan, (node, sink), &after).await?;
-            if *outcome == Outcome::Deleted {
-                target.supersede_earlier_output();
-            }
             target.clear().await.map_err(|e| e.at(&sink.name))?;
         }
         self.orders.record(checks, id).await?;

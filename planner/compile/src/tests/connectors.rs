@@ -131,6 +131,7 @@ pub(super) struct Target {
     /// A folder knows which rows are the pipeline's. A table can only count all of them.
     pub(super) is_folder: bool,
     pub(super) ledger: Option<Epoch>,
+    pub(super) has_partial_commit: bool,
     pub(super) owner: Option<String>,
     pub(super) rows: u64,
     /// Those of `rows` that are from before the last reset.
@@ -250,6 +251,10 @@ impl Committer for Target {
     async fn clearable(&mut self) -> Result<Option<Clearable>> {
         let rows = if self.is_folder { Clearable::Listed(self.rows) } else { Clearable::Table(self.rows) };
         self.answer("clearable", Some(rows)).await
+    }
+
+    fn has_partial_commit(&self) -> bool {
+        self.has_partial_commit
     }
 
     async fn clear(&mut self) -> Result<()> {

@@ -123,6 +123,21 @@ async fn a_table_is_cleared_only_if_all_its_rows_can_be_written_again() {
     check(admit, &[table, reset_replaces, reset], &rows).await;
 }
 
+fn partial_commit(case: &mut Case) {
+    case.target.has_partial_commit = true;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_rows_of_an_interrupted_commit_are_the_jobs_own() {
+    let rows = [
+        row(&[partial_commit], Allowed("clears")),
+        row(&[partial_commit, shared], Refused(codes::ROWS_AGAIN, "it has 12 rows")),
+        // The commit has not begun, so some of the rows are another writer's.
+        row(&[], Refused(codes::ROWS_AGAIN, "it has 10 rows")),
+    ];
+    check(admit, &[table, reset_replaces, reset, unpublished, no_ledger], &rows).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_reset_leaves_the_pipeline_able_to_start() {
     let ahead = Refused(codes::LEDGER_AHEAD, "nothing was reset");

@@ -1,13 +1,12 @@
 //! Chooses the targets that a reset clears: those of a lost data directory, and tables that hold only the job's earlier rows.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use conveyor_model::plan::{Node, SinkPlan};
 use conveyor_model::rebuild::Clearable;
 use conveyor_model::{Epoch, Error, NodeId, Result};
 
-use super::Orders;
-use super::outcome::{self, Outcome};
+use super::{Orders, outcome};
 use crate::answer::{Answer, ask, if_usable};
 use crate::codes;
 use crate::start::{Checks, Request, input};
@@ -19,15 +18,26 @@ enum Content {
     /// A table with rows, in which the reset is to replace those of the job.
     Table {
         rows: u64,
-        ledger: Option<Epoch>,
+        ledger: Ledger,
     },
     NothingToClear,
+}
+
+/// What the ledger of a table says.
+#[derive(Clone, Copy)]
+struct Ledger {
+    /// The newest epoch that is complete in the table.
+    epoch: Option<Epoch>,
+    /// The table may have any part of the next epoch.
+    has_partial_commit: bool,
 }
 
 /// What the job has written to a table since its last reset.
 struct Written {
     node: Node,
     rows: u64,
+    /// Further rows, which an interrupted commit may or may not have added.
+    rows_in_doubt: u64,
 }
 
 struct Facts {
@@ -50,18 +60,18 @@ pub(super) async fn choose(
     checks: &Checks<'_>,
     request: Request<'_>,
     orders: &Orders,
-) -> Result<BTreeMap<NodeId, Outcome>> {
-    let mut cleared = BTreeMap::new();
+) -> Result<BTreeSet<NodeId>> {
+    let mut cleared = BTreeSet::new();
     for (node, sink) in request.plan.sinks() {
         let facts = gather(checks, request, (node, sink), orders).await?;
-        let outcome = match decide(request, sink, facts)? {
+        match decide(request, sink, facts)? {
             Decision::Leave => continue,
-            Decision::Clear => Outcome::Trashed,
+            Decision::Clear => {}
             Decision::ClearIfReadable(writer) => {
-                outcome::decide(request, sink, "the table", &input::verify(checks, request, &writer).await)?
+                outcome::decide(request, sink, "the table", &input::verify(checks, request, &writer).await)?;
             }
-        };
-        cleared.insert(node.id, outcome);
+        }
+        cleared.insert(node.id);
     }
     Ok(cleared)
 }
@@ -82,8 +92,9 @@ async fn gather(
     let question = async {
         let mut committer = checks.targets.open(request.plan, (node, sink), state).await?;
         // A file sink also checks its output here, which the later checks report.
-        let ledger = if_usable(committer.ledger().await)?.flatten();
-        let is_foreign = ledger > state.newest_published()
+        let epoch = if_usable(committer.ledger().await)?.flatten();
+        let ledger = Ledger { epoch, has_partial_commit: committer.has_partial_commit() };
+        let is_foreign = epoch > state.newest_published()
             || committer.owner().await?.is_some_and(|life| life != state.life);
         let clearable = if is_foreign || replaces { committer.clearable().await? } else { None };
         Ok(match clearable {
@@ -103,12 +114,11 @@ async fn gather(
     Ok(Facts { is_permitted, content, written })
 }
 
-/// `ledger` is the newest epoch in the target of `sink`.
 async fn written(
     checks: &Checks<'_>,
     request: Request<'_>,
     sink: &SinkPlan,
-    ledger: Option<Epoch>,
+    ledger: Ledger,
 ) -> Result<Option<Written>> {
     let Request { state, old, registry, .. } = request;
     let Some((last, before)) = checks.checkpoint(state, old).await? else { return Ok(None) };
@@ -116,10 +126,11 @@ async fn written(
         return Ok(None);
     };
     let total = last.totals.get(&node.name).map_or(0, |totals| totals.rows_out);
-    let is_published = state.is_settled() || ledger >= Some(last.epoch);
+    let is_published = state.is_settled() || ledger.epoch >= Some(last.epoch);
     let pending: u64 =
         last.staged(&node.name).iter().filter(|_| !is_published).map(|object| object.rows).sum();
-    Ok(Some(Written { node: node.clone(), rows: total.saturating_sub(pending) }))
+    let rows_in_doubt = if ledger.has_partial_commit { pending } else { 0 };
+    Ok(Some(Written { node: node.clone(), rows: total.saturating_sub(pending), rows_in_doubt }))
 }
 
 fn decide(request: Request<'_>, sink: &SinkPlan, facts: Facts) -> Result<Decision> {
@@ -136,7 +147,7 @@ fn decide(request: Request<'_>, sink: &SinkPlan, facts: Facts) -> Result<Decisio
         Content::Foreign(Clearable::Listed(_)) if request.accept.state_loss => Ok(Decision::Clear),
         Content::Foreign(_) | Content::NothingToClear => Ok(Decision::Leave),
         Content::Table { rows, ledger } => {
-            decide_table(request, rows, ledger, facts.written).map_err(|error| error.at(&sink.name))
+            decide_table(request, rows, ledger.epoch, facts.written).map_err(|error| error.at(&sink.name))
         }
     }
 }
@@ -154,7 +165,7 @@ fn decide_table(
         }
         return Ok(Decision::Leave);
     };
-    if request.is_running() || rows != written.rows {
+    if request.is_running() || !(written.rows..=written.rows + written.rows_in_doubt).contains(&rows) {
         return Err(shared_table(rows, written.rows));
     }
     if request.accept.state_loss || request.was_rebuild() {

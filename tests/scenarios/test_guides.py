@@ -95,7 +95,11 @@ def test_charges_are_read_in_pages_and_a_late_one_is_added_once(job, monkeypatch
         return json_answer({"object": "list", "data": listed[:limit], "has_more": len(listed) > limit})
 
     def poll():
-        job.run("run", "--drain-when-idle", "100ms")
+        queries.clear()
+        job.start()
+        # Planning asks for a first page, and so does each poll. The second poll begins after the first has ended.
+        job.until(lambda: sum("starting_after" not in query for query in queries) >= 3)
+        job.stop()
         return sorted(written(job, "out/apis/charges"), key=lambda row: row["amount"])
 
     monkeypatch.setenv("STRIPE_KEY", "sk_test")
@@ -107,10 +111,9 @@ def test_charges_are_read_in_pages_and_a_late_one_is_added_once(job, monkeypatch
     charges.append({"id": "ch_new", "created": newest + 1, "amount": 251})
     expected = charges[1:]
     charges[249] = charges[249] | {"amount": 999}
-    queries.clear()
     assert poll() == expected
-    # Planning asks for the first page, to infer the columns. Then each poll starts ten minutes back.
     assert queries[0] == {"limit": "100"}
+    # Each poll starts at the last charge that is at least ten minutes older than the newest.
     assert {query["created[gte]"] for query in queries[1:]} == {str(newest - 600)}
 
 

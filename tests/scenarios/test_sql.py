@@ -32,6 +32,8 @@ def test_seeded_queries(seed, job, db, monkeypatch):
     if seed % 4 == 0:
         # State spills to disk.
         pretend_memory(job, monkeypatch, 4)
+    # DuckDB 2.0 rewrites `date_trunc('hour', day) >= TIMESTAMP '2026-03-08 00:30:00'` so that it is true for that day's midnight.
+    db.execute("SET disabled_optimizers = 'expression_rewriter'")
     dice = Queries(seed, list("aaabbc"))
     compare(job, db, varied_tables(db, dice).statements(), seeded_queries(dice, BATCH), "--parallelism", str(1 + seed % 3))
 

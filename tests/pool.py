@@ -15,6 +15,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 TIMES = ROOT / "tests/results/times.tsv"
+FULL_TIMES = ROOT / "tests/results/times-full.tsv"
 FAULTS = ROOT / "tests/faults.txt"
 FULL_ONLY = ROOT / "tests/full-only.txt"
 # With these variables, a test need not ask cargo for the programs.
@@ -54,15 +55,24 @@ def listed(file: Path) -> list[str]:
     return [line for line in file.read_text().splitlines() if line and not line.startswith("#")]
 
 
-def recorded() -> dict[str, tuple[float, float]]:
-    """The wall and CPU seconds of each test. The CPU time is `nan` if it was not measured."""
-    rows = (line.split("\t") for line in TIMES.read_text().splitlines()[1:])
+def times_file() -> Path:
+    """`tests/suites --full` sets ALL_CASES."""
+    return FULL_TIMES if "ALL_CASES" in os.environ else TIMES
+
+
+def times_in(file: Path) -> dict[str, tuple[float, float]]:
+    rows = (line.split("\t") for line in file.read_text().splitlines()[1:])
     return {name: (float(seconds), float(cpu)) for name, seconds, cpu in rows}
 
 
+def recorded() -> dict[str, tuple[float, float]]:
+    """The wall and CPU seconds of each test. The CPU time is `nan` if it was not measured."""
+    return times_in(TIMES) | times_in(times_file())
+
+
 def record(outcomes: list[Outcome]) -> None:
-    times = recorded() | {one.name: (one.seconds, one.cpu_seconds) for one in outcomes if one.failure is None}
-    TIMES.write_text("test\tseconds\tCPU seconds\n" + "".join(f"{name}\t{wall:.0f}\t{cpu:.0f}\n" for name, (wall, cpu) in sorted(times.items())))
+    times = times_in(times_file()) | {one.name: (one.seconds, one.cpu_seconds) for one in outcomes if one.failure is None}
+    times_file().write_text("test\tseconds\tCPU seconds\n" + "".join(f"{name}\t{wall:.0f}\t{cpu:.0f}\n" for name, (wall, cpu) in sorted(times.items())))
 
 
 def failure_of(status: int, output: str) -> str | None:

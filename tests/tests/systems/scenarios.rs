@@ -71,9 +71,36 @@ fn trash_in_a_cluster() {
     pytest(&["test_trash_cluster.py"]);
 }
 
-#[test]
-fn trash_sequences() {
-    pytest(&["test_trash_sequences.py"]);
+/// One test for each kind of target, so that a full run works on several at once.
+mod trash_sequences {
+    fn run(selection: &str) {
+        super::pytest(&["test_trash_sequences.py", &format!("-k={selection}")]);
+    }
+
+    #[test]
+    fn in_a_folder() {
+        run("-folder-");
+    }
+
+    #[test]
+    fn in_s3() {
+        run("-s3-");
+    }
+
+    #[test]
+    fn in_postgres() {
+        run("-pg-");
+    }
+
+    #[test]
+    fn in_clickhouse() {
+        run("-ch-");
+    }
+
+    #[test]
+    fn in_other_targets() {
+        run("not (-folder- or -s3- or -pg- or -ch-)");
+    }
 }
 
 #[test]
@@ -98,12 +125,17 @@ fn supervision() {
 
 #[test]
 fn rebuilds() {
-    pytest(&[
-        "test_rebuild_inputs.py",
-        "test_rebuild_outputs.py",
-        "test_rebuild_ratio.py",
-        "test_rebuild_sequences.py",
-    ]);
+    pytest(&["test_rebuild_inputs.py", "test_rebuild_outputs.py", "test_rebuild_ratio.py"]);
+}
+
+#[test]
+fn rebuild_sequences() {
+    pytest(&["test_rebuild_sequences.py"]);
+}
+
+#[test]
+fn examples_of_the_guides() {
+    pytest(&["test_guides.py"]);
 }
 
 #[test]

@@ -51,7 +51,7 @@ def operator_killed_in_changes() -> None:
     """The same while routers are added, removed, replaced and upgraded."""
     with under_load(shared(), "changes") as load, exit_after_each_write():
         routers.scale(load.cluster, 5, 3)
-        routers.lose_volume(load.cluster)
+        routers.lose_volume(load.cluster, load.cluster.leader())
         routers.roll(load.cluster, "conveyor:other")
 
 

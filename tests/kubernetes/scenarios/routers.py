@@ -22,12 +22,21 @@ def scale(cluster: Cluster, *counts: int) -> None:
         used |= added
 
 
-def lose_volume(cluster: Cluster) -> None:
-    pod, before = cluster.leader(), cluster.members()
+def lose_volume(cluster: Cluster, pod: str) -> None:
+    before = until("members", cluster.members)
     cluster.space.kubectl(f"delete --wait=false persistentvolumeclaim/raft-{pod} pod/{pod}")
     until(f"a new id of {pod}", lambda: cluster.members().get(pod) not in (None, before[pod]), lambda: cluster.status)
     cluster.settle()
     assert until("members", cluster.members) | {pod: before[pod]} == before
+
+
+def spread(cluster: Cluster) -> None:
+    """Routers that are scheduled while a shared claim is provisioned go to the node of its first pod, and their volumes keep them there."""
+    nodes = lambda: {name: pod["spec"]["nodeName"] for name, pod in cluster.pods("router").items()}
+    for pod in nodes():
+        if list(nodes().values()).count(nodes()[pod]) > 1:
+            lose_volume(cluster, pod)
+    assert len(set(nodes().values())) == 3, nodes()
 
 
 def roll(cluster: Cluster, image: str) -> None:
@@ -73,7 +82,7 @@ def scale_both() -> None:
 def lost_volume() -> None:
     """The leader loses its volume, and returns as a new member."""
     with under_load(shared(), "volume") as load:
-        lose_volume(load.cluster)
+        lose_volume(load.cluster, load.cluster.leader())
 
 
 def upgrade() -> None:
@@ -84,6 +93,7 @@ def upgrade() -> None:
 
 def node_drained() -> None:
     """The leader's node is drained. While its router is away, the disruption budget protects the other two."""
+    spread(shared())
     with under_load(shared(), "drained") as load:
         cluster, leader = load.cluster, load.cluster.leader()
         node = cluster.pods("router")[leader]["spec"]["nodeName"]

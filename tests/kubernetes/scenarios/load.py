@@ -25,7 +25,10 @@ def write_rows(file: Path, rows: Iterable[Json]) -> None:
 
 
 def read_rows(folder: Path) -> list[Json]:
-    return [json.loads(line) for file in folder.glob("*.ndjson") for line in file.read_text().splitlines()]
+    """A rollback can move a file away after it was listed. Then the folder is listed again."""
+    while True:
+        with contextlib.suppress(FileNotFoundError):
+            return [json.loads(line) for file in folder.glob("*.ndjson") for line in file.read_text().splitlines()]
 
 
 def assert_same(what: str, actual: Iterable[object], expected: Iterable[object]) -> None:

@@ -85,8 +85,9 @@ def test_a_join_of_few_rows_has_one_subtask_and_skips_row_groups(job, db):
     compare(job, db, views, [(few, False), (few.replace("< 20", "< 0"), False)])
 
 
-def test_a_join_whose_duplicates_do_not_matter_only_filters(job, db):
-    views, dice = "".join(f"CREATE VIEW {one['name']} AS FROM '{one['name']}.parquet';" for one in shop(db)), random.Random(SEED)
+@pytest.mark.parametrize("seed", range(SEED, SEED + max(1, QUERIES // 4 // BATCH)))
+def test_a_join_whose_duplicates_do_not_matter_only_filters(seed, job, db):
+    views, dice = "".join(f"CREATE VIEW {one['name']} AS FROM '{one['name']}.parquet';" for one in shop(db)), random.Random(seed)
     distinct = "SELECT DISTINCT kind FROM sales JOIN customers USING (customer)"
     assert "semi" in script(job, views + distinct, verb="plan").stdout
 
@@ -101,7 +102,7 @@ def test_a_join_whose_duplicates_do_not_matter_only_filters(job, db):
         ])
         return f"WITH pairs AS ({pairs}) {consumer}"
 
-    compare(job, db, views, [(sql, False) for sql in [distinct, *(query() for _ in range(QUERIES // 4))]])
+    compare(job, db, views, [(sql, False) for sql in [distinct, *(query() for _ in range(min(BATCH, QUERIES // 4)))]])
 
 
 def start_node(job, port, number):

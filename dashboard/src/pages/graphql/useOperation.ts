@@ -12,7 +12,7 @@ function parseVariables(text: string): unknown {
   try {
     return JSON.parse(text.trim() || "{}");
   } catch (error) {
-    throw new Error(`The variables are not valid JSON: ${(error as Error).message}`);
+    throw new Error(`The variables are not valid JSON: ${(error as Error).message}`, { cause: error });
   }
 }
 

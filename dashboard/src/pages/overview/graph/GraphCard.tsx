@@ -1,4 +1,4 @@
-import { Background, Controls, MiniMap, ReactFlow, useReactFlow, useStore } from "@xyflow/react";
+import { Background, Controls, MiniMap, ReactFlow, useReactFlow, useViewportStore } from "@xyflow/react";
 import { useEffect, useMemo, useRef } from "react";
 import type { Api } from "../../../api/types";
 import { Card } from "../../../components/Layout";
@@ -89,8 +89,8 @@ export function GraphCard({ graph, activity }: { graph: Api["Graph"]; activity: 
 /** Shows the whole graph if it is legible that way; otherwise its first stage, or the selected one. */
 function Camera({ placed, focus }: { placed: Layout; focus?: string }) {
   const { setCenter, viewportInitialized } = useReactFlow();
-  const width = useStore((state) => state.width);
-  const height = useStore((state) => state.height);
+  const width = useViewportStore((state) => state.width);
+  const height = useViewportStore((state) => state.height);
   const zoom = Math.min(1, width / placed.width, height / placed.height);
   const fits = zoom >= LEGIBLE_ZOOM;
 

@@ -1,4 +1,4 @@
-import { useStore } from "@xyflow/react";
+import { useViewportStore } from "@xyflow/react";
 import { createContext } from "react";
 import type { Api } from "../../../api/types";
 
@@ -10,4 +10,4 @@ export const GraphContext = createContext<{
 }>({});
 
 /** Whether figures would be too small to read. Leaving them out keeps a large graph fast. */
-export const useZoomedOut = () => useStore((state) => state.transform[2] < 0.5);
+export const useZoomedOut = () => useViewportStore((state) => state.transform[2] < 0.5);

@@ -400,7 +400,7 @@ fn from_utf16(bytes: &[u8]) -> Option<Vec<u8>> {
         [0xFE, 0xFF] => u16::from_be_bytes,
         _ => return None,
     };
-    let units = rest.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
+    let units = rest.as_chunks::<2>().0.iter().map(|pair| unit([pair[0], pair[1]]));
     char::decode_utf16(units).collect::<Result<String, _>>().ok().map(String::into_bytes)
 }
 

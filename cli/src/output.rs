@@ -106,7 +106,7 @@ impl<const N: usize> Listing<N> {
         use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width, presets};
         let mut table = Table::new();
         // In a terminal the longest column is wrapped; in a pipe each row stays one line.
-        table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
+        table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
         if self.widths.is_empty() {
             table.set_header(self.header);
         }

@@ -2,7 +2,7 @@
 # Two programs and their libraries, no shell, no root. Build from the root of the repository:
 #   docker build -f deploy/docker/Dockerfile -t conveyor .
 # The C library is glibc, as in the tests: the file source needs the creation times of files.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \

@@ -300,7 +300,12 @@ fn interval(value: IntervalMonthDayNano) -> Option<[u8; 12]> {
     let millis = (nanoseconds % 1_000_000 == 0).then_some(nanoseconds / 1_000_000)?;
     let parts = [u32::try_from(months).ok()?, u32::try_from(days).ok()?, u32::try_from(millis).ok()?];
     let mut bytes = [0; 12];
-    bytes.chunks_exact_mut(4).zip(parts).for_each(|(to, part)| to.copy_from_slice(&part.to_le_bytes()));
+    bytes
+        .as_chunks_mut::<4>()
+        .0
+        .iter_mut()
+        .zip(parts)
+        .for_each(|(to, part)| to.copy_from_slice(&part.to_le_bytes()));
     Some(bytes)
 }
 

@@ -369,7 +369,7 @@ fn delimiter(byte: u8) -> Value {
 fn one_value(rows: &[Row]) -> Option<String> {
     let marks = |row: &Row, mark: u8| row.values[0].0.trim_ascii().iter().filter(|b| **b == mark).count();
     let first = rows.first().filter(|_| rows.len() > 1 && rows.iter().all(|row| row.values.len() == 1))?;
-    let mark = [b' ', b':'].into_iter().find(|mark| {
+    let mark = b" :".iter().copied().find(|mark| {
         let count = marks(first, *mark);
         count > 0 && rows.iter().all(|row| marks(row, *mark) == count)
     })?;

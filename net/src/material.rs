@@ -60,6 +60,10 @@ pub(crate) struct Identity {
 }
 
 /// The crypto provider, set explicitly because the process-wide default depends on initialization order.
+#[allow(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but the HTTP and queue clients already link it"
+)]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

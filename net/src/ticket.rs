@@ -5,7 +5,7 @@
 
 use conveyor_model::text::hex;
 use conveyor_model::{Error, Result};
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
 use crate::codes;

@@ -450,3 +450,23 @@ pub(crate) fn read_roots(documents: &[Document], registry: &Registry) -> (Vec<No
     }
     (roots, diags)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The YAML specification forbids these, and stricter parsers refuse them.
+    #[test]
+    fn lenient_yaml_of_earlier_releases_is_read() {
+        for (text, wanted) in [
+            ("{delimiter: |, header: true}", "|"),
+            ("delimiter: \"\u{1}\"", "\u{1}"),
+            ("delimiter: ; # \u{e2}\u{80}\u{93}", ";"),
+        ] {
+            let mut diags = Diagnostics::new(Files(Arc::default()));
+            let roots = parse(0, text, &mut diags);
+            let read = roots.first().and_then(|root| root.get("delimiter")?.text());
+            assert_eq!((read, diags.errors()), (Some(wanted), 0), "{text}");
+        }
+    }
+}

@@ -17,7 +17,7 @@ use conveyor_tests::cluster::{Cluster, Options, Process};
 use conveyor_tests::failure::succeed;
 use conveyor_tests::kill::now;
 use conveyor_tests::servers::free_address;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::Value;
 use tempfile::TempDir;

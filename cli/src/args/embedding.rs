@@ -56,7 +56,7 @@ pub(crate) struct FrameArgs {
 
 impl FrameArgs {
     pub(crate) fn given(&self) -> Option<&Self> {
-        Some(self).filter(|_| !self.frame_in.is_empty() || !self.frame_out.is_empty())
+        (!self.frame_in.is_empty() || !self.frame_out.is_empty()).then_some(self)
     }
 }
 

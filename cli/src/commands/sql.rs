@@ -105,7 +105,7 @@ fn table(csv: &Path) -> Result<String, ArrowError> {
     let mut table = Table::new();
     let mut count = 0;
     table
-        .load_preset(presets::UTF8_FULL_CONDENSED)
+        .load_style(presets::UTF8_FULL_CONDENSED)
         .set_content_arrangement(ContentArrangement::Dynamic)
         .set_header(schema.fields().iter().map(|field| cell(field.name())));
     // A narrower table would break its values into single letters.

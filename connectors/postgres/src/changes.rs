@@ -359,8 +359,7 @@ async fn read_listed(
     let (session, observation) = Session::open(settings, listed, feed, &mut at, confirmed).await?;
     feed.warn(session.many.as_ref().map_or(&[], |many| &many.warnings));
     at.touched.clear();
-    let (observed, mut observation) =
-        (observation.lsn, Some(observation).filter(|_| session.reload.is_none()));
+    let (observed, mut observation) = (observation.lsn, session.reload.is_none().then_some(observation));
     (feed.in_snapshot, feed.is_between_commits) = (at.in_snapshot(), at.skip > 0);
     if at != saved || session.reload.is_some() {
         feed.send(Untyped::default(), &at).await?;

@@ -189,7 +189,7 @@ impl Receiver {
         }
         message.is_redelivered = redelivered;
         message.is_new =
-            !redelivered && self.backlog.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err();
+            !redelivered && self.backlog.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err();
         if let Some(earlier) =
             header("x-delivery-count").and_then(|count| count.as_u64()).filter(|_| redelivered)
         {

@@ -115,6 +115,10 @@ impl Tls {
 }
 
 /// The crypto provider for all connections.
+#[allow(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but the HTTP and queue clients already link it"
+)]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

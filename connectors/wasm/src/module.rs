@@ -36,7 +36,7 @@ static ENGINE: LazyLock<Result<Engine, String>> = LazyLock::new(|| {
 pub(crate) fn load(config: &Config) -> Result<(InstancePre<Host>, String)> {
     let path = &config.module;
     let bytes = read(path)?;
-    let hash = format!("{:x}", Sha256::digest(&bytes));
+    let hash = conveyor_model::text::hex(&Sha256::digest(&bytes));
     if let Some(planned) =
         config.module_sha256.as_ref().filter(|planned| !planned.eq_ignore_ascii_case(&hash))
     {

@@ -172,16 +172,16 @@ impl Dedupe {
     /// Whether the row passes; remembers it if so.
     fn admit(&mut self, key: &[u8], time: i64) -> Result<bool> {
         let (within, watermark) = (self.within_us, self.watermark);
-        let mut times = SmallVec::<[u8; 32]>::new();
+        let mut times = SmallVec::<u8, 32>::new();
         if let Some(known) = self.seen.get(key)? {
             for at in times_of(&known).filter(|at| remembers(watermark, within, *at)) {
                 if at.abs_diff(time) <= within.unsigned_abs() {
                     return Ok(false);
                 }
-                times.extend_from_slice(&at.to_le_bytes());
+                times.extend(at.to_le_bytes());
             }
         }
-        times.extend_from_slice(&time.to_le_bytes());
+        times.extend(time.to_le_bytes());
         self.seen.put(key, &times)?;
         self.count += 1;
         if self.draining {

@@ -10,7 +10,7 @@ use arrow::datatypes::DataType;
 use conveyor_model::mask::{MaskTarget, Masks, masked_type, with_member};
 use conveyor_model::step::{MaskMethod, Step};
 use conveyor_model::{Batch, Error, Result};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
 use super::layout::{Layout, column_index, kernel, no_such_column};

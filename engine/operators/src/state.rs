@@ -101,7 +101,7 @@ impl KeyedState {
         if self.memory < CACHED_BYTES {
             return;
         }
-        let hashes: SmallVec<[u64; WARM_KEYS]> = keys.take(WARM_KEYS).map(hash_key).collect();
+        let hashes: SmallVec<u64, WARM_KEYS> = keys.take(WARM_KEYS).map(hash_key).collect();
         for hash in hashes {
             self.shards[shard_of(hash)].table.warm(hash);
         }

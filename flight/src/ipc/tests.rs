@@ -13,7 +13,7 @@ use arrow_schema::{DataType, Field, FieldRef, Fields, UnionFields};
 use arrow_select::filter::filter_record_batch;
 use conveyor_model::credit::cost;
 use proptest::prelude::*;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::{Decoder, Encoder, Limits, schema_message, schema_of};

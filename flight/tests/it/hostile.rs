@@ -181,7 +181,7 @@ async fn damaged_frames_are_refused() {
 
 #[tokio::test]
 async fn bytes_turned_over_at_random_never_make_more_than_an_error() {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(7);
     for _ in 0..60 {
         let mut sender = Sender::open().await;

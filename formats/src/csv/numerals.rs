@@ -70,7 +70,7 @@ pub(crate) fn marks(value: &[u8]) -> Option<(u8, u8)> {
     let point = value.iter().rposition(|b| matches!(b, b'.' | b','))?;
     let (whole, fraction) = (&value[..point], &value[point + 1..]);
     let digits = !fraction.is_empty() && fraction.iter().all(u8::is_ascii_digit);
-    let mark = [b',', b'.', b'\'', b' '].into_iter().find(|mark| {
+    let mark = b",.' ".iter().copied().find(|mark| {
         *mark != value[point] && ungrouped(whole, *mark).is_some_and(|plain| plain.len() < whole.len())
     })?;
     digits.then_some((value[point], mark))

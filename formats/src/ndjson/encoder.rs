@@ -52,7 +52,7 @@ impl Syntax for Objects<'_> {
 
     #[inline(always)]
     fn special<S: Simd>(&self, simd: S, step: &[u8; STEP]) -> u64 {
-        find(simd, step, [b'"', b'\\'], b' ')
+        find(simd, step, *b"\"\\", b' ')
     }
 
     #[inline(always)]

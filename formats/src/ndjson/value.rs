@@ -391,7 +391,7 @@ fn instants(array: &ArrayRef, unit: TimeUnit) -> ScalarBuffer<i64> {
 /// One bit for each byte that must be escaped in a JSON string.
 #[inline(always)]
 fn special(chunk: [u8; 16]) -> u32 {
-    find_short(chunk, [b'"', b'\\'], b' ')
+    find_short(chunk, *b"\"\\", b' ')
 }
 
 /// Writes a row's text as a JSON string. Texts of up to twelve bytes are inlined in their view.

@@ -45,7 +45,7 @@ pub(crate) struct StringEnd {
 pub(crate) fn string_end(text: &[u8], start: usize) -> Result<StringEnd, usize> {
     let (mut at, mut high, mut escaped) = (start, 0u32, false);
     while let Some(chunk) = sixteen(text, at) {
-        let (stop, above) = (find_short(chunk, [b'"', b'\\'], b' '), non_ascii(chunk));
+        let (stop, above) = (find_short(chunk, *b"\"\\", b' '), non_ascii(chunk));
         if stop == 0 {
             high |= above;
             at += 16;
@@ -102,7 +102,7 @@ pub(crate) fn is_plain_rest(text: &[u8], from: usize, end: usize, key: &[u8]) ->
             break;
         };
         let suspect = is(here, b'"') & is(next, initial) & is(behind, b'"');
-        let stop = suspect | find_short(here, [b'\\', b'}'], 0);
+        let stop = suspect | find_short(here, *b"\\}", 0);
         if stop != 0 {
             return at + stop.trailing_zeros() as usize + 1 >= end;
         }

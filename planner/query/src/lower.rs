@@ -293,7 +293,7 @@ impl Lowering<'_> {
                 Ok((
                     name.clone(),
                     column(columns[*at]),
-                    Some(self.typed(&rows, &column(columns[*at]))?.1).filter(|_| !rows.nulls.contains(name)),
+                    (!rows.nulls.contains(name)).then_some(self.typed(&rows, &column(columns[*at]))?.1),
                 ))
             });
             parts.push((values.collect::<Result<Vec<_>>>()?, rows));

@@ -66,6 +66,7 @@ impl Server {
     /// The read index: entries below it must be applied before a read that starts now.
     ///
     /// openraft includes the leader's first entry of its term, so commits of earlier leaders are not missed.
+    #[allow(clippy::result_large_err, reason = "it is openraft's error, which both callers match at once")]
     pub(crate) async fn read_next(&self) -> Result<u64, ReadError> {
         let (read, _) = self.raft.get_read_log_id().await?;
         Ok(read.map_or(0, |id| id.index + 1))

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use conveyor_model::{Error, Result};
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::{NodeAddress, ReplicatedLog, Reply, Rpc, Transport};

@@ -8,7 +8,7 @@ use conveyor_model::{Kind, Result};
 use conveyor_proto::encode_command;
 use futures::channel::oneshot;
 use parking_lot::RwLock;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;

@@ -81,7 +81,10 @@ fn prepare(content: &[u8]) -> (String, Vec<u8>) {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
     let compressed = encoder.write_all(content).and_then(|()| encoder.finish());
     // Weak, because both encodings have it.
-    (format!("W/\"{:.32x}\"", Sha256::digest(content)), compressed.expect("writing to memory cannot fail"))
+    (
+        format!("W/\"{}\"", conveyor_model::text::hex(&Sha256::digest(content)[..16])),
+        compressed.expect("writing to memory cannot fail"),
+    )
 }
 
 /// The comma-separated items of a header.

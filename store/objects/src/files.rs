@@ -191,8 +191,8 @@ fn write_direct(path: &Path, bytes: &[u8]) -> usize {
     let (file, mut buffer) = (File::from(file), vec![0; BLOCK + ALIGNMENT]);
     let start = buffer.as_ptr().align_offset(ALIGNMENT);
     let aligned = &mut buffer[start..][..BLOCK];
-    let written = bytes.chunks_exact(BLOCK).zip((0..).step_by(BLOCK)).take_while(|(block, at)| {
-        aligned.copy_from_slice(block);
+    let written = bytes.as_chunks::<BLOCK>().0.iter().zip((0..).step_by(BLOCK)).take_while(|(block, at)| {
+        aligned.copy_from_slice(*block);
         file.write_all_at(aligned, *at).is_ok()
     });
     written.count() * BLOCK

@@ -86,7 +86,7 @@ impl Queue {
             .transport(None)
             .connect(&client.network("AWS_", Some(&endpoint))?)
             .map_err(|e| client.refused(e))?;
-        let credentials = Some(client.s3()?.credentials().clone()).filter(|_| !options.anonymous);
+        let credentials = (!options.anonymous).then_some(client.s3()?.credentials().clone());
         Ok(Self { url, endpoint, region, credentials, http })
     }
 

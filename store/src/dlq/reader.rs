@@ -48,7 +48,7 @@ impl DeadLetterFile {
 
     /// The epoch of all its rows; `None` for a compacted file that spans several.
     pub(super) fn numbered(&self) -> Option<Epoch> {
-        Some(self.epoch).filter(|_| paths::parts_of(&self.key).is_none())
+        paths::parts_of(&self.key).is_none().then_some(self.epoch)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The events of a simulated day, and how a seed chooses them.
 
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::manifest::{Format, Kind, Manifest};

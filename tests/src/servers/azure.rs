@@ -7,13 +7,13 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 use super::{Server, install};
 
 /// The version that is installed.
-pub const VERSION: &str = "3.37.0";
+pub const VERSION: &str = "3.38.0";
 /// Azurite's built-in account.
 pub const ACCOUNT: &str = "devstoreaccount1";
 /// Its key, which Azurite's documentation names.

@@ -91,6 +91,7 @@ impl Caller {
     pub(crate) fn connect(address: SocketAddr, folder: &Path, name: Option<&str>) -> Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(folder.join("ca.crt"))?)?;
+        #[allow(deprecated, reason = "the program uses this provider")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?

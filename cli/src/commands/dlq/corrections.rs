@@ -74,7 +74,7 @@ fn change(correction: &RecordedCorrection) -> &str {
 
 fn table(all: &[Listed<'_>]) -> Result<()> {
     let mut table = comfy_table::Table::new();
-    table.load_preset(comfy_table::presets::NOTHING);
+    table.load_style(comfy_table::presets::NOTHING);
     table.set_header(["ID", "PIPELINE", "TIME", "BY", "ROWS", "APPLIES", "CORRECTION"]);
     for Listed { pipeline, correction, .. } in all {
         table.add_row([

@@ -25,7 +25,7 @@ pub(super) async fn run(args: &DlqArgs, registry: &Registry) -> Result<()> {
 
 fn table(all: &[Count]) -> Result<()> {
     let mut table = comfy_table::Table::new();
-    table.load_preset(comfy_table::presets::NOTHING);
+    table.load_style(comfy_table::presets::NOTHING);
     // Usually all dead letters are from one log, and its id is not needed.
     let several = all.iter().any(|one| one.life != all[0].life);
     let columns = ["PIPELINE", "STEP", "CODE", "ROWS", "OPEN", "REPLAYED", "FIRST", "LAST", "LIFE"];

@@ -39,7 +39,7 @@ pub(super) async fn can_exchange(client: &Client, config: &Config) -> Result<boo
 /// A rebuild fills another table of the same database, and exchanges the two.
 pub(super) async fn check(client: &Client, config: &Config, is_rebuild: bool) -> Result<()> {
     let mut missing = Vec::new();
-    for name in [config.ledger()?].into_iter().chain(Some(config.name()?).filter(|_| !config.has_many())) {
+    for name in [config.ledger()?].into_iter().chain((!config.has_many()).then_some(config.name()?)) {
         let (table, is_ledger) = (Table::describe(client, &name).await?, name == config.ledger()?);
         let is_counted = table.as_ref().is_none_or(Table::marks_inserts) && config.existing.is_none();
         let needed = [

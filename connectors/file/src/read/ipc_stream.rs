@@ -152,7 +152,7 @@ impl SplitReader for ArrowStream {
                 Some(Ok(Item::Schema(_))) => {}
                 Some(Ok(Item::Rows(rows))) => {
                     self.seen += 1;
-                    self.current = Some(rows).filter(|_| self.seen > self.batch);
+                    self.current = (self.seen > self.batch).then_some(rows);
                 }
                 Some(Err(e)) => return Err(e),
                 None if self.file.same(&self.file.now().await?) => return Ok(Next::End),

@@ -144,5 +144,5 @@ const ADVICE: &str =
 /// The topic and the number of a split that is a partition.
 fn partition(split: &str) -> Option<(&str, u32)> {
     let (topic, number) = split.split_once('/')?;
-    Some((topic, number.parse().ok()?)).filter(|_| !topic.is_empty() && !topic.contains([' ', ':']))
+    (!topic.is_empty() && !topic.contains([' ', ':'])).then_some((topic, number.parse().ok()?))
 }

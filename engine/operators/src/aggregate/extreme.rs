@@ -120,7 +120,7 @@ impl ExtremeRow {
     fn offer(&self, best: &mut <Self as Function>::State, row: &[u8]) {
         if best.is_empty() || if self.greatest { row > best.as_slice() } else { row < best.as_slice() } {
             best.clear();
-            best.extend_from_slice(row);
+            best.extend(row);
         }
     }
 }
@@ -208,7 +208,7 @@ impl Search<'_> {
 
 impl Function for ExtremeRow {
     /// The encoded operands.
-    type State = SmallVec<[u8; 24]>;
+    type State = SmallVec<u8, 24>;
 
     fn add(&self, states: &mut States<Self>, groups: &[u32], operands: &[ArrayRef]) -> Result<()> {
         let (groups, encoded) = match self.candidates(states.len(), groups, operands) {

@@ -67,7 +67,7 @@ pub(super) struct Fragment<'a> {
     pub(super) key: &'a [u8],
     pub(super) span: Span,
     group: usize,
-    sets: SmallVec<[Set; 2]>,
+    sets: SmallVec<Set, 2>,
 }
 
 impl<'a> Fragment<'a> {
@@ -82,7 +82,7 @@ struct Set {
     /// The cell in which it was created.
     cell: i64,
     len: u64,
-    newest: SmallVec<[u8; 24]>,
+    newest: SmallVec<u8, 24>,
 }
 
 impl Set {
@@ -98,10 +98,10 @@ impl Set {
         codec::put_bytes(&self.newest, out);
     }
 
-    fn suffix(&self, value: &[u8]) -> SmallVec<[u8; 64]> {
-        let mut suffix = SmallVec::from_slice(&self.cell.to_be_bytes());
-        suffix.extend_from_slice(&self.tag);
-        suffix.extend_from_slice(value);
+    fn suffix(&self, value: &[u8]) -> SmallVec<u8, 64> {
+        let mut suffix = SmallVec::from(&self.cell.to_be_bytes()[..]);
+        suffix.extend(&self.tag);
+        suffix.extend(value);
         suffix
     }
 
@@ -122,7 +122,7 @@ impl Set {
             }
             let suffix = self.suffix(&self.newest);
             self.newest =
-                SmallVec::from_slice(&state.get(record(key, &suffix))?.ok_or_else(codec::unreadable)?);
+                SmallVec::from(&state.get(record(key, &suffix))?.ok_or_else(codec::unreadable)?[..]);
             state.remove(record(key, &suffix))?;
         }
         Ok(())
@@ -169,10 +169,10 @@ impl Fragments {
     ) -> Result<Option<Span>> {
         let Some(value) = self.state.get(record(into.key, &cell.to_be_bytes()))? else { return Ok(None) };
         let mut stored = &*value;
-        let mut sets = SmallVec::<[Set; 2]>::new();
+        let mut sets = SmallVec::<Set, 2>::new();
         let span = Span::read(&mut stored, |set| sets.push(set)).ok_or_else(codec::unreadable)?;
         into.span.extend(span);
-        let mut states = SmallVec::<[_; 16]>::new();
+        let mut states = SmallVec::<_, 16>::new();
         while !stored.is_empty() {
             states.push(read_tag(&mut stored).zip(codec::bytes(&mut stored)).ok_or_else(codec::unreadable)?);
         }

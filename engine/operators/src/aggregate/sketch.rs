@@ -22,7 +22,7 @@ pub(super) struct ApproxDistinct(pub(super) Encoding);
 
 pub(super) enum Sketch {
     /// Short hashes, ascending.
-    Listed(SmallVec<[u32; 4]>),
+    Listed(SmallVec<u32, 4>),
     /// The greatest rank for each value of the top bits.
     Registers(Box<[u8]>),
 }

@@ -15,7 +15,7 @@ const PAGE_BYTES: usize = 2048;
 /// In an inner page, `bytes` is the least that a child may have, except for the first, and `count` is the child's number.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Entry {
-    pub(crate) bytes: SmallVec<[u8; 32]>,
+    pub(crate) bytes: SmallVec<u8, 32>,
     pub(crate) count: i64,
     /// In a join, the number of rows that it matches.
     pub(crate) matches: i64,
@@ -23,7 +23,7 @@ pub(crate) struct Entry {
 
 impl Entry {
     pub(crate) fn new(bytes: &[u8], count: i64) -> Self {
-        Self { bytes: SmallVec::from_slice(bytes), count, matches: 0 }
+        Self { bytes: SmallVec::from(bytes), count, matches: 0 }
     }
 }
 
@@ -98,7 +98,7 @@ impl Bag<'_> {
         while !rest.is_empty() {
             let mut entry = || {
                 Some(Entry {
-                    bytes: SmallVec::from_slice(codec::bytes(rest)?),
+                    bytes: SmallVec::from(codec::bytes(rest)?),
                     count: codec::signed(rest)?,
                     matches: codec::signed(rest)?,
                 })

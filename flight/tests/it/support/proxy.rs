@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use conveyor_flight::{Dial, Lane, Wire};
 use conveyor_model::Result;
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

@@ -111,12 +111,12 @@ impl Block {
             let (mut at, mut fields, mut lines, mut ascii, mut unusual) = (from, 1, 0, u64::MAX, 0);
             let mut ends = u64::MAX;
             while unusual == 0 && let Some(step) = simd::step(text, at) {
-                let breaks = find(simd, step, [b'\n'], 0);
+                let breaks = find(simd, step, *b"\n", 0);
                 let before = std::mem::replace(&mut ends, breaks | find(simd, step, [*delimiter], 0));
                 let quotes = if let Some(quote) = quote { find(simd, step, [*quote], 0) } else { 0 };
                 if quotes != 0 || seen.is_some() {
                     let seen = seen.get_or_insert_default();
-                    unusual = seen.next([quotes, ends << 1 | before >> 63, ends, breaks, find(simd, step, [b'\r'], 0)]);
+                    unusual = seen.next([quotes, ends << 1 | before >> 63, ends, breaks, find(simd, step, *b"\r", 0)]);
                     if let Some(escape) = escape {
                         unusual |= find(simd, step, [*escape], 0);
                     }

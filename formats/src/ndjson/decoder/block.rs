@@ -147,7 +147,7 @@ impl<'a> Block<'a> {
         let (count, ascii) = dispatch!(level, simd => {
             let (mut at, mut count, mut ascii) = (from, 1, u64::MAX);
             while count <= LINES && let Some(step) = simd::step(scanned, at) {
-                count = push_offsets::<1>(&mut starts, count, at + 1, find(simd, step, [b'\n'], 0));
+                count = push_offsets::<1>(&mut starts, count, at + 1, find(simd, step, *b"\n", 0));
                 ascii &= find(simd, step, [], 0x80);
                 at += STEP;
             }
@@ -362,7 +362,7 @@ fn plain_string_end<S: Simd>(simd: S, text: &[u8], mut at: usize) -> Option<usiz
     }
     loop {
         let step = simd::step(text, at + 1)?;
-        if let Some(stop) = Bits(find(simd, step, [b'"', b'\\'], b' ')).next() {
+        if let Some(stop) = Bits(find(simd, step, *b"\"\\", b' ')).next() {
             return (step[stop] == b'"').then_some(at + stop + 2);
         }
         at += STEP;
@@ -378,13 +378,13 @@ fn nested_end<S: Simd>(simd: S, text: &[u8], mut at: usize) -> Option<usize> {
     let (mut depth, mut in_string, mut escaped) = (0, 0, 0_u128);
     loop {
         let step = simd::step(text, at)?;
-        let backslashes = find(simd, step, [b'\\'], 0);
+        let backslashes = find(simd, step, *b"\\", 0);
         for bit in Bits(backslashes) {
             escaped |= (!escaped & 1 << bit) << 1;
         }
-        let strings = simd::between(find(simd, step, [b'"'], 0) & !(escaped as u64), in_string);
+        let strings = simd::between(find(simd, step, *b"\"", 0) & !(escaped as u64), in_string);
         let unusual = find(simd, step, [], b' ') | backslashes & !strings;
-        let (opening, closing) = (find(simd, step, [b'{', b'['], 0), find(simd, step, [b'}', b']'], 0));
+        let (opening, closing) = (find(simd, step, *b"{[", 0), find(simd, step, *b"}]", 0));
         for bit in Bits((opening | closing) & !strings & before(unusual.trailing_zeros() as usize)) {
             depth = depth + 2 * (opening >> bit & 1) as usize - 1;
             if depth == 0 || depth > MAX_DEPTH {
@@ -403,10 +403,10 @@ fn nested_end<S: Simd>(simd: S, text: &[u8], mut at: usize) -> Option<usize> {
 fn is_plain_rest<S: Simd>(simd: S, text: &[u8], (mut at, end): (usize, usize), key: &[u8]) -> Option<bool> {
     loop {
         let here = simd::step(text, at)?;
-        let suspect = find(simd, here, [b'"'], 0)
+        let suspect = find(simd, here, *b"\"", 0)
             & find(simd, simd::step(text, at + 1)?, [*key.first()?], 0)
-            & find(simd, simd::step(text, at + 1 + key.len())?, [b'"'], 0);
-        let stop = suspect | find(simd, here, [b'\\', b'}'], 0);
+            & find(simd, simd::step(text, at + 1 + key.len())?, *b"\"", 0);
+        let stop = suspect | find(simd, here, *b"\\}", 0);
         if stop != 0 || at + STEP >= end {
             return Some(at + stop.trailing_zeros() as usize + 1 >= end);
         }

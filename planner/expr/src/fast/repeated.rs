@@ -104,7 +104,7 @@ impl Function {
 
     fn evaluate(&self, column: &ArrayRef) -> Result<ArrayRef> {
         if column.len() >= LEAST_ROWS
-            && self.paused.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err()
+            && self.paused.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err()
         {
             if let Some(distinct) = Distinct::of(std::slice::from_ref(column), column.len() / 2) {
                 let values = self.each(take(column, &distinct.firsts)?)?;

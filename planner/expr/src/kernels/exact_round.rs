@@ -32,7 +32,7 @@ impl Fraction {
         let float = values.as_primitive::<Float64Type>().value(row);
         let text = format!("{float:.14e}").replace('.', "");
         let (digits, exponent) = text.split_once('e')?;
-        let simple = Some(float).filter(|_| !digits.ends_with("00")).and_then(Self::simplest);
+        let simple = (!digits.ends_with("00")).then_some(float).and_then(Self::simplest);
         simple.or_else(|| Self::new(digits.parse().ok()?, exponent.parse::<i32>().ok()? - 14))
     }
 

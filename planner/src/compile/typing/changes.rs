@@ -89,7 +89,7 @@ impl Typing<'_> {
         let found = self.catalog.registry.sinks.get(connector.name.as_str());
         let by_whole_row = self.deletes_equal_rows(sink);
         if let Some((code, why, help)) =
-            self.misfit(connector, Some(&key[..]).filter(|_| !by_whole_row), &rows, ports)
+            self.misfit(connector, (!by_whole_row).then_some(&key[..]), &rows, ports)
         {
             self.diags.error_help(
                 code,

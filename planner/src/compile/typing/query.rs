@@ -64,7 +64,7 @@ impl Typing<'_> {
             return ControlFlow::Continue(Located { value, at: sql.at.clone() });
         }
         let before = self.diags.clone();
-        if let Some(typed) = self.query(step, &Query::of_select(sql), Some(input).filter(|_| !had_hidden)) {
+        if let Some(typed) = self.query(step, &Query::of_select(sql), (!had_hidden).then_some(input)) {
             return ControlFlow::Break(typed);
         }
         // If the text is wrong either way, the step explains it with more specific advice.

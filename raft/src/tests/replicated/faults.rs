@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use conveyor_model::log::{Log, Outcome};
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;

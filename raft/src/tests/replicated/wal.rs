@@ -1,6 +1,6 @@
 //! With a faulty disk under the replicated log, acknowledged votes and entries are never lost.
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Mutates inputs, imitating corruption and attacks.
 
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 /// Bytes that are significant in some format.

@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use conveyor_model::text::hex;
 use conveyor_tests::cluster::{Cluster, Options};
 use conveyor_tests::servers::free_address;
 use conveyor_tests::workspace::root;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde_json::{Value, json};
 
 use super::peer::Message;
@@ -32,11 +33,13 @@ fn signed(sender: &str, body: &str, age: u64) -> Message {
     };
     let request = post(sender, body);
     match sender {
-        "github" => request.with("x-hub-signature-256", format!("sha256={:x}", mac(""))),
+        "github" => request.with("x-hub-signature-256", format!("sha256={}", hex(&mac("")))),
         "shopify" => request.with("x-shopify-hmac-sha256", BASE64_STANDARD.encode(mac(""))),
-        "stripe" => request.with("stripe-signature", format!("t={time},v1={:x}", mac(&format!("{time}.")))),
+        "stripe" => {
+            request.with("stripe-signature", format!("t={time},v1={}", hex(&mac(&format!("{time}.")))))
+        }
         _ => (request.with("x-slack-request-timestamp", time))
-            .with("x-slack-signature", format!("v0={:x}", mac(&format!("v0:{time}:")))),
+            .with("x-slack-signature", format!("v0={}", hex(&mac(&format!("v0:{time}:"))))),
     }
 }
 

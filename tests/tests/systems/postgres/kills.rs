@@ -10,7 +10,7 @@ use arrow::datatypes::Int64Type;
 use conveyor_tests::kill::now;
 use conveyor_tests::servers::s3::{KEY, S3, SECRET};
 use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::json;
 

@@ -265,7 +265,7 @@ impl Column {
             Page::DataPageV2 { def_levels_byte_len, rep_levels_byte_len: 0, .. } => def_levels_byte_len,
             _ => return None,
         };
-        self.levels = Some(Hybrid::new(bytes.split_to(levels as usize), 1)).filter(|_| self.is_optional);
+        self.levels = self.is_optional.then_some(Hybrid::new(bytes.split_to(levels as usize), 1));
         self.values = match (page.encoding(), matches!(self.plain, Plain::Booleans)) {
             (PLAIN, false) => Values::Plain(bytes),
             (PLAIN_DICTIONARY | RLE_DICTIONARY, false) => {

@@ -113,7 +113,7 @@ impl Ledger {
             return Ok(());
         }
         let epochs = self.epochs().await?;
-        for old in epochs[..epochs.len().saturating_sub(MANY)].chunks_exact(MANY) {
+        for old in epochs[..epochs.len().saturating_sub(MANY)].as_chunks::<MANY>().0 {
             let entries = self.read_all(old.to_vec()).await?;
             let places = old.iter().map(|epoch| self.layout.manifest(*epoch)).collect();
             self.join(entries, 1, places).await?;
@@ -121,7 +121,7 @@ impl Ledger {
         for level in 1..LEVELS {
             let names: Vec<Name> =
                 self.compacted_files().await?.into_iter().filter(|name| name.level == level).collect();
-            for old in names[..names.len().saturating_sub(MANY)].chunks_exact(MANY) {
+            for old in names[..names.len().saturating_sub(MANY)].as_chunks::<MANY>().0 {
                 let mut entries = BTreeMap::new();
                 for name in old {
                     entries.extend(

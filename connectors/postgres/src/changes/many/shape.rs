@@ -258,7 +258,7 @@ impl Many {
                 followed.copy_again(table, &why, has_phases && followed.oid == table.oid);
                 followed.upserts = upserts;
             }
-            followed.shape = Some(now).filter(|_| followed.copied != Copied::Nothing && !followed.outdated);
+            followed.shape = (followed.copied != Copied::Nothing && !followed.outdated).then_some(now);
         }
         followed.shape.get_or_insert_with(|| Shape::new(table, self, Vec::new()));
         (followed.oid, followed.limits) = (table.oid, table.published.limits.clone());

@@ -3,6 +3,7 @@
 use chrono::{DateTime, NaiveDate, Offset as _};
 use chrono_tz::Tz;
 use croner::Cron;
+use croner::parser::CronParser;
 use serde_json::Value;
 
 use crate::kubernetes::text;
@@ -19,7 +20,9 @@ pub(crate) struct Schedule {
 impl Schedule {
     /// From `schedule`: five fields, six with seconds first, or a name such as `@daily`. The error says what is wrong.
     pub(crate) fn of(spec: &Value) -> Result<Self, String> {
-        let cron = text(&spec["schedule"]).parse::<Cron>().map_err(|e| e.to_string())?;
+        // A step may follow a single number, as in `5/10`.
+        let parser = CronParser::builder().sloppy_ranges(true).build();
+        let cron = parser.parse(text(&spec["schedule"])).map_err(|e| e.to_string())?;
         let schedule = Self { cron, zone: zone(spec).unwrap_or(Tz::UTC) };
         schedule.after(0).map(|_| schedule).ok_or_else(|| "no date matches it".to_owned())
     }
@@ -78,6 +81,16 @@ mod tests {
 
     use super::*;
     use crate::conditions::{parse_time, timestamp};
+
+    #[test]
+    fn a_step_may_follow_a_number() {
+        let first = |cron: &str| Schedule::of(&json!({"schedule": cron})).unwrap().after(6 * 60);
+        assert_eq!(first("5/10 * * * *"), Some(15 * 60));
+        assert_eq!(first("/10 * * * *"), Some(10 * 60));
+        // 1970 begins on a Thursday. A step of weekdays ends on Saturday, so this is only Friday.
+        assert_eq!(first("0 0 * * 5/2"), Some(DAY));
+        assert_eq!(Schedule::of(&json!({"schedule": "0 0 * * 5/2"})).unwrap().after(DAY), Some(8 * DAY));
+    }
 
     #[test]
     fn a_change_of_the_clocks_skips_and_repeats_no_run() {

@@ -30,7 +30,7 @@ const MAX_SKEW_US: i64 = 86_400_000_000;
 const CHUNK: u8 = 0;
 const VALUE: u8 = 1;
 
-type Key = SmallVec<[u8; 128]>;
+type Key = SmallVec<u8, 128>;
 
 /// The metadata of a checkpoint.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -305,7 +305,8 @@ impl<'a> ValueKey<'a> {
     fn tagged(self, tag: u8) -> Key {
         let (kind, slot) = ((self.kind as u16).to_be_bytes(), (self.slot ^ i64::MIN).to_be_bytes());
         // Appending to a `SmallVec` costs several times as much as this.
-        let mut bytes = Key::from_elem(tag, 1 + 2 + 8 + self.key.len() + self.suffix.len() + 4);
+        let mut bytes = Key::new();
+        bytes.resize(1 + 2 + 8 + self.key.len() + self.suffix.len() + 4, tag);
         let mut rest = &mut bytes[1..];
         let mut put =
             |part: &[u8]| rest.split_off_mut(..part.len()).expect("it has this size").copy_from_slice(part);

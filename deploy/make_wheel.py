@@ -1,7 +1,5 @@
 """Wraps a built conveyorctl and the Python packages in a wheel, and prints its path. It needs no network and no build backend."""
 
-from __future__ import annotations
-
 import argparse
 import base64
 import hashlib
@@ -28,8 +26,8 @@ License-Expression: MIT OR Apache-2.0
 License-File: LICENSE-APACHE
 License-File: LICENSE-MIT
 Classifier: Typing :: Typed
-Requires-Python: >=3.11
-Requires-Dist: pyarrow>=26
+Requires-Python: >=3.14
+Requires-Dist: pyarrow>=27
 Provides-Extra: dlt
 Requires-Dist: dlt>=1.31,<2; extra == "dlt"
 Description-Content-Type: text/markdown

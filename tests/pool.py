@@ -1,7 +1,5 @@
 """Runs the tests of `tests/tests`, each in a process of its own, and records their times."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

@@ -4,8 +4,6 @@ A *definition* is the namespace and path at which an item is declared, such as `
 An *export* has the same form, with a path that programs can write. Signatures name types by the paths of their definitions.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass, field

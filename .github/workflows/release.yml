@@ -6,7 +6,7 @@ on:
 permissions: {contents: read}
 
 env:
-  RUSTUP_TOOLCHAIN: "1.95"
+  RUSTUP_TOOLCHAIN: "1.100"
   IMAGE: ghcr.io/${{ github.repository }}
 
 jobs:
@@ -21,7 +21,7 @@ jobs:
     permissions: {contents: read, packages: write}
     steps:
       - {uses: actions/checkout@v5, with: {persist-credentials: false}}
-      - {uses: actions/setup-python@v6, with: {python-version: "3.11"}}
+      - {uses: actions/setup-python@v6, with: {python-version-file: .python-version}}
       - {uses: mamba-org/setup-micromamba@v2, if: runner.os == 'Linux'}
       - run: deploy/release/notes "$GITHUB_REF_NAME"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal

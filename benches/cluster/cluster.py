@@ -44,7 +44,7 @@ def in_cluster(conveyor, sidecars, spread):
     def run(folder):
         out = fresh("conveyor")
         path = conveyor.manifest("W1", folder, out)
-        text = path.read_text().replace("spec:\n", "spec:\n  placement: {spread: %s}\n" % str(spread).lower(), 1)
+        text = path.read_text().replace("spec:\n", f"spec:\n  placement: {{spread: {str(spread).lower()}}}\n", 1)
         path.write_text(text)
         with Cluster(conveyor.binary, sidecars) as cluster:
             cluster.forget_peaks()

@@ -15,7 +15,7 @@ import urllib.request
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 ENGINES = ROOT / "benches" / "compare" / "engines"
-PEERS = {"duckdb": "duckdb==2.0.0", "polars": "polars==2.1.0", "datafusion": "datafusion==55.0.0", "tpchgen": "tpchgen-cli==4.0.0"}
+PEERS = {"duckdb": "duckdb==2.0.1", "polars": "polars==2.2.0", "datafusion": "datafusion==55.0.0", "tpchgen": "tpchgen-cli==4.0.0"}
 
 
 def say(text):
@@ -37,7 +37,7 @@ def peers():
     if not ready.exists() or json.loads(ready.read_text()) != PEERS:
         say("installing the peer engines from the Python registry")
         subprocess.run([sys.executable, "-m", "venv", "--clear", venv], check=True)
-        subprocess.run([python, "-m", "pip", "install", "-q", "--disable-pip-version-check", "pyarrow==26.0.1",
+        subprocess.run([python, "-m", "pip", "install", "-q", "--disable-pip-version-check", "pyarrow==27.0.0",
                         *PEERS.values()], check=True)
         ready.write_text(json.dumps(PEERS))
     return python
@@ -121,7 +121,7 @@ def free_port():
 def metric(address, name, label=""):
     """Sum of a metric's samples with this label, by asking a running process; 0 while it does not answer."""
     try:
-        with urllib.request.urlopen("http://%s:%d/metrics" % address, timeout=1) as answer:
+        with urllib.request.urlopen(f"http://{address[0]}:{address[1]}/metrics", timeout=1) as answer:
             lines = answer.read().decode().splitlines()
     except OSError:
         return 0

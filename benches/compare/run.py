@@ -199,7 +199,7 @@ def recovery(arguments, conveyor):
         for left in ("rows", "dead", "data"):
             shutil.rmtree(out / left, ignore_errors=True)
         address = ("127.0.0.1", free_port())
-        command = [conveyor.binary, "run", "-q", "-f", path, "--data-dir", out / "data", "--metrics", "%s:%d" % address]
+        command = [conveyor.binary, "run", "-q", "-f", path, "--data-dir", out / "data", "--metrics", f"{address[0]}:{address[1]}"]
         with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as first:
             while metric(address, "conveyor_epochs_committed_total") < 1:
                 if first.poll() is not None:

@@ -82,7 +82,7 @@ class Bench:
         return self.call("run", "-q", "--data-dir", "data", "-f", manifest, *more, limits=limits)
 
     @contextmanager
-    def running(self, manifest: pathlib.Path, *more: str) -> Iterator["Running"]:
+    def running(self, manifest: pathlib.Path, *more: str) -> Iterator[Running]:
         """A streaming pipeline while it runs; it is drained at the end."""
         port = free_port()
         with open(self.path("said"), "w") as said:

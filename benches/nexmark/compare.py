@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The queries of examples/nexmark in Conveyor and in Flink, in turn and on the same files. Needs Linux, Java 17 and Maven."""
+"""The queries of examples/nexmark in Conveyor and in Flink, in turn and on the same files. Needs Linux, Java 25 and Maven."""
 
 import argparse
 import functools
@@ -124,7 +124,7 @@ def flink_command(options: argparse.Namespace) -> list[str | Path]:
 class Flink:
     """A JVM that runs one job after the other. Each query gets its own, because it does not return all memory of a job."""
 
-    def __init__(self, jvm: "subprocess.Popen[str]") -> None:
+    def __init__(self, jvm: subprocess.Popen[str]) -> None:
         self.jvm, self.proc = jvm, Path(f"/proc/{jvm.pid}")
 
     def cpu(self) -> float:

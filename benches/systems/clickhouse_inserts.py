@@ -6,8 +6,6 @@
 Conveyor's time includes its start, and Python's does not. Needs `clickhouse-connect` and `pyarrow`.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import importlib

@@ -7,8 +7,6 @@
 `commit` times commits of 1,000 changed rows in tables of a tenth of `--rows`, and of all. Needs `tests/scenarios/requirements.txt`.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import importlib

@@ -70,7 +70,7 @@ def main() -> None:
     program = (options.conveyorctl or harness.build("conveyor-cli", "conveyorctl")).resolve()
     with tempfile.TemporaryDirectory() as temporary, broker(Path(temporary, "broker")) as brokers:
         folder, loop = Path(temporary), Path(temporary, "loop")
-        subprocess.run(["cc", "-O2", "-o", loop, HERE / "kafka" / "loop.c", "-lrdkafka"], check=True)
+        subprocess.run(["cc", "-std=c23", "-O2", "-o", loop, HERE / "kafka" / "loop.c", "-lrdkafka"], check=True)
         engines: dict[str, Callable[[str], Command]] = {
             LOOP: lambda target: [loop, "copy", brokers, "orders", target],
             "Conveyor, at least once": lambda target: conveyor(program, folder, brokers, target, "at_least_once"),

@@ -6,8 +6,6 @@
 BARE_QUEUE is the program `bare-queue` of `conveyor-benches` with the feature `programs`. Needs `tests/scenarios/requirements.txt`.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import importlib

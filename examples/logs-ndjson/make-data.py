@@ -6,13 +6,13 @@ import datetime
 import pathlib
 
 random.seed(7)
-at = datetime.datetime(2025, 3, 1, tzinfo=datetime.timezone.utc)
+at = datetime.datetime(2025, 3, 1, tzinfo=datetime.UTC)
 rows, lines = [], []
 for n in range(3000):
     at += datetime.timedelta(milliseconds=random.randrange(200, 4000))
     ip = f"203.0.113.{random.randrange(1, 255)}"
     user = random.choice(["ana", "ben", "chloe", "dmitri", "-"])
-    path = random.choice(["/", "/cart", "/checkout", "/item/%d" % random.randrange(50), "/search"])
+    path = random.choice(["/", "/cart", "/checkout", f"/item/{random.randrange(50)}", "/search"])
     status = random.choices([200, 301, 404, 500], [90, 4, 4, 2])[0]
     line = f"{ip} {user} \"GET {path}\" {status} {random.randrange(100, 90000)}"
     if n % 211 == 0:

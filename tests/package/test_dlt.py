@@ -5,7 +5,7 @@ import random
 import subprocess
 import sys
 import threading
-from datetime import date, datetime, time, timezone
+from datetime import date, datetime, time, UTC
 from decimal import Decimal
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -139,12 +139,12 @@ def test_a_resource_that_starts_over_stops():
         (pa.decimal128(10, 2), [5, 5.5, "0.10"], [Decimal(5), Decimal("5.5"), Decimal("0.1")], [1.239, 10**9]),
         (pa.float32(), [1, "0.5", float("inf")], [1, 0.5, float("inf")], [1e300, 16777217.0, "16777217", True]),
         (pa.date32(), ["2020-01-01"], [date(2020, 1, 1)], [datetime(2020, 1, 1, 5), 1]),
-        (pa.time64("us"), ["05:00:00"], [time(5)], [time(5, tzinfo=timezone.utc)]),
+        (pa.time64("us"), ["05:00:00"], [time(5)], [time(5, tzinfo=UTC)]),
         (pa.list_(pa.timestamp("us")), [[date(2020, 1, 1), datetime(2020, 1, 1, 5)]], [[datetime(2020, 1, 1), datetime(2020, 1, 1, 5)]], ["", ["2020-01-01T05:00Z"]]),
         (
             pa.timestamp("us", "UTC"),
             ["2020-01-01T07:00:00.1000000+02:00", "2020-01-01 05:00:00.1"],
-            [datetime(2020, 1, 1, 5, 0, 0, 100_000, timezone.utc)] * 2,
+            [datetime(2020, 1, 1, 5, 0, 0, 100_000, UTC)] * 2,
             [1_700_000_000, "2020-01-01T05:00:00.1234567Z"],
         ),
     ],

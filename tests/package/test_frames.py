@@ -4,7 +4,7 @@ import os
 import random
 import subprocess
 import sys
-from datetime import date, datetime, timezone
+from datetime import date, datetime, UTC
 from decimal import Decimal
 from pathlib import Path
 
@@ -162,7 +162,7 @@ def failing_stream():
         (pd.DataFrame({"odd": [1, "a"]}), "`odd`"),
         (pd.DataFrame({"odd": [2**70]}), "`odd`"),
         (pd.DataFrame({"odd": [date(2020, 1, 1), datetime(2020, 1, 1, 5)]}), "row 1 would change"),
-        (pd.DataFrame({"odd": [datetime(2020, 1, 1), datetime(2020, 1, 1, tzinfo=timezone.utc)]}), "row 1 would change"),
+        (pd.DataFrame({"odd": [datetime(2020, 1, 1), datetime(2020, 1, 1, tzinfo=UTC)]}), "row 1 would change"),
         (pd.DataFrame({"odd": pd.period_range("2020", periods=1)}), "pandas.period"),
         (pd.DataFrame([[1, 2]], columns=["a", "a"]), "own name"),
         (pd.DataFrame({"k": ["a"]}).groupby("k").agg({"k": "count"}), "own name"),

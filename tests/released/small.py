@@ -1,8 +1,6 @@
 """A small cluster without certificates, at a place and addresses of its own: positions name files by their whole paths, and routers keep
 the addresses of each other. So there can be only one at a time."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

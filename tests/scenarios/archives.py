@@ -4,8 +4,6 @@ Each case handles the rows 0 to 9 with that release, and the rows 10 to 19 with 
 To make the archives, run such a file with LEAVE=1 and with its release as CONVEYORCTL.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

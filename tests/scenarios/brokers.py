@@ -3,8 +3,6 @@
 As a program, it prints the settings of a queue for the SDK's conformance suite, and cuts its connections at each line of input.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """A cluster of processes on loopback, and a gateway to S3 that counts requests and injects errors."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Reads the fenced blocks of the guides in `docs/tasks`, so that a test runs what the page shows."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Topics of a Kafka broker, as an independent client writes and reads them."""
 
-from __future__ import annotations
-
 import json
 import uuid
 from typing import Any

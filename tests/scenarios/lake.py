@@ -1,7 +1,5 @@
 """An Iceberg namespace for one test, read and written through pyiceberg, and a proxy in front of its catalog."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler

@@ -1,7 +1,5 @@
 """The kinds of output that a job can replace, as an independent client reads and deletes them."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -10,10 +10,6 @@ COLUMNS = "k bigint, v bigint, s text, d decimal(12, 2)"
 class Queries(random.Random):
     """With `for_changes`, only queries that can follow changes, and that PostgreSQL takes too."""
 
-    def __new__(cls, *_arguments: object, **_options: object) -> "Queries":
-        """In Python 3.10, `Random.__new__` refuses a second argument."""
-        return super().__new__(cls)
-
     def __init__(self, seed: int, tables: list[str], for_changes: bool = False) -> None:
         super().__init__(seed)
         self.tables, self.for_changes = tables, for_changes

@@ -1,7 +1,5 @@
 """Servers, proxies and runs for the scenarios in this folder. CONVEYORCTL names the program."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import http.client

@@ -1,7 +1,5 @@
 """The tables of seeded queries, as files of some format and size, in some time zone."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from duckdb import DuckDBPyConnection

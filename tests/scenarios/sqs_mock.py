@@ -1,7 +1,5 @@
 """A scripted SQS, for what moto lacks: the order of FIFO groups, throttling, and batches that fail in part."""
 
-from __future__ import annotations
-
 import json
 import random
 import threading

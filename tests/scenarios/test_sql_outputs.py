@@ -33,12 +33,7 @@ def today(*rows):
 
 
 def duckdb_copies(folder, kind, option):
-    sql = DAILY.format(folder, kind, option)
-    if kind == "json" and duckdb.__version__.startswith("1."):
-        # The DuckDB for Python 3.10 cannot partition JSON, so its CSV writer writes the lines.
-        sql = DAILY.format(folder, "csv, HEADER false, QUOTE '', ESCAPE '', FILE_EXTENSION 'json'", option)
-        sql = sql.replace("FROM", "SELECT day, shop, json_object('v', v) FROM")
-    duckdb.sql(sql)
+    duckdb.sql(DAILY.format(folder, kind, option))
 
 
 def rows(folder, kind):

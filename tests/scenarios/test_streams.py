@@ -291,7 +291,7 @@ def at(minute):
 
 
 def milliseconds(minute):
-    return int(datetime.strptime(at(minute), "%Y-%m-%dT%H:%M:%S%z").timestamp() * 1000)
+    return int(datetime.fromisoformat(at(minute)).timestamp() * 1000)
 
 
 def priced(job, orders, rates, join, steps=(), **spec):

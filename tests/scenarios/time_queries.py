@@ -1,7 +1,5 @@
 """Seeded queries over times. Each table and subquery has the integer k and the time t, which is a date, a local time or an instant."""
 
-from __future__ import annotations
-
 import random
 from datetime import datetime, timedelta
 

@@ -1,7 +1,5 @@
 """Targets with a trash, as independent clients read them. Each row has the columns `n`, `day` and `writer`."""
 
-from __future__ import annotations
-
 import json
 import uuid
 from collections.abc import Callable, Iterable

@@ -7,8 +7,6 @@ A seed passes if the output is equal, or if the run stopped with an error, no wr
 The folder of a failed seed is kept. A seed fixes the steps, but not how they interleave with the program's scans.
 """
 
-from __future__ import annotations
-
 import argparse
 import bz2
 import gzip

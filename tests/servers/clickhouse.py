@@ -3,8 +3,6 @@
 It has no replicated tables and no TLS.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

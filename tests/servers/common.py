@@ -1,7 +1,5 @@
 """What `tests/services` knows of each server."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd

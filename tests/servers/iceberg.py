@@ -1,7 +1,5 @@
 """Iceberg's reference REST catalog, with a warehouse in its folder. It checks no logins and vends no credentials."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from servers.common import Service, call, install_maven, listens
@@ -10,9 +8,9 @@ VERSION = "1.12.0"
 ARTIFACTS = [
     f"org.apache.iceberg:iceberg-core:{VERSION}",
     f"org.apache.iceberg:iceberg-core:{VERSION}:tests",
-    "org.apache.hadoop:hadoop-client-runtime:3.4.3",
+    "org.apache.hadoop:hadoop-client-runtime:3.5.0",
     "org.eclipse.jetty:jetty-servlet:11.0.26",
-    "org.xerial:sqlite-jdbc:3.54.1.0",
+    "org.xerial:sqlite-jdbc:3.55.0.0",
 ]
 
 

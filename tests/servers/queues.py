@@ -1,14 +1,12 @@
 """NATS with JetStream, RabbitMQ, and moto, which imitates SQS and S3."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path
 
 from servers.common import Service, call, install_conda, listens, reserved_port
 
-NATS, RABBITMQ, MOTO = "2.12.15", "4.2.5", "5.2.7"
+NATS, RABBITMQ, MOTO = "2.15.4", "4.2.5", "5.2.7"
 
 
 def install_nats(folder: Path) -> None:

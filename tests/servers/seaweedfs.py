@@ -1,7 +1,5 @@
 """SeaweedFS: S3 on the server's port, and its Iceberg REST catalog on the next one. Both keys are `testing`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from servers.common import Service, install_conda, listens

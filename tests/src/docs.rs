@@ -22,7 +22,7 @@ use crate::{binary, python};
 use servers::Servers;
 
 /// What Python examples import.
-const PYARROW: &str = "pyarrow==26.0.1";
+const PYARROW: &str = "pyarrow==27.0.0";
 /// Folders of the repository that a clone does not have.
 const NOT_CLONED: [&str; 4] = ["out", "target", ".git", ".conveyor"];
 /// The preamble of each script: stop at the first failure, and kill background jobs on exit.

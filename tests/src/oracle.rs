@@ -10,7 +10,7 @@ use crate::python;
 use crate::workspace::root;
 
 /// The version that is installed from the Python registry.
-pub const DUCKDB: &str = "duckdb==2.0.0";
+pub const DUCKDB: &str = "duckdb==2.0.1";
 
 /// A Python interpreter that has DuckDB.
 ///

@@ -1,9 +1,8 @@
 //! Python tools that tests use, in virtual environments under the target directory.
 
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::LazyLock;
 
 use anyhow::{Context, Result, ensure};
 use conveyor_model::hash::fnv1a;
@@ -14,19 +13,11 @@ use crate::sample::omitted_pytest_cases;
 use crate::workspace::{cache_dir, root};
 
 /// The one environment of `cargo test`. It lacks pandas, which pyarrow would import at each start.
-pub const COMMON: &str = "duckdb==2.0.0 fastavro==1.14.0 numpy==2.4.6 pyarrow==26.0.1 pytest==9.2.0";
-
-/// Replaces [`COMMON`] under Python 3.10, with the last versions that support it.
-const COMMON_FOR_3_10: &str = "duckdb==1.5.6 fastavro==1.12.2 numpy==2.2.6 pyarrow==25.0.1 pytest==9.2.0";
+pub const COMMON: &str = "duckdb==2.0.1 fastavro==1.16.0 numpy==2.6.0 pyarrow==27.0.0 pytest==9.2.0";
 
 /// A test gets the first of these environments that has all its packages, or else one of its own.
 const SHARED: [&str; 3] =
     [COMMON, include_str!("../scenarios/requirements.txt"), include_str!("../package/requirements.txt")];
-
-static IS_3_10: LazyLock<bool> = LazyLock::new(|| {
-    let version = Command::new("python3").arg("--version").output();
-    version.is_ok_and(|version| version.stdout.starts_with(b"Python 3.10."))
-});
 
 /// A Python interpreter that has `requirement` (`name==version`, or several separated by spaces), installed
 /// from PyPI on first use.
@@ -34,16 +25,35 @@ static IS_3_10: LazyLock<bool> = LazyLock::new(|| {
 /// # Errors
 /// When there is no `python3`, or the registry cannot be reached the first time.
 pub fn with(requirement: &str) -> Result<PathBuf> {
-    let cache = cache_dir()?;
     let has_all =
         |shared: &&str| requirement.split(' ').all(|one| shared.split_whitespace().any(|known| known == one));
-    let requirement = match SHARED.into_iter().find(has_all) {
-        Some(COMMON) if *IS_3_10 => COMMON_FOR_3_10,
-        Some(shared) => shared,
-        None => requirement,
-    };
+    let requirement = SHARED.into_iter().find(has_all).unwrap_or(requirement);
+    environment("venv", requirement, |folder| {
+        succeed(Command::new("python3").args(["-m", "venv", "--clear"]).arg(folder))
+            .context("the tests need python3 with its venv module")
+            .map(drop)
+    })
+}
+
+/// As [`with`], but Python 3.11 from conda-forge, for tests of old packages and of what earlier releases supported.
+///
+/// # Errors
+/// When there is no `micromamba`, or a registry cannot be reached the first time.
+pub fn old_with(requirement: &str) -> Result<PathBuf> {
+    environment("python-3.11", requirement, |folder| {
+        let create =
+            ["create", "-y", "-q", "--override-channels", "-c", "conda-forge", "python=3.11", "pip", "-p"];
+        succeed(Command::new("micromamba").args(create).arg(folder))
+            .context("the tests install Python 3.11 once with micromamba")
+            .map(drop)
+    })
+}
+
+/// The interpreter of the environment that `create` makes in a folder, with `requirement` installed.
+fn environment(kind: &str, requirement: &str, create: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
+    let cache = cache_dir()?;
     let requirement = requirement.trim().replace('\n', " ");
-    let name = format!("venv-{:016x}", fnv1a(&requirement));
+    let name = format!("{kind}-{:016x}", fnv1a(&requirement));
     let lock = File::create(cache.join(format!("{name}.lock")))
         .context("cannot create the lock of a virtual environment")?;
     lock.lock().context("cannot lock a virtual environment")?;
@@ -51,8 +61,7 @@ pub fn with(requirement: &str) -> Result<PathBuf> {
     let python = venv.join("bin").join("python");
     let ready = venv.join("ready");
     if !ready.exists() {
-        succeed(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&venv))
-            .context("the tests need python3 with its venv module")?;
+        create(&venv)?;
         let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
         succeed(Command::new(&python).args(install).args(requirement.split(' ')))
             .with_context(|| format!("the tests install {requirement} once from the Python registry"))?;

@@ -221,7 +221,7 @@ fn an_edit_of_the_source_erases_no_value_that_a_step_holds() {
 
 #[test]
 fn a_report_does_not_mix_two_versions_of_a_function() -> Result<()> {
-    let python = conveyor_tests::python::with("pyarrow==26.0.1")?;
+    let python = conveyor_tests::python::with("pyarrow==27.0.0")?;
     let steps = format!("{{python: {{file: f.py, function: f, python: '{}'}}}}, {TOTALS}", python.display());
     let job = Job::new(&report(REPLACE).replace(TOTALS, &steps));
     let times = |factor| {

@@ -114,7 +114,7 @@ def count(batch, stage):
     let step = "python: {file: count.py, function: count}, config: {key: {secret: {env: NOT_SET_IN_TESTS}}}";
     let text = HALVES.replace("compute: {half: id / 2.0}", step).replacen("0.5", "1.5", 1);
     let mut command = binary::command().expect("a binary");
-    command.arg("test").env("CONVEYOR_PYTHON", python::with("pyarrow==26.0.1").expect("Python"));
+    command.arg("test").env("CONVEYOR_PYTHON", python::with("pyarrow==27.0.0").expect("Python"));
     let (code, report) = ask(&mut command, folder.path(), &text);
     assert_eq!((code, &report["tests"][0]["variant"]), (Some(1), &json!("row-by-row")), "{report}");
 }

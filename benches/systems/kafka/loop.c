@@ -10,9 +10,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { ROW_BYTES = 1000, AT_ONCE = 1000, WAIT_MS = 120000 };
+constexpr int ROW_BYTES = 1000, AT_ONCE = 1000, WAIT_MS = 120000;
 
-static void fail(const char *why) {
+[[noreturn]] static void fail(const char *why) {
     fprintf(stderr, "%s\n", why);
     exit(1);
 }
@@ -21,14 +21,14 @@ static void check(rd_kafka_resp_err_t error) {
     if (error) fail(rd_kafka_err2str(error));
 }
 
-static void delivered(rd_kafka_t *client, const rd_kafka_message_t *message, void *opaque) { check(message->err); }
+static void delivered(rd_kafka_t *, const rd_kafka_message_t *message, void *) { check(message->err); }
 
 static rd_kafka_t *client(rd_kafka_type_t type, const char *brokers) {
     /* With the default queue the consumer pauses for a second whenever it is full. */
     const char *consumer[] = {"bootstrap.servers", brokers, "enable.partition.eof", "true", "check.crcs", "true", "fetch.wait.max.ms", "50",
-                              "queued.min.messages", "1000000", "queued.max.messages.kbytes", "1000000", NULL};
+                              "queued.min.messages", "1000000", "queued.max.messages.kbytes", "1000000", nullptr};
     const char *producer[] = {"bootstrap.servers", brokers, "enable.idempotence", "true", "linger.ms", "50", "partitioner", "murmur2",
-                              "delivery.report.only.error", "true", NULL};
+                              "delivery.report.only.error", "true", nullptr};
     char why[512];
     rd_kafka_conf_t *conf = rd_kafka_conf_new();
     for (const char **at = type == RD_KAFKA_CONSUMER ? consumer : producer; *at; at += 2)
@@ -40,7 +40,7 @@ static rd_kafka_t *client(rd_kafka_type_t type, const char *brokers) {
 }
 
 static void produce(rd_kafka_t *producer, rd_kafka_topic_t *topic, void *key, size_t key_bytes, void *value, size_t bytes) {
-    while (rd_kafka_produce(topic, RD_KAFKA_PARTITION_UA, RD_KAFKA_MSG_F_COPY, value, bytes, key, key_bytes, NULL)) {
+    while (rd_kafka_produce(topic, RD_KAFKA_PARTITION_UA, RD_KAFKA_MSG_F_COPY, value, bytes, key, key_bytes, nullptr)) {
         if (rd_kafka_last_error() != RD_KAFKA_RESP_ERR__QUEUE_FULL) check(rd_kafka_last_error());
         rd_kafka_poll(producer, 10);
     }
@@ -60,7 +60,7 @@ static void fill(rd_kafka_t *producer, rd_kafka_topic_t *topic, long rows) {
 /* Reads a topic to its end, copies to `target` if there is one, and returns the number of records read. */
 static long consume(const char *brokers, const char *name, rd_kafka_t *producer, rd_kafka_topic_t *target) {
     rd_kafka_t *consumer = client(RD_KAFKA_CONSUMER, brokers);
-    rd_kafka_topic_t *topic = rd_kafka_topic_new(consumer, name, NULL);
+    rd_kafka_topic_t *topic = rd_kafka_topic_new(consumer, name, nullptr);
     rd_kafka_queue_t *queue = rd_kafka_queue_new(consumer);
     const struct rd_kafka_metadata *metadata;
     check(rd_kafka_metadata(consumer, 0, topic, &metadata, WAIT_MS));
@@ -78,7 +78,7 @@ static long consume(const char *brokers, const char *name, rd_kafka_t *producer,
                 check(one->err);
                 records++;
                 const char *amount = memmem(one->payload, one->len, "\"amount\":", 9);
-                if (target && amount && strtod(amount + 9, NULL) > 0) produce(producer, target, one->key, one->key_len, one->payload, one->len);
+                if (target && amount && strtod(amount + 9, nullptr) > 0) produce(producer, target, one->key, one->key_len, one->payload, one->len);
             }
             rd_kafka_message_destroy(one);
         }
@@ -87,13 +87,13 @@ static long consume(const char *brokers, const char *name, rd_kafka_t *producer,
 }
 
 int main(int count, char **words) {
-    if (count == 4 && !strcmp(words[1], "count")) return printf("%ld\n", consume(words[2], words[3], NULL, NULL)) < 0;
+    if (count == 4 && !strcmp(words[1], "count")) return printf("%ld\n", consume(words[2], words[3], nullptr, nullptr)) < 0;
     if (count != 5) fail("usage: loop fill|copy|count BROKERS TOPIC [ROWS|TARGET]");
     rd_kafka_t *producer = client(RD_KAFKA_PRODUCER, words[2]);
     if (!strcmp(words[1], "fill"))
-        fill(producer, rd_kafka_topic_new(producer, words[3], NULL), atol(words[4]));
+        fill(producer, rd_kafka_topic_new(producer, words[3], nullptr), atol(words[4]));
     else
-        consume(words[2], words[3], producer, rd_kafka_topic_new(producer, words[4], NULL));
+        consume(words[2], words[3], producer, rd_kafka_topic_new(producer, words[4], nullptr));
     /* Nothing wakes a flush when only errors are reported. */
     while (rd_kafka_flush(producer, 10)) {}
     return 0;

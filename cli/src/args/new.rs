@@ -23,8 +23,8 @@ pub struct NewArgs {
 /// A language that has an SDK for services.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Language {
-    /// Needs Python 3.11 with pyarrow.
+    /// Needs Python 3.14 with pyarrow.
     Python,
-    /// Needs Go 1.26.
+    /// Needs Go 1.27.
     Go,
 }

@@ -19,7 +19,7 @@ from ._columns import misfit
 from ._frames import Frames, Labels, as_rows, with_dates
 from ._kept import RUN, Kept
 from ._kinds import ROW, BadRows, Fatal, Service, Stage, Unavailable
-from ._planning import Planning, Sample, add_note
+from ._planning import Planning, Sample
 from ._tables import to_table, with_columns
 
 Failed = Callable[[Sequence[int], BaseException], None]
@@ -58,7 +58,7 @@ class Function:
                 return with_dates(as_rows(self._service.apply(rows, stage), self.labels.index, self.per in ("group", "input")), dates)
         except (AttributeError, TypeError) as error:
             if self._takes == "arrow" and "pyarrow.lib." in str(error):
-                add_note(error, 'The function gets an Arrow batch. For a data frame, give the step `takes="pandas"` or `takes="polars"`.')
+                error.add_note('The function gets an Arrow batch. For a data frame, give the step `takes="pandas"` or `takes="polars"`.')
             raise
 
     def _first_result(self, batch: pa.RecordBatch, stage: Stage) -> Any:

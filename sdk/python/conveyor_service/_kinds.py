@@ -2,21 +2,15 @@
 
 import functools
 import inspect
-import sys
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypedDict, overload
+from typing import Any, TypedDict, Unpack, overload
 
 import pyarrow as pa
 
 from ._calls import awaited, completed
-
-if sys.version_info >= (3, 11):
-    from typing import Unpack
-elif TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 ROW = "_row"
 """The last column of a transform's input. A function that drops, adds or reorders rows must return it.

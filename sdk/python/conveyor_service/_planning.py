@@ -1,6 +1,5 @@
 """Finds the columns of a step's function from its first results."""
 
-import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -65,9 +64,9 @@ class Planning:
 
     def _failure(self) -> BaseException:
         error = self._failures[0] if self._failures else TypeError("it has returned no rows")
-        add_note(error, f"Its input has these columns: {', '.join(f'{field.name} {field.type}' for field in self._given)}")
+        error.add_note(f"Its input has these columns: {', '.join(f'{field.name} {field.type}' for field in self._given)}")
         if index := [name for name in self._function.labels.index if name in self._given.names]:
-            add_note(error, f"A pandas frame has {', '.join(index)} as its index, as the input had: `reset_index()` makes them columns")
+            error.add_note(f"A pandas frame has {', '.join(index)} as its index, as the input had: `reset_index()` makes them columns")
         return error
 
     def _sampled(self) -> dict[str, pa.DataType]:
@@ -149,8 +148,3 @@ def _first_values(column: pa.ChunkedArray, name: str, empty: pa.Schema) -> pa.Ch
     return values[:SAMPLE_ROWS]
 
 
-def add_note(error: BaseException, note: str) -> None:
-    if sys.version_info >= (3, 11):
-        error.add_note(note)
-    else:
-        error.args = (f"{error}\n{note}",)

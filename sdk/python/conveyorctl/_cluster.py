@@ -23,7 +23,7 @@ from ._repair import Correction, Replayed, assignments, letters_table
 
 def connect(
     context: str | None = None, *, endpoint: str | Sequence[str] | None = None, ca: PathLike | None = None, token_file: PathLike | None = None
-) -> "Cluster":
+) -> Cluster:
     """Connects to a context, to routers' URLs, or to the cluster that the command would choose."""
     if context and "://" in context:
         context, endpoint = None, context
@@ -55,7 +55,7 @@ class Cluster:
         if_version: int | None = None,
         rerun: bool | None = None,
         **options: Unpack[Selection],
-    ) -> "Applied":
+    ) -> Applied:
         """Creates or changes pipelines and stored objects.
 
         With `rerun`, an unchanged job that has finished reads what is new. That is the default if each manifest is a `Pipeline` of edition 2.
@@ -74,7 +74,7 @@ class Cluster:
                     LOG.warning("%s is unchanged and has finished, so it reads nothing: `rerun=True` reads what is new", one["name"])
         return Applied(self.pipeline(one["name"], one["namespace"]) for one in documents if "name" in one)
 
-    def pipeline(self, name: str, namespace: str = "default") -> "RemotePipeline":
+    def pipeline(self, name: str, namespace: str = "default") -> RemotePipeline:
         return RemotePipeline(self, object_name(name if "/" in name else f"{namespace}/{name}"))
 
     def pipelines(self) -> list[Json]:
@@ -109,7 +109,7 @@ class RemotePipeline(FlightPipeline):
     def drain(self, timeout: Duration = "5m", *, final: bool = False) -> None:
         self._cluster._call("drain", **self._named, wait=duration(timeout), final=final)
 
-    def resume(self) -> "RemotePipeline":
+    def resume(self) -> RemotePipeline:
         self._cluster._call("resume", **self._named)
         return self
 

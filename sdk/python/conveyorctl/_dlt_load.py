@@ -76,7 +76,7 @@ class Hints:
     deleted: str | None
 
     @classmethod
-    def of(cls, given: Any, table: str | None, declared: list[str]) -> "Hints":
+    def of(cls, given: Any, table: str | None, declared: list[str]) -> Hints:
         made, resource = create(given, table)
         naming = (dlt_module().Schema("conveyor") if made is resource else made.schema).naming
         if callable(resource.table_name):

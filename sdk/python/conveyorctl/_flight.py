@@ -9,14 +9,13 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from itertools import chain, islice
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import pyarrow as pa
 
 from . import _frames
 from ._errors import ConveyorError, InvalidError, RunError, UnavailableError
 
-T = TypeVar("T")
 
 PUT_BYTES = 32 << 20
 """Rows are sent in groups of this size, each kept until it is committed."""
@@ -66,7 +65,7 @@ def _typed(error: Exception) -> ConveyorError:
     return RunError(message, "flight-failed")
 
 
-def _retried(timeout: float, attempt: Callable[[], T]) -> T:
+def _retried[T](timeout: float, attempt: Callable[[], T]) -> T:
     end = time.monotonic() + timeout
     while True:
         try:
@@ -180,7 +179,7 @@ class Tap(Iterator[pa.RecordBatch]):
         self.close()
 
 
-def _pass_on(reader: Any, batches: "queue.Queue[Any]", closed: threading.Event) -> None:
+def _pass_on(reader: Any, batches: queue.Queue[Any], closed: threading.Event) -> None:
     def put(item: object) -> None:
         while not closed.is_set():
             with suppress(queue.Full):

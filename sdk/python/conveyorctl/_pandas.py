@@ -4,7 +4,7 @@ import json
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from datetime import datetime, timezone
+from datetime import datetime, UTC
 from typing import Any
 
 import pyarrow as pa
@@ -105,5 +105,5 @@ def _is_same(given: Any, converted: Any) -> bool:
     if converted is None:
         return bool(sys.modules["pandas"].isna(given))
     if isinstance(given, datetime) and given.tzinfo and getattr(converted, "tzinfo", None):
-        given, converted = given.astimezone(timezone.utc), converted.astimezone(timezone.utc)
+        given, converted = given.astimezone(UTC), converted.astimezone(UTC)
     return bool(given == converted) and (isinstance(converted, bool) or not isinstance(given, bool))

@@ -93,7 +93,7 @@ class Result:
         self.warnings = events.diagnostics
 
     @property
-    def pipelines(self) -> dict[str, "Result"]:
+    def pipelines(self) -> dict[str, Result]:
         """The result of each pipeline, by `namespace/name`, for manifests with several."""
         return {_shown(one["pipeline"]): Result(self._events, self._command, one["pipeline"]) for one in self._summaries}
 

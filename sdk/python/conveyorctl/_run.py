@@ -70,7 +70,7 @@ def run(manifests: Manifests, **options: Unpack[RunOptions]) -> Result:
             options["reset"] = False
 
 
-def start(manifests: Manifests, **options: Unpack[RunOptions]) -> "Run":
+def start(manifests: Manifests, **options: Unpack[RunOptions]) -> Run:
     """Starts pipelines, and returns once they are planned and started."""
     started = Run(manifests, options, is_background=True)
     started._wait_for(started._started)

@@ -5,12 +5,10 @@ import json
 import secrets
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from testbed.api import Watch, ask
 from testbed.layout import EXITS, REPOSITORY, Failure, Json, call
 
-T = TypeVar("T")
 # Only a failing test waits this long.
 PATIENCE_SECONDS = 240
 TIMEOUT = f"--timeout={PATIENCE_SECONDS}s"
@@ -18,7 +16,7 @@ CHART = REPOSITORY / "deploy/kubernetes/chart"
 OPERATOR_NAMESPACE = "conveyor-system"
 
 
-def until(what: str, found: Callable[[], T | None], state: Callable[[], object] = str) -> T:
+def until[T](what: str, found: Callable[[], T | None], state: Callable[[], object] = str) -> T:
     """Returns the first true value of `found`. `state` describes a failure."""
     deadline = time.monotonic() + PATIENCE_SECONDS
     while not (value := found()):

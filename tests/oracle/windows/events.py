@@ -46,7 +46,7 @@ class Timeline:
     zone: str | None
 
     @staticmethod
-    def draw(random: Random, zoned: bool) -> "Timeline":
+    def draw(random: Random, zoned: bool) -> Timeline:
         days = ["1970-01-01", "1970-01-01", "1931-05-17", "2024-02-29"]
         zone, day = random.choice(ZONE_CHANGES) if zoned else (None, random.choice(days))
         middle = int(datetime.strptime(f"{day}Z", "%Y-%m-%d%z").timestamp()) * SECOND

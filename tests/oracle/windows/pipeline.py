@@ -55,7 +55,7 @@ class Pipeline:
     features: set[str] = field(default_factory=set)
 
     @staticmethod
-    def draw(random: Random, streaming: bool | None = None, zoned: bool | None = None) -> "Pipeline":
+    def draw(random: Random, streaming: bool | None = None, zoned: bool | None = None) -> Pipeline:
         timeline = Timeline.draw(random, random.random() < 0.12 if zoned is None else zoned)
         streaming = random.random() < 0.65 if streaming is None else streaming
         late = random.choice(["keep"] * (8 if streaming else 2) + ["dlq", "drop"])

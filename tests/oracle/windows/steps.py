@@ -17,7 +17,7 @@ class Fixed:
     zone: str | None = None
 
     @staticmethod
-    def draw(p: Pipeline, hopping: bool) -> "Fixed":
+    def draw(p: Pipeline, hopping: bool) -> Fixed:
         unit = DAY if p.timeline.zone else p.timeline.tick
         units = p.random.choice([1, 1, 1, 2, 7] if p.timeline.zone else [1, 2, 5, 12, 50])
         every, offset = units * unit, p.random.choice([0, p.random.randrange(units)]) * unit

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use super::{Server, install};
 
 /// The version that is installed.
-pub const VERSION: &str = "v1.8.0";
+pub const VERSION: &str = "v1.12.0";
 /// Key id of the only user.
 pub const KEY: &str = "conveyor-key";
 /// Secret of the only user. No output may show it.

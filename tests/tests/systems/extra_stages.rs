@@ -129,7 +129,7 @@ fn kills_neither_lose_nor_repeat_a_row_of_the_dead_letter_sink() {
 
 #[test]
 fn an_effect_runs_next_to_a_remote_step_whose_dead_letters_are_replayed() {
-    let interpreter = python::with("pyarrow==26.0.1").expect("Python");
+    let interpreter = python::with("pyarrow==27.0.0").expect("Python");
     let mut rig = Rig::new(Form::Run, &[("CONVEYOR_PYTHON", &interpreter.to_string_lossy())]);
     fs::write(rig.path("functions.py"), FUNCTIONS).expect("the functions");
     fs::write(rig.path("in.ndjson"), "{\"id\":1}\n{\"id\":2}\n{\"id\":3}\n{\"id\":4}\n").expect("the input");

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// The client that is installed from the Python registry.
-const PYARROW: &str = "pyarrow==26.0.1";
+const PYARROW: &str = "pyarrow==27.0.0";
 
 /// What the feeder puts in one batch.
 const ROWS: u64 = 100;
@@ -406,7 +406,7 @@ spec:
     );
     std::fs::write(folder.path().join("frames.yaml"), manifest).expect("it is written");
     let run = Embedded::start(folder.path(), &[]);
-    let mut client = Command::new(conveyor_tests::python::with("pyarrow==26.0.1").expect("Python"));
+    let mut client = Command::new(conveyor_tests::python::with("pyarrow==27.0.0").expect("Python"));
     let script = conveyor_tests::workspace::root().join("tests/flight/frames.py");
     succeed(client.arg(script).arg(&run.uri)).expect("the client succeeds");
     run.end();

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::rig::{Form, MANIFEST, PATIENCE, Rig};
 
 /// The packages of the Kafka tests, which include grpcio and its tools.
-const PACKAGES: &str = "confluent-kafka==2.16.2 fastavro==1.14.0 grpcio-tools==1.86.0";
+const PACKAGES: &str = "confluent-kafka==2.16.2 fastavro==1.16.0 grpcio-tools==1.86.1";
 
 /// Named objects under each `apiVersion`, with nothing but their endpoints.
 const USER_ANALYTICS: &str = "

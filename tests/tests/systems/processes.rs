@@ -1,6 +1,7 @@
 //! The processes that `python:` starts: one for each subtask, restarted when they die, and never left behind.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 
 use conveyor_tests::failure::succeed;
@@ -29,7 +30,7 @@ fn is_running(id: &str) -> bool {
 
 #[test]
 fn a_python_step_is_restarted_and_does_not_outlive_conveyor() {
-    let interpreter = python::with("pyarrow==26.0.1").expect("Python");
+    let interpreter = python::with("pyarrow==27.0.0").expect("Python");
     let mut rig = Rig::new(Form::Run, &[("CONVEYOR_PYTHON", &interpreter.to_string_lossy())]);
     let folder = rig.path("pids");
     std::fs::create_dir(&folder).expect("a folder");
@@ -62,6 +63,16 @@ sink: {name: out, blackhole: {}}",
 /// Planning calls a function on rows to find its columns. It must neither use up the input, nor leave anything in the function's memory.
 #[test]
 fn planning_a_function_takes_no_row_from_standard_input() {
+    keeps_the_first_of_each_id(&python::with("pyarrow==27.0.0").expect("Python"));
+}
+
+/// A manifest of an earlier release can name this interpreter.
+#[test]
+fn a_function_runs_with_the_python_that_earlier_releases_required() {
+    keeps_the_first_of_each_id(&python::old_with("pyarrow==26.0.1").expect("Python"));
+}
+
+fn keeps_the_first_of_each_id(interpreter: &Path) {
     let function = "seen = set()
 
 def first(row):
@@ -87,7 +98,7 @@ spec:
         std::fs::write(path(name), text).expect("a file");
     }
     let mut command = binary::command().expect("the program");
-    command.env("CONVEYOR_PYTHON", python::with("pyarrow==26.0.1").expect("Python"));
+    command.env("CONVEYOR_PYTHON", interpreter);
     command.stdin(std::fs::File::open(path("in.csv")).expect("the input"));
     succeed(command.current_dir(folder.path()).args(["run", "piped.yaml"])).expect("it runs");
     assert_eq!(std::fs::read_to_string(path("out.csv")).expect("the output"), "id\n1\n7\n123\n2\n");

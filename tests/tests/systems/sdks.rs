@@ -11,7 +11,7 @@ use conveyor_tests::{examples, python};
 use crate::rig::{Form, MANIFEST, PIPELINE, Rig, number};
 
 fn interpreter() -> PathBuf {
-    python::with("pyarrow==26.0.1").expect("Python")
+    python::with("pyarrow==27.0.0").expect("Python")
 }
 
 fn script(name: &str) -> Command {
@@ -41,7 +41,7 @@ fn both_sdks_serve_a_stock_flight_client() {
 
 #[test]
 fn the_python_sdk_takes_ordinary_functions_and_pandas() {
-    let mut command = Command::new(python::with("pyarrow==26.0.1 pandas==3.1.2").expect("Python"));
+    let mut command = Command::new(python::with("pyarrow==27.0.0 pandas==3.1.2").expect("Python"));
     command.arg("-B").arg(root().join("sdk/tests/test_functions.py"));
     succeed(command.env("PYTHONPATH", root().join("sdk/python"))).expect("the tests pass");
 }

@@ -74,7 +74,7 @@ fn restart(cluster: &mut Cluster, sidecar: usize, settings: &[(&str, &str)]) {
 fn a_stage_follows_its_service_and_only_a_sidecar_with_the_flag_starts_a_process() {
     let folder = tempfile::tempdir().expect("a folder");
     let at = folder.path();
-    let python = python::with("pyarrow==26.0.1").expect("pyarrow can be installed");
+    let python = python::with("pyarrow==27.0.0").expect("pyarrow can be installed");
     fs::write(at.join("function.py"), FUNCTION).expect("the function");
     let settings = vec![("CONVEYOR_PYTHON".to_owned(), python.display().to_string())];
     let options = Options { routers: 2, sidecars: 3, settings, ..Options::default() };

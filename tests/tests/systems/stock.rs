@@ -14,7 +14,7 @@ use conveyor_tests::workspace::root;
 use crate::rig::{Form, Rig};
 
 fn interpreter() -> PathBuf {
-    python::with("pyarrow==26.0.1").expect("Python")
+    python::with("pyarrow==27.0.0").expect("Python")
 }
 
 fn script(name: &str) -> PathBuf {

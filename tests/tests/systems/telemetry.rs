@@ -99,7 +99,7 @@ fn run(folder: &Path, variables: &[(&str, &str)]) -> Command {
 fn a_trace_crosses_two_sidecars_and_a_service() {
     let (receiver, code) = (receiver("grpc", json!({})), pipeline(""));
     let service = Server::start(|address, _| {
-        let mut command = Command::new(python::with("pyarrow==26.0.1")?);
+        let mut command = Command::new(python::with("pyarrow==27.0.0")?);
         command.args(["-B", "-m", "conveyor_service", "function.py", "tag"]).current_dir(&code);
         command
             .env("CONVEYOR_SERVICE_PORT", address.port().to_string())

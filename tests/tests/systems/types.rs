@@ -10,7 +10,7 @@ use conveyor_tests::{binary, python, workspace};
 use tempfile::TempDir;
 
 /// The tools that generate the inputs and check the outputs.
-const TOOLS: &str = "pyarrow==26.0.1 duckdb==2.0.0 fastavro==1.14.0 numpy==2.4.6";
+const TOOLS: &str = "pyarrow==27.0.0 duckdb==2.0.1 fastavro==1.16.0 numpy==2.6.0";
 
 const FORMATS: [&str; 5] = ["parquet", "arrow", "avro", "ndjson", "csv"];
 
@@ -191,11 +191,10 @@ fn readers_of_today_and_of_2023_filter_sort_and_join_what_is_written() {
     std::fs::write(folder.path().join("readers.yaml"), manifest).expect("a manifest");
     let mut run = binary::command().expect("conveyorctl builds");
     succeed(run.current_dir(folder.path()).args(["run", "readers.yaml"])).expect("it runs");
-    for tools in [
-        "pyarrow==26.0.1 duckdb==2.0.0 pandas==3.1.2 polars==2.1.0",
-        "pyarrow==14.0.2 duckdb==0.9.2 pandas==2.1.4 polars==0.20.2 numpy==1.26.4",
-    ] {
-        let mut read = Command::new(python::with(tools).expect("Python"));
+    let today = python::with("pyarrow==27.0.0 duckdb==2.0.1 pandas==3.1.2 polars==2.2.0");
+    let old = python::old_with("pyarrow==14.0.2 duckdb==0.9.2 pandas==2.1.4 polars==0.20.2 numpy==1.26.4");
+    for (tools, python) in [("today", today), ("2023", old)] {
+        let mut read = Command::new(python.expect("Python"));
         read.arg(workspace::root().join("tests/oracle/types/readers.py")).arg(folder.path());
         succeed(&mut read).unwrap_or_else(|e| panic!("{tools}: {e:#}"));
     }
@@ -211,7 +210,7 @@ fn damaged_and_unusual_binary_files_give_the_right_rows_or_an_error() {
 
 #[test]
 fn folders_of_delta_and_iceberg_tables_give_the_right_rows_or_an_error() {
-    let python = python::with("deltalake==1.7.0 pyiceberg==0.12.0 sqlalchemy==2.1.10 pyarrow==27.0.0");
+    let python = python::with("deltalake==1.8.0 pyiceberg==0.12.0 sqlalchemy==2.1.11 pyarrow==27.0.0");
     let mut script = Command::new(python.expect("Python"));
     script.arg(conveyor_tests::workspace::root().join("tests/oracle/table_folders.py"));
     conveyor_tests::failure::succeed(script.arg(binary::conveyorctl().expect("a binary")))

@@ -3,8 +3,6 @@
 Bytes travel as text with one character for each (Latin-1).
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import functools
@@ -27,12 +25,11 @@ import urllib.parse
 import urllib.request
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 
 import fastavro
 from confluent_kafka import OFFSET_BEGINNING, Consumer, IsolationLevel, KafkaError, KafkaException, Message, Producer, TopicPartition, admin
 
-T = TypeVar("T")
 Json = dict[str, Any]
 
 BASE = {"bootstrap.servers": sys.argv[1], "log_level": 0, "reconnect.backoff.max.ms": 300, "retry.backoff.ms": 20}
@@ -52,11 +49,11 @@ def shown(data: bytes | None) -> str | None:
     return None if data is None else data.decode("latin-1")
 
 
-def done(futures: Mapping[Any, Future[T]]) -> list[T]:
+def done[T](futures: Mapping[Any, Future[T]]) -> list[T]:
     return [future.result(SECONDS) for future in futures.values()]
 
 
-def until(holds: Callable[[], T]) -> T:
+def until[T](holds: Callable[[], T]) -> T:
     began, failure = time.monotonic(), None
     while (waited := time.monotonic() - began) < SECONDS:
         try:

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use conveyor_tests::python;
 use serde_json::{Value, json};
 
-const PACKAGES: &str = "confluent-kafka==2.16.2 fastavro==1.14.0 grpcio-tools==1.86.0";
+const PACKAGES: &str = "confluent-kafka==2.16.2 fastavro==1.16.0 grpcio-tools==1.86.1";
 
 /// Clones are the same client.
 #[derive(Clone)]

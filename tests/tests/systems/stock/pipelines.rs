@@ -12,7 +12,7 @@ use super::{Services, interpreter, script, sunk};
 use crate::rig::{Form, MANIFEST, Rig, assert_each_once};
 
 /// The packages of the Kafka tests, which include grpcio.
-const GRPCIO: &str = "confluent-kafka==2.16.2 fastavro==1.14.0 grpcio-tools==1.86.0";
+const GRPCIO: &str = "confluent-kafka==2.16.2 fastavro==1.16.0 grpcio-tools==1.86.1";
 
 /// A job that sends rows with these ids through a step.
 fn job(ids: Range<u64>, step: &str) -> Rig {

@@ -12,7 +12,7 @@ from typing import Any
 
 Json = Any
 
-FORMAT_VERSION = 57
+FORMAT_VERSION = 61
 # Stable Rust cannot name these traits.
 UNSTABLE_TRAITS = {"Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
 NAMESPACES = {

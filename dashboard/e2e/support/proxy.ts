@@ -20,6 +20,8 @@ export async function startProxy() {
       `${routers[proxy.target - 1]}/${url.slice(PREFIX.length)}`,
       { method, headers, agent },
       (answer) => {
+        // The browser may have left already, and `pipeline` throws for a closed stream.
+        if (outgoing.destroyed) return void upstream.destroy();
         outgoing.writeHead(answer.statusCode!, answer.headers);
         pipeline(answer, outgoing, () => upstream.destroy());
       },

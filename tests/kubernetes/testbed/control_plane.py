@@ -34,7 +34,7 @@ def kubeconfig(cluster: Json, user: Json) -> None:
 
 def credentials() -> None:
     new = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256".split()
-    call(*new, "-subj", "/CN=bed", "-keyout", BED / "ca.key", "-out", AUTHORITY)
+    call(*new, "-subj", "/CN=bed", "-addext", "keyUsage=critical,keyCertSign", "-keyout", BED / "ca.key", "-out", AUTHORITY)
     new += ["-addext", f"subjectAltName=IP:{API_IP},DNS:kubernetes.default.svc", "-addext", "basicConstraints=CA:FALSE"]
     call(*new, "-subj", "/CN=kubernetes", "-CA", AUTHORITY, "-CAkey", BED / "ca.key", "-keyout", KEY, "-out", CERTIFICATE)
     TOKEN.write_text(token := secrets.token_hex(24))

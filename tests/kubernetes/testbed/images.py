@@ -32,6 +32,8 @@ def conveyor() -> Image:
     files = {path: str(source) for path, source in sources.items() if f" {path}\n" in stage and source.exists()}
     # The Dockerfile finds the libraries in the same way.
     libraries = [path for program in files.values() for path in re.findall(r"(/\S+) \(0x", call("ldd", program))]
+    # The loader needs its cache if this machine's compiler has its libraries outside the default folders.
+    libraries.append("/etc/ld.so.cache")
     variables = dict(pair.split("=", 1) for pair in said["ENV"].split())
     files |= {path: path for path in [*libraries, variables["SSL_CERT_FILE"]] if Path(path).exists()}
     user, folders = int(said["USER"].partition(":")[0]), re.findall(r" /empty (\S+)", stage)

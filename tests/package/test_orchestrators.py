@@ -52,7 +52,7 @@ def test_airflow_loads_once_and_retries_only_if_a_system_is_unreachable(tmp_path
         """Returns the task's state, the number of its tries, and Airflow's output."""
         done = python("-m", "airflow", "dags", "test", "orders", f"2026-03-02T{hour:02}:00:00Z")
         with closing(sqlite3.connect("airflow/airflow.db")) as database:
-            tasks = database.execute("SELECT state, try_number FROM task_instance ORDER BY start_date").fetchall()
+            tasks = database.execute("SELECT state, try_number FROM task_instance WHERE working_set ORDER BY start_date").fetchall()
         assert len(tasks) == hour, done.stdout
         return *tasks[-1], done.stdout
 
@@ -75,6 +75,10 @@ def test_airflow_loads_once_and_retries_only_if_a_system_is_unreachable(tmp_path
 
 
 def test_dbt_builds_its_models_from_the_fresh_load(tmp_path, monkeypatch):
+    # dbt-core requires an optional parser that downloads itself from GitHub. requirements.txt has all its other dependencies.
+    installed = python("-m", "pip", "install", "--no-deps", "--target", "packages", "dbt-core==1.12.8", "dbt-duckdb==1.12.0")
+    assert installed.returncode == 0, installed.stdout
+    monkeypatch.setenv("PYTHONPATH", str(Path("packages").resolve()), prepend=os.pathsep)
     monkeypatch.setenv("DBT_SEND_ANONYMOUS_USAGE_STATS", "false")
     monkeypatch.setenv("DBT_PROFILES_DIR", str(tmp_path))
     # The step that the guide tells the reader to add.

@@ -163,7 +163,7 @@ def test_a_cluster_serves_repairs_exports_and_flight_sql(job):
     assert tables("repairer") == ["default.case_dead_letters", "system.pipelines"]
     assert tables("viewer") == tables("tenant") == ["system.pipelines"] and frame("SELECT * FROM pipelines", "tenant").empty
     driver = subprocess.check_output([SERVICES, "programs", "jdbc"], text=True).strip()
-    java = ["java", "--add-opens=java.base/java.nio=ALL-UNNAMED", "-cp", f"{driver}/libs/*", ROOT / "tests/scenarios/Browse.java"]
+    java = ["java", "--add-opens=java.base/java.nio=ALL-UNNAMED", "--sun-misc-unsafe-memory-access=allow", "-cp", f"{driver}/libs/*", ROOT / "tests/scenarios/Browse.java"]
     url = f"jdbc:arrow-flight-sql://127.0.0.1:{port}?useEncryption=false&token={'repairer' * 8}"
     counts = subprocess.check_output([*java, url, "case_dead_letters"], text=True).split()
     assert counts == ["catalogs=1", "schemas=2", "tables=2", "columns=1", "keys=0", "imported=0", "exported=0", "rows=3000", "pipelines=1", "with-catalog=1"]

@@ -10,7 +10,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-constexpr int ROW_BYTES = 1000, AT_ONCE = 1000, WAIT_MS = 120000;
+constexpr int ROW_BYTES = 1000;
+constexpr int AT_ONCE = 1000;
+constexpr int WAIT_MS = 120000;
 
 [[noreturn]] static void fail(const char *why) {
     fprintf(stderr, "%s\n", why);

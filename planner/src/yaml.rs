@@ -242,10 +242,6 @@ impl Builder<'_> {
             self.diags.error_help(codes::YAML_ANCHOR, &at, "anchors are not allowed in manifests", help);
         }
         if tag {
-            // If nothing else is on the tag's line, the span is that of the following token.
-            let has_tag = |line: &usize| self.lines.get(line - 1).is_some_and(|line| line.contains('!'));
-            let line = (1..=at.line).rev().take(8).find(has_tag).unwrap_or(at.line);
-            let at = if line == at.line { at } else { At { line, column: 1, length: usize::MAX, ..at } };
             let help = "remove the `!tag`; use quotes to make a number text, and NOT to negate a condition"
                 .to_owned();
             self.diags.error_help(codes::YAML_TAG, &at, "tags are not allowed in manifests", help);

@@ -336,7 +336,7 @@ impl Client {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         for (name, value) in &self.headers {
-            request = request.header(*name, value);
+            request = request.header(*name, value.as_bytes());
         }
         if let Some(version) = if_match {
             request = request.header(IF_MATCH, format!("\"{version}\""));

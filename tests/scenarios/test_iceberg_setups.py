@@ -79,14 +79,14 @@ def test_new_and_compacted_files_follow_the_order_and_properties_of_their_table(
 
 def test_a_catalog_that_needs_a_header_offers_signing_and_refuses_identifier_fields(lake, job):
     def catalog(request, body):
-        if request.headers["realm"] != "ours" or b'"identifier-field-ids":[1' in body:
+        if request.headers["realm"].encode("latin-1") != "Zürich".encode() or b'"identifier-field-ids":[1' in body:
             return 400, {}, b"{}"
         status, _, answer = lake.forward(request, body)
         return status, {}, json.dumps(json.loads(answer) | {"config": {"s3.remote-signing-enabled": "true"}}).encode()
 
     lake.intercept(catalog)
     job.add([{"n": 1}] * 2)
-    job.define(sink=lake.at(catalog={"url": lake.url, "headers": {"realm": "ours"}}, mode="upsert", key=["n"])).run()
+    job.define(sink=lake.at(catalog={"url": lake.url, "headers": {"realm": "Zürich"}}, mode="upsert", key=["n"])).run()
     assert lake.numbers() == [1]
 
 

@@ -122,9 +122,9 @@ impl Client {
     pub(crate) async fn send(&self, request: RequestBuilder) -> Result<Response> {
         let Server { user, password, tls, .. } = &self.server;
         let request = match password.as_ref().map(secret_text).transpose()? {
-            None if tls.cert.is_some() => {
-                request.header("X-ClickHouse-User", user).header("X-ClickHouse-SSL-Certificate-Auth", "on")
-            }
+            None if tls.cert.is_some() => request
+                .header("X-ClickHouse-User", user.as_bytes())
+                .header("X-ClickHouse-SSL-Certificate-Auth", "on"),
             password => request.basic_auth(user, password),
         };
         let response = request

@@ -268,7 +268,7 @@ impl Rest {
         loop {
             let mut request = self.http.request(method.clone(), url.clone());
             for (name, value) in &self.endpoint.headers {
-                request = request.header(name, value);
+                request = request.header(name, value.as_bytes());
             }
             if !body.is_empty() {
                 request = request.header("content-type", "application/json").body(body.clone());

@@ -113,7 +113,9 @@ impl Variables<'_> {
         }
         let mut headers = HeaderMap::new();
         for (key, value) in self.pairs(&name("HEADERS"))? {
-            let (Ok(key), Ok(mut value)) = (HeaderName::try_from(key), HeaderValue::try_from(value)) else {
+            let (Ok(key), Ok(mut value)) =
+                (HeaderName::try_from(key), HeaderValue::from_bytes(value.as_bytes()))
+            else {
                 return Err(format!("{} has a character that a header cannot have", name("HEADERS")));
             };
             value.set_sensitive(true);
@@ -237,6 +239,12 @@ mod tests {
         }
         let one = read("~ENDPOINT=http://c OTEL_METRICS_EXPORTER=none").unwrap().unwrap();
         assert!(one.traces.is_some() && one.metrics.is_none());
+    }
+
+    #[test]
+    fn a_header_can_have_text_that_is_not_ascii() {
+        let settings = read("~ENDPOINT=http://c ~HEADERS=site=Z%C3%BCrich").unwrap().unwrap();
+        assert_eq!(settings.metrics.unwrap().headers["site"].as_bytes(), "Zürich".as_bytes());
     }
 
     #[test]

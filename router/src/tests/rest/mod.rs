@@ -105,7 +105,7 @@ impl Rest {
     ) -> (StatusCode, HeaderMap, Value) {
         let mut request = Request::builder().method(method).uri(path);
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         let response = self.send(request.body(Body::from(body.to_owned())).expect("a request")).await;
         let (status, headers) = (response.status(), response.headers().clone());

@@ -54,6 +54,20 @@ def test_counted_rows_arrive_once_whatever_happens_to_their_token(window, ch, jo
     assert not left and ch.numbers() == list(range(-6, 20))
 
 
+def test_a_repeat_with_other_partitions_does_not_make_up_for_a_missing_row(ch, job):
+    def lose_a_row(send):
+        send()
+        ch("ALTER TABLE t DELETE WHERE n = 4 SETTINGS mutations_sync = 2")
+        # With the same token, a repeat would add only the row 2, which is now in a new partition.
+        ch("ALTER TABLE t MODIFY COLUMN r DEFAULT n = 2")
+
+    ch(f"CREATE TABLE t (n Int64, r UInt8 DEFAULT 0, {COUNTED}) ENGINE = MergeTree PARTITION BY r ORDER BY n {WINDOW} = 100")
+    left = intercept(ch, "deduplication_token", lose_a_row)
+    job.add(numbered(0, 5))
+    job.define(sink=ch.at(), parallelism=1).run()
+    assert not left and ch.numbers() == [0, 1, 2, 3, 4]
+
+
 @pytest.mark.parametrize("unsynced", ["deduplication_logs", "*_0", "1_*_0"])
 def test_a_crash_that_separates_a_token_from_its_rows_is_repaired(unsynced, ch, job):
     def crash(send):

@@ -54,18 +54,38 @@ def test_counted_rows_arrive_once_whatever_happens_to_their_token(window, ch, jo
     assert not left and ch.numbers() == list(range(-6, 20))
 
 
-def test_a_repeat_with_other_partitions_does_not_make_up_for_a_missing_row(ch, job):
+def add_view(ch):
+    ch(f"CREATE TABLE m (n Int64) ENGINE = MergeTree ORDER BY n {WINDOW} = 100")
+    ch("CREATE MATERIALIZED VIEW v TO m AS SELECT n FROM t")
+
+
+@pytest.mark.parametrize("has_view", [False, True])
+@pytest.mark.parametrize("key", ["r", "copy"])
+def test_a_repeat_with_other_partitions_does_not_make_up_for_a_missing_row(has_view, key, ch, job):
     def lose_a_row(send):
         send()
         ch("ALTER TABLE t DELETE WHERE n = 4 SETTINGS mutations_sync = 2")
         # With the same token, a repeat would add only the row 2, which is now in a new partition.
-        ch("ALTER TABLE t MODIFY COLUMN r DEFAULT n = 2")
+        ch("ALTER TABLE t MODIFY COLUMN r DEFAULT n = 2 AND rand() >= 0")
 
-    ch(f"CREATE TABLE t (n Int64, r UInt8 DEFAULT 0, {COUNTED}) ENGINE = MergeTree PARTITION BY r ORDER BY n {WINDOW} = 100")
+    ch(f"CREATE TABLE t (n Int64, r UInt8 DEFAULT rand() < 0, copy UInt8 DEFAULT r, {COUNTED}) ENGINE = MergeTree PARTITION BY {key} ORDER BY n {WINDOW} = 100")
+    if has_view:
+        add_view(ch)
     left = intercept(ch, "deduplication_token", lose_a_row)
     job.add(numbered(0, 5))
     job.define(sink=ch.at(), parallelism=1).run()
     assert not left and ch.numbers() == [0, 1, 2, 3, 4]
+
+
+def test_a_repeat_completes_an_insert_whose_partitions_have_a_deterministic_default(ch, job):
+    columns = f"n Int64, half UInt8 MATERIALIZED n % 2, at DateTime DEFAULT now(), {COUNTED}"
+    ch(f"CREATE TABLE t ({columns}) ENGINE = MergeTree PARTITION BY half ORDER BY n {WINDOW} = 100, remove_empty_parts = 0")
+    add_view(ch)
+    left = intercept(ch, "deduplication_token", lambda send: send() and ch("ALTER TABLE t DROP PARTITION 1") or None)
+    job.add(numbered(0, 5))
+    job.define(sink=ch.at(), parallelism=1).run()
+    # A new token would have given the view each row twice.
+    assert not left and ch.numbers() == ch.numbers("m") == [0, 1, 2, 3, 4]
 
 
 @pytest.mark.parametrize("unsynced", ["deduplication_logs", "*_0", "1_*_0"])

@@ -11,6 +11,7 @@ mod guarantee;
 mod layout;
 mod ledger;
 mod own_columns;
+mod partitions;
 mod rebuild;
 mod recovery;
 mod result;

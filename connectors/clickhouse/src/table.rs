@@ -26,6 +26,8 @@ pub(crate) struct Column {
     pub(crate) is_readable: bool,
     pub(crate) is_in_partition_key: bool,
     pub(crate) has_default: bool,
+    /// The expression of that default.
+    pub(crate) default: String,
 }
 
 #[derive(Deserialize)]
@@ -62,7 +64,7 @@ impl Table {
             name.condition("name")
         );
         let columns = format!(
-            "SELECT name, type, comment, toBool(default_kind IN ('MATERIALIZED', 'ALIAS')), toBool(default_kind != 'EPHEMERAL'), toBool(is_in_partition_key), toBool(default_kind != '') FROM system.columns WHERE {} ORDER BY position",
+            "SELECT name, type, comment, toBool(default_kind IN ('MATERIALIZED', 'ALIAS')), toBool(default_kind != 'EPHEMERAL'), toBool(is_in_partition_key), toBool(default_kind != ''), default_expression FROM system.columns WHERE {} ORDER BY position",
             name.condition("table")
         );
         let Some(table) = client.rows::<Self>(&table).await?.pop() else { return Ok(None) };

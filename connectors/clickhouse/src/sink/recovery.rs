@@ -6,9 +6,9 @@ use arrow::array::{ArrayRef, RecordBatch, UInt64Array};
 use conveyor_model::hash::fnv1a;
 use conveyor_model::{Error, Result};
 
-use super::ddl;
 use super::guarantee::Guarantee;
 use super::ledger::Current;
+use super::{ddl, partitions};
 use crate::client::{Client, exception, unavailable};
 use crate::codes;
 use crate::sql::{TableName, list};
@@ -74,15 +74,6 @@ impl Insert<'_> {
             .await
     }
 
-    /// Whether the server computes a value that decides a row's partition. With a default such as `now()`, a repeat gets other partitions.
-    fn is_partitioned_by_default(&self) -> bool {
-        self.table.columns.iter().any(|column| {
-            let is_sent =
-                self.rows.column_by_name(&column.name).is_some_and(|values| values.null_count() == 0);
-            column.is_in_partition_key && column.has_default && !is_sent
-        })
-    }
-
     /// Completes an insert that may have been sent. Returns false if its rows must be deleted, and sent with a new token.
     pub(super) async fn recover(&self) -> Result<bool> {
         let (guarantee, rows) =
@@ -98,14 +89,14 @@ impl Insert<'_> {
         self.delete_earlier().await?;
         let own = format!("{INSERT} = {mark}");
         let arrived = self.count(&own).await?;
-        if !guarantee.repeats_for_views() {
-            if arrived == rows {
-                return Ok(true);
-            }
-            // A repeat could add other rows than the missing ones, and still make the count right.
-            if arrived > 0 && self.is_partitioned_by_default() {
-                return Ok(false);
-            }
+        if arrived == rows && !guarantee.repeats_for_views() {
+            return Ok(true);
+        }
+        // A repeat could add other rows than the missing ones, and still make the count right.
+        if (1..rows).contains(&arrived)
+            && !partitions::are_repeatable(self.client, self.name, self.table, &self.rows).await?
+        {
+            return Ok(false);
         }
         // The same token adds only the missing partitions, and also covers a request that is still on its way.
         self.send().await?;

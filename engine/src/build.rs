@@ -231,13 +231,15 @@ impl Builder<'_> {
                     .at_least(self.shared.least_rows);
                 opened.set_batch_rows(batch_size.rows());
                 opened.set_level(self.part.level);
+                let turn = self.shared.source_order.turn_of(node.id, worker.metrics.waits().place());
                 Ok(Task::Source(Box::new(SourceTask {
                     worker,
                     source: opened,
                     batch_rows: batch_size.rows(),
                     batch_size,
                     limit: ReadLimit::new(self.first_epoch_rows()),
-                    schedule: self.shared.joins.of_source(node.id),
+                    schedule: self.shared.joins.of_source(node.id, &turn),
+                    turn,
                     epoch_requested: false,
                     last: (0, 0),
                     info: named(&source.name),

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 
 use crate::operators::kernel;
 use crate::operators::operator::{KeyNumbers, Operator};
+use crate::source_order::SourceTurn;
 
 /// The joins of this process that have a first input.
 pub(crate) struct JoinSchedule(BTreeMap<NodeId, Arc<FirstInput>>);
@@ -70,8 +71,10 @@ impl JoinSchedule {
         Ok(())
     }
 
-    pub(crate) fn of_source(&self, source: NodeId) -> SourceSchedule {
-        let awaited = self.0.values().filter(|first| first.sources.contains_key(&source));
+    /// A source that others wait for does not wait for a join, whose first input could be one of them.
+    pub(crate) fn of_source(&self, source: NodeId, turn: &SourceTurn) -> SourceSchedule {
+        let awaited =
+            self.0.values().filter(|first| first.sources.contains_key(&source) && !turn.is_awaited());
         SourceSchedule { source, awaited: awaited.cloned().collect(), filters: Vec::new() }
     }
 }

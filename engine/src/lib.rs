@@ -39,6 +39,7 @@ pub mod row_steps;
 mod run;
 mod run_start;
 mod runtime;
+mod source_order;
 mod source_records;
 mod staging;
 mod start_watermarks;

@@ -29,6 +29,7 @@ use crate::metrics::Metrics;
 use crate::publish::Publisher;
 use crate::reload::{EmptySteps, release_sources};
 use crate::restore::{StartState, steps_here};
+use crate::source_order::SourceOrder;
 use crate::task::Shared;
 use crate::tasks::Tasks;
 use crate::{codes, results, unpublished};
@@ -373,6 +374,7 @@ impl Member {
             remote_calls: Arc::default(),
             originals: Default::default(),
             joins: JoinSchedule::new(plan, |task| self.part.tasks.contains(&task)),
+            source_order: Arc::new(SourceOrder::new(&self.part, &self.components)),
         }
     }
 

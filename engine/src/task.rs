@@ -34,6 +34,7 @@ use tokio::sync::{RwLock, mpsc, watch};
 use crate::config::Config;
 use crate::error_ratio::ErrorRatio;
 use crate::join_schedule::JoinSchedule;
+use crate::source_order::SourceOrder;
 
 pub(crate) struct Shared {
     pub(crate) plan: Arc<Plan>,
@@ -57,6 +58,7 @@ pub(crate) struct Shared {
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) ratio: Arc<ErrorRatio>,
     pub(crate) joins: JoinSchedule,
+    pub(crate) source_order: Arc<SourceOrder>,
     pub(crate) originals: Originals,
     pub(crate) uncommitted: AtomicU64,
     /// There is something for the next epoch to commit, and the control loop has been notified.

@@ -7,6 +7,7 @@ mod laws;
 mod remote;
 mod sinks;
 mod slow;
+mod source_order;
 mod staged;
 mod stages;
 mod states;

@@ -16,7 +16,7 @@ from datetime import date, timedelta
 
 import pytest
 from guides import GUIDES, blocks, example
-from rigs import PASSWORD, PROGRAM, ROOT, reserved_port, serve
+from rigs import PROGRAM, ROOT, reserved_port, serve
 
 # For each page, how the examples begin that need a test of their own. A comment names the test's file unless it is this one.
 OWN_TESTS = {
@@ -235,24 +235,3 @@ def test_the_daily_crontab_line_processes_yesterday(job):
     # Midnight may have passed.
     assert output.stem in (str(before), str(yesterday()))
     assert output.read_text() == f"day,stage\n{output.stem},dev\n"
-
-
-def test_a_join_decides_between_a_delete_and_a_new_row_of_one_key(job, pg):
-    query = example("../systems/postgres-sink.md", "FULL JOIN gone")
-    pg.execute("CREATE TABLE t (id bigint PRIMARY KEY, name text); INSERT INTO t SELECT generate_series(1, 5), 'old'")
-    job.spec = {
-        "edition": 2,
-        "mode": "job",
-        "sources": [{"name": name, "file": {"path": f"{name}.csv"}} for name in ("gone", "fresh")],
-        "steps": [{"sql": query}],
-        "sink": {"name": "t", "postgres": {"url": pg.url, "password": PASSWORD, "table": "public.t", "mode": "changes", "key": ["id"]}},
-    }
-
-    def apply(gone, fresh, *words):
-        (job.folder / "gone.csv").write_text(f"id\n{gone}")
-        (job.folder / "fresh.csv").write_text(f"id,name\n{fresh}")
-        job.run("run", *words)
-        return dict(pg.execute("SELECT id, name FROM t").fetchall())
-
-    assert apply("2\n3\n4\n42\n", "7,seven\n4,four\n") == {1: "old", 4: "four", 5: "old", 7: "seven"}
-    assert apply("4\n5\n", "5,five\n2,two\n", "--reset") == {1: "old", 2: "two", 5: "five", 7: "seven"}

@@ -25,6 +25,7 @@ use crate::join_schedule::SourceSchedule;
 use crate::metrics::StageMeter;
 use crate::operator::StepInfo;
 use crate::operators::time_reader::TimeReader;
+use crate::source_order::SourceTurn;
 
 /// Maximum time that rows are buffered for coalescing.
 const HOLD: Duration = Duration::from_millis(2);
@@ -57,6 +58,7 @@ pub(crate) struct SourceTask {
     pub(crate) batch_rows: usize,
     pub(crate) limit: ReadLimit,
     pub(crate) schedule: SourceSchedule,
+    pub(crate) turn: SourceTurn,
     /// The next barrier was requested for a waiting client.
     pub(crate) epoch_requested: bool,
     /// Rows that were read last, and the time that they have taken so far, in microseconds.
@@ -87,7 +89,19 @@ impl SourceTask {
             let progress = self.worker.progress();
             self.follow(&progress).await?;
             if self.worker.has_ended() {
+                if self.turn.wants_epoch(&progress) {
+                    self.worker.shared.report(Report::Full);
+                }
                 self.worker.progress_changed().await;
+                continue;
+            }
+            if self.turn.must_wait() && !self.draining {
+                // Both are cancel-safe. An update comes first, because the manifest of an older one may be deleted.
+                tokio::select! {
+                    biased;
+                    () = self.worker.progress_changed() => {}
+                    waited = self.turn.wait(&progress) => waited?,
+                }
                 continue;
             }
             if self.schedule.must_wait() && !self.draining {
@@ -236,6 +250,9 @@ impl SourceTask {
         self.limit.barrier(epoch);
         self.meter.barrier(epoch);
         self.epoch_requested = false;
+        if self.worker.has_ended() {
+            self.turn.end_acknowledged(epoch);
+        }
         self.worker.barrier(epoch, read).await?;
         match ahead {
             Some(read) => self.take(read).await,

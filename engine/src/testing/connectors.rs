@@ -151,6 +151,8 @@ pub(crate) struct Target {
     staged: BTreeMap<String, Vec<Row>>,
     published: BTreeMap<String, Vec<Row>>,
     pub(crate) ledger: Option<Epoch>,
+    /// The ids of the published rows, in the order in which they were applied.
+    pub(crate) applied: Vec<i64>,
     /// Batches written since the start of the run.
     pub(crate) writes: u32,
     /// The write with this number fails for good.
@@ -224,6 +226,10 @@ impl SinkConnector for TargetConnector {
 
     fn alters_rows(&self, setting: &str) -> bool {
         setting != "timeout"
+    }
+
+    fn keeps_together(&self, config: &serde_json::Value) -> Vec<String> {
+        config["key"].as_str().map(str::to_owned).into_iter().collect()
     }
 
     fn check(&self, _config: &serde_json::Value, _schema: &SchemaRef, _mode: Mode) -> Result<()> {
@@ -344,6 +350,7 @@ impl Committer for TargetSink {
             }
             for file in staged {
                 let rows = target.staged.get(&file.staged).cloned().expect("committed files were staged");
+                target.applied.extend(rows.iter().map(|(_, id)| id));
                 target.published.insert(file.publish.clone(), rows);
             }
             target.ledger = Some(epoch);

@@ -68,6 +68,10 @@ impl SourceConnector for FeedConnector {
         &SPEC
     }
 
+    fn listens_on(&self, config: &serde_json::Value) -> Option<std::net::SocketAddr> {
+        config["listen"].as_str()?.parse().ok()
+    }
+
     async fn discover(&self, _request: &DiscoverRequest) -> Result<Discovered> {
         Err(Error::runtime("test", "tests make their plans by hand"))
     }

@@ -102,6 +102,22 @@ def test_killed_runs_with_new_files_equal_a_plain_program(out, job, request):
         assert table(out, request) == expected
 
 
+@pytest.mark.parametrize("out", ["pg"], indirect=True)
+@pytest.mark.parametrize("kind", ["changes", "query"])
+def test_a_database_source_outlasts_the_timeouts_of_its_server_while_it_waits(kind, out, job, pg, request):
+    pg.execute("CREATE TABLE s (n bigint PRIMARY KEY, name text); INSERT INTO s VALUES (29, 'database')")
+    for setting in ("wal_sender_timeout", "idle_in_transaction_session_timeout"):
+        pg.execute(f"ALTER DATABASE {pg.info.dbname} SET {setting} = '3s'")
+    write(job, "base", range(30))
+    steps = [{"name": "slow", "from": "base", "rate_limit": {"rowsPerSecond": 4}}, {"name": "rows", "from": "db", "select": ["n", "name"]}]
+    job.spec = spec(job, out, ["base"], "upsert", steps)
+    query = {"postgres": {"url": pg.url, "password": PASSWORD, "query": "SELECT * FROM s"}}
+    job.spec["sources"].append({"name": "db", **(pg.changes("public.s") if kind == "changes" else query)})
+    job.spec["sink"]["from"] = ["slow", "rows"]
+    job.run()
+    assert table(out, request) == dict.fromkeys(range(29), "base") | {29: "database"}
+
+
 def test_a_join_decides_between_a_delete_and_a_new_row_of_one_key(job, pg):
     query = """SELECT coalesce(f.id, g.id) AS id, f.name, CASE WHEN f.id IS NULL THEN 'delete' ELSE 'update' END AS _change
         FROM fresh f FULL JOIN gone g ON f.id = g.id"""

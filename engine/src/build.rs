@@ -178,6 +178,7 @@ impl Builder<'_> {
         }
         if let Some(inlet) = inlet {
             let name = format!("{} {from}->{to}", edge.name);
+            let inlet = self.shared.branch_order.apply(index, inlet);
             all.inlets.entry(receiver).or_default().push((name, all.labels.apply(index, inlet)));
         }
         Ok(())
@@ -240,6 +241,7 @@ impl Builder<'_> {
                     limit: ReadLimit::new(self.first_epoch_rows()),
                     schedule: self.shared.joins.of_source(node.id, &turn),
                     turn,
+                    numbering: self.shared.branch_order.numbering(id),
                     epoch_requested: false,
                     last: (0, 0),
                     info: named(&source.name),

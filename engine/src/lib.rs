@@ -4,6 +4,7 @@
 //! The engine depends on `conveyor_model` traits and expressions, but on no specific connector or store.
 
 mod batch_size;
+mod branch_order;
 mod build;
 mod chain;
 mod clock;

@@ -20,6 +20,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::branch_order::BranchOrder;
 use crate::build::Builder;
 use crate::config::{Config, EngineComponents};
 use crate::error_ratio::ErrorRatio;
@@ -375,6 +376,7 @@ impl Member {
             originals: Default::default(),
             joins: JoinSchedule::new(plan, |task| self.part.tasks.contains(&task)),
             source_order: Arc::new(SourceOrder::new(&self.part, &self.components)),
+            branch_order: BranchOrder::of(plan, &self.components.registry, self.part.level),
         }
     }
 

@@ -31,6 +31,7 @@ use conveyor_model::{Clock, Incarnation};
 use tokio::runtime::Handle;
 use tokio::sync::{RwLock, mpsc, watch};
 
+use crate::branch_order::BranchOrder;
 use crate::config::Config;
 use crate::error_ratio::ErrorRatio;
 use crate::join_schedule::JoinSchedule;
@@ -59,6 +60,7 @@ pub(crate) struct Shared {
     pub(crate) ratio: Arc<ErrorRatio>,
     pub(crate) joins: JoinSchedule,
     pub(crate) source_order: Arc<SourceOrder>,
+    pub(crate) branch_order: BranchOrder,
     pub(crate) originals: Originals,
     pub(crate) uncommitted: AtomicU64,
     /// There is something for the next epoch to commit, and the control loop has been notified.

@@ -1,5 +1,6 @@
 //! Whole pipelines against fakes: commits, restarts, faults, laws.
 
+mod branch_order;
 mod chains;
 mod extensions;
 mod faults;

@@ -10,6 +10,7 @@ use conveyor_model::connector::Registry;
 use conveyor_model::plan::{Delivery, Edge, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Port};
 use conveyor_model::relational::TABLE;
 use conveyor_model::replica::{applies_changes, copied_source};
+use conveyor_model::runs::{WriteMode, write_mode};
 use conveyor_model::step::{Op, Step};
 use conveyor_model::windows::{Grouping, Join, TimeCondition};
 use conveyor_model::{NodeId, TaskId};
@@ -126,6 +127,18 @@ pub(crate) fn applied_by(plan: &Plan, from: NodeId, registry: &Registry) -> Opti
             || reaches(plan, from, |node| !node.steps.iter().all(|step| only_passes(&step.op)))
     };
     (!keys.is_empty() && !is_counted()).then(|| if are_unknown() { Vec::new() } else { keys.concat() })
+}
+
+/// Whether the last row of a key wins in a node: it has a sink with a key, or begins with a `table` step.
+pub(crate) fn applies_rows_by_key(plan: &Plan, node: &Node, registry: &Registry) -> bool {
+    let has_key = node.sink().is_some_and(|sink| {
+        let connector = registry.sinks.get(sink.connector.as_str());
+        connector.is_some_and(|connector| !connector.keeps_together(&sink.config).is_empty())
+    });
+    has_key
+        || applies_changes(node, registry)
+        || write_mode(plan, node, registry) == Some(WriteMode::Upsert)
+        || node.steps.first().is_some_and(|step| step.op.keyword() == TABLE)
 }
 
 /// What the sinks of a source need when one of its tables is altered. They must agree, and get its rows unchanged.

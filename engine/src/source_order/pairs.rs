@@ -4,13 +4,10 @@ use std::collections::BTreeSet;
 
 use conveyor_model::NodeId;
 use conveyor_model::connector::Registry;
-use conveyor_model::plan::{Edge, Mode, Node, Plan, SourcePlan};
-use conveyor_model::relational::TABLE;
-use conveyor_model::replica::applies_changes;
-use conveyor_model::runs::{WriteMode, write_mode};
+use conveyor_model::plan::{Edge, Mode, Plan, SourcePlan};
 use conveyor_model::step::{Op, Step};
 
-use crate::topology::reaches;
+use crate::topology::{applies_rows_by_key, reaches};
 
 /// The source `later` waits for the end of `earlier`. That has the smaller id, so pairs cannot form a cycle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,17 +47,6 @@ fn order_sensitive(plan: &Plan, registry: &Registry) -> BTreeSet<NodeId> {
         }
     }
     found
-}
-
-fn applies_rows_by_key(plan: &Plan, node: &Node, registry: &Registry) -> bool {
-    let has_key = node.sink().is_some_and(|sink| {
-        let connector = registry.sinks.get(sink.connector.as_str());
-        connector.is_some_and(|connector| !connector.keeps_together(&sink.config).is_empty())
-    });
-    has_key
-        || applies_changes(node, registry)
-        || write_mode(plan, node, registry) == Some(WriteMode::Upsert)
-        || node.steps.first().is_some_and(|step| step.op.keyword() == TABLE)
 }
 
 fn inputs(plan: &Plan, node: NodeId) -> impl Iterator<Item = &Edge> {

@@ -25,6 +25,11 @@ impl ReadLimit {
         if let Some(limit) = self.limit.as_mut().filter(|_| progress.epoch_rows > 0) {
             *limit = progress.epoch_rows;
         }
+        self.forget_published(progress);
+    }
+
+    /// As [`Self::follow`], for a fixed limit, which may count something other than rows.
+    pub(crate) fn forget_published(&mut self, progress: &Progress) {
         self.closed.retain(|(epoch, _)| *epoch > progress.published);
     }
 

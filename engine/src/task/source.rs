@@ -18,6 +18,7 @@ use self::dropped::DroppedValues;
 use super::read_limit::ReadLimit;
 use super::worker::{SourceProgress, Worker};
 use crate::batch_size::BatchSizer;
+use crate::branch_order::Numbering;
 use crate::corrections::{InputCorrector, RecordCorrector};
 use crate::event_time::EventTimes;
 use crate::failpoints::{self, pass};
@@ -59,6 +60,7 @@ pub(crate) struct SourceTask {
     pub(crate) limit: ReadLimit,
     pub(crate) schedule: SourceSchedule,
     pub(crate) turn: SourceTurn,
+    pub(crate) numbering: Option<Numbering>,
     /// The next barrier was requested for a waiting client.
     pub(crate) epoch_requested: bool,
     /// Rows that were read last, and the time that they have taken so far, in microseconds.
@@ -127,8 +129,8 @@ impl SourceTask {
                 self.last.1 += self.worker.shared.now_us().saturating_sub(began_us);
                 continue;
             }
-            let is_full = self.worker.shared.is_full() || self.limit.is_full();
-            if (is_full || self.limit.room() == 0) && !self.must_read() {
+            let is_full = self.worker.shared.is_full() || self.limits().any(ReadLimit::is_full);
+            if (is_full || self.limits().any(|limit| limit.room() == 0)) && !self.must_read() {
                 if is_full {
                     self.worker.shared.report(Report::Full);
                 }
@@ -153,6 +155,10 @@ impl SourceTask {
                 }
             }
         }
+    }
+
+    fn limits(&self) -> impl Iterator<Item = &ReadLimit> {
+        std::iter::once(&self.limit).chain(self.numbering.iter().map(|numbering| &numbering.limit))
     }
 
     /// Whether no commit can happen before more rows are read.
@@ -220,6 +226,9 @@ impl SourceTask {
     async fn follow(&mut self, progress: &Progress) -> Result<()> {
         self.worker.follow(progress);
         self.limit.follow(progress);
+        if let Some(numbering) = &mut self.numbering {
+            numbering.limit.forget_published(progress);
+        }
         if let Some(events) = &mut self.events
             && progress.watermarks.contains_key(&self.worker.id.node)
         {
@@ -248,6 +257,9 @@ impl SourceTask {
         pass(failpoints::INJECTED)?;
         self.positions.push_back((epoch, read.positions.clone()));
         self.limit.barrier(epoch);
+        if let Some(numbering) = &mut self.numbering {
+            numbering.limit.barrier(epoch);
+        }
         self.meter.barrier(epoch);
         self.epoch_requested = false;
         if self.worker.has_ended() {
@@ -364,7 +376,10 @@ impl SourceTask {
             self.sync_splits();
             self.split = Some(split.clone());
         }
-        let batch = self.apply_event_time(batch, &split, &mut delta).await?;
+        let mut batch = self.apply_event_time(batch, &split, &mut delta).await?;
+        if let Some(numbering) = &mut self.numbering {
+            batch = numbering.put_on(batch);
+        }
         let batch = span.end_with(batch, delta.dead_letters);
         self.meter.emit(rows_in, std::slice::from_ref(&batch), delta.dead_letters);
         self.worker.count(delta);

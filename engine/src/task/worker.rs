@@ -28,6 +28,7 @@ use super::time_order::TimeOrder;
 use super::uncommitted::UncommittedTotals;
 use super::uploader::UploadQueue;
 use crate::batch_size::BatchSizer;
+use crate::branch_order::{RowsToSort, Sorted};
 use crate::chain::{Chain, Flow, Signal};
 use crate::coalesce::Coalescer;
 use crate::inbox::Inbox;
@@ -46,6 +47,8 @@ pub(crate) struct Worker {
     pub(crate) metrics: Arc<NodeMetrics>,
     pub(crate) dead: DeadLetterOutput,
     chain: Chain,
+    /// Holds the input until the next barrier, if it comes through several branches.
+    to_sort: Option<RowsToSort>,
     /// Rows that wait in front of a chain that fetches, and a watermark queued after them.
     input: Coalescer,
     input_mark: Option<Watermark>,
@@ -116,6 +119,7 @@ impl Worker {
             id,
             name,
             progress: shared.progress.clone(),
+            to_sort: shared.branch_order.rows_to_sort(id.node),
             missing_rows: MissingRowCounter::new(&shared.plan, id.node, shared.level),
             shared,
             metrics,
@@ -229,6 +233,27 @@ impl Worker {
     /// # Errors
     /// What a step, an edge, the sink or the dead letters report.
     pub(crate) async fn rows(&mut self, port: Port, batch: Batch) -> Result<()> {
+        let Some(to_sort) = &mut self.to_sort else { return self.accept(port, batch).await };
+        let due = to_sort.push(batch)?;
+        self.accept_sorted(due).await
+    }
+
+    /// Processes the input that waits for all branches.
+    async fn release_branches(&mut self) -> Result<()> {
+        let due = self.to_sort.as_mut().map(RowsToSort::release_all).transpose()?;
+        self.accept_sorted(due.flatten()).await
+    }
+
+    async fn accept_sorted(&mut self, due: Option<Sorted>) -> Result<()> {
+        let Some(due) = due else { return Ok(()) };
+        for batch in due.batches() {
+            self.accept(Port::Main, batch?).await?;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    async fn accept(&mut self, port: Port, batch: Batch) -> Result<()> {
         let mut ready = Vec::new();
         match self.input_rows() {
             rows if rows > 0 && port == Port::Main => self.input.aim(rows),
@@ -287,7 +312,7 @@ impl Worker {
         if watermark <= self.watermark {
             return Ok(());
         }
-        if !self.input.is_empty() {
+        if !self.input.is_empty() || self.to_sort.as_ref().is_some_and(|rows| !rows.is_empty()) {
             self.input_mark = self.input_mark.max(Some(watermark));
             return Ok(());
         }
@@ -331,6 +356,7 @@ impl Worker {
     /// restart. `whole` means that the input, and so event time, has ended; otherwise the next run resumes
     /// from the last watermark, and windows stay open unless the drain is final.
     pub(crate) async fn end(&mut self, whole: bool) -> Result<()> {
+        self.release_branches().await?;
         self.read_inboxes().await?;
         // Send the last watermark before the end separately: it applies once all other inputs are idle.
         self.flush().await?;

@@ -172,7 +172,7 @@ fn catalogs_and_columns_of_tables() {
 
 #[test]
 fn the_same_tasks_in_every_kind_of_table() {
-    pytest(&["test_every_table.py", "test_source_order.py"]);
+    pytest(&["test_every_table.py", "test_source_order.py", "test_branch_order.py"]);
 }
 
 #[test]

@@ -32,6 +32,7 @@ impl Worker {
         // Not marked as seen, hence the clone: the task's own loop has to look at it too.
         let progress = progress_for(self.progress.clone(), epoch).await;
         self.follow(&progress);
+        self.release_branches().await?;
         self.flush().await?;
         if !self.ended {
             if self.inboxes.has_record() {

@@ -29,6 +29,7 @@ mod member;
 mod metrics;
 mod originals;
 mod publish;
+mod read_limit;
 mod reload;
 mod remote;
 mod replayed;

@@ -9,14 +9,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use conveyor_epoch::{Backoff, store_wait};
+use conveyor_model::log::Committed;
 use conveyor_model::manifest::Manifests;
+use conveyor_model::plan::Plan;
 use conveyor_model::progress::Progress;
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, NodeId, PipelineId, Result};
 use tokio::sync::Mutex;
 
 use crate::config::EngineComponents;
-use crate::member::Portion;
 
 /// Which sources wait for which, and which have ended. The source tasks of a process share it.
 pub(crate) struct SourceOrder {
@@ -34,15 +35,15 @@ struct Checkpoint {
 }
 
 impl SourceOrder {
-    pub(crate) fn new(part: &Portion, components: &EngineComponents) -> Self {
+    pub(crate) fn new(plan: &Plan, committed: Option<&Committed>, components: &EngineComponents) -> Self {
         // A source that has ended in an earlier incarnation may have new input now, so the starting checkpoint does not count.
         let start = Checkpoint {
-            epoch: part.committed.as_ref().map_or(Epoch(0), |committed| committed.epoch),
-            unfinished: part.plan.nodes.iter().map(|node| node.id).collect(),
+            epoch: committed.map_or(Epoch(0), |committed| committed.epoch),
+            unfinished: plan.nodes.iter().map(|node| node.id).collect(),
         };
         Self {
-            pairs: pairs::of(&part.plan, &components.registry),
-            pipeline: part.plan.pipeline.clone(),
+            pairs: pairs::of(plan, &components.registry),
+            pipeline: plan.pipeline.clone(),
             manifests: components.manifests.clone(),
             newest: Mutex::new(start),
         }

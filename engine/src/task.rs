@@ -7,7 +7,6 @@ pub(crate) mod dead_letters;
 pub(crate) mod held_rows;
 mod missing_rows;
 pub(crate) mod quiet;
-pub(crate) mod read_limit;
 pub(crate) mod sink;
 pub(crate) mod sink_retry;
 pub(crate) mod source;

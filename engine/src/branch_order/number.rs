@@ -8,7 +8,7 @@ use conveyor_model::edge::Inlet;
 use conveyor_model::origin::NO_MARK;
 use conveyor_model::{Batch, Frame};
 
-use crate::task::read_limit::ReadLimit;
+use crate::read_limit::ReadLimit;
 
 const TASK_BITS: u32 = 12;
 const ROW_BITS: u32 = 44;

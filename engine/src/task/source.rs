@@ -15,7 +15,6 @@ use conveyor_model::{Epoch, Error, Positions, Result, RowCounters, planted};
 use tokio_util::sync::CancellationToken;
 
 use self::dropped::DroppedValues;
-use super::read_limit::ReadLimit;
 use super::worker::{SourceProgress, Worker};
 use crate::batch_size::BatchSizer;
 use crate::branch_order::Numbering;
@@ -26,6 +25,7 @@ use crate::join_schedule::SourceSchedule;
 use crate::metrics::StageMeter;
 use crate::operator::StepInfo;
 use crate::operators::time_reader::TimeReader;
+use crate::read_limit::ReadLimit;
 use crate::source_order::SourceTurn;
 
 /// Maximum time that rows are buffered for coalescing.

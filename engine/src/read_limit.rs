@@ -1,4 +1,6 @@
 //! Holds a source task back while a sink that writes at the commit has enough to publish.
+//!
+//! A source that numbers its rows has a second limit, which counts bytes instead of rows.
 
 use std::collections::VecDeque;
 

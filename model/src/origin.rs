@@ -155,7 +155,9 @@ impl Origin {
     }
 
     /// For each row, the watermark that its split had just before it if the row was behind that, else [`NO_MARK`].
-    /// `None` if no row has a mark. Sources set marks only if a later step decides by them which rows are late.
+    /// `None` if no row has a mark. Sources set such marks only if a later step decides by them which rows are late.
+    ///
+    /// The engine also uses marks far below any watermark to number the rows of a source whose branches meet again (ADR 59).
     pub fn marks(&self) -> Option<&ScalarBuffer<i64>> {
         self.marks.as_ref()
     }

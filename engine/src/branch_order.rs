@@ -4,29 +4,35 @@
 
 mod held;
 mod number;
+mod numbering;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use conveyor_model::connector::Registry;
 use conveyor_model::edge::Inlet;
-use conveyor_model::plan::{Delivery, Late, Node, Plan};
+use conveyor_model::plan::{Delivery, Node, Plan};
 use conveyor_model::relational::TABLE;
-use conveyor_model::step::{Op, Step};
+use conveyor_model::step::Op;
 use conveyor_model::{NodeId, TaskId, level};
 
 pub(crate) use self::held::{RowsToSort, Sorted};
 use self::number::BranchInlet;
-pub(crate) use self::number::Numbering;
-use crate::topology::{applies_rows_by_key, has_windows, reaches};
+pub(crate) use self::numbering::Numbering;
+use crate::topology::applies_rows_by_key;
 
-/// What all numbering tasks together read for one epoch, and the least for one of them.
-const EPOCH_BYTES: (u64, u64) = (64 << 20, 1 << 20);
+/// What all numbering tasks together read for one epoch.
+const EPOCH_BYTES: u64 = 64 << 20;
+/// The smallest share of one task.
+const LEAST_TASK_BYTES: u64 = 1 << 20;
 
 /// The parts of a plan that number and sort rows.
 #[derive(Debug, Default)]
 pub(crate) struct BranchOrder {
     /// The source tasks that number their rows.
     numbering: Vec<TaskId>,
+    /// The sources whose rows an at-least-once sink sorts.
+    paced: BTreeSet<NodeId>,
     /// By the index of an edge, what it adds to the branch in the numbers of its rows.
     offsets: BTreeMap<usize, u64>,
     sorting: BTreeSet<NodeId>,
@@ -38,18 +44,20 @@ impl BranchOrder {
         if level < level::SIXTH || plan.pipeline.is_replay() {
             return order;
         }
-        // For each node, the number of branches from each source. `None` after a step that gives rows an order of its own.
-        let mut branches = Vec::<Option<BTreeMap<NodeId, u64>>>::new();
+        // For each node, the number of branches that come from each source.
+        let mut branches = Vec::<BTreeMap<NodeId, u64>>::new();
         let mut sources = BTreeSet::new();
         for node in &plan.nodes {
             let own = order.join_inputs(plan, node, &branches);
             if sorts_its_input(plan, node, registry) {
-                for (&source, _) in own.iter().flatten().filter(|(_, count)| **count > 1) {
+                let writes_at_once = node.sink().is_some_and(|sink| sink.delivery == Delivery::AtLeastOnce);
+                for (&source, _) in own.iter().filter(|(_, count)| **count > 1) {
                     sources.insert(source);
+                    order.paced.extend(writes_at_once.then_some(source));
                     order.sorting.insert(node.id);
                 }
             }
-            branches.push(own.filter(|_| !node.steps.iter().any(has_own_order)));
+            branches.push(if has_own_order(node) { BTreeMap::new() } else { own });
         }
         if sources.is_empty() {
             return Self::default();
@@ -63,22 +71,25 @@ impl BranchOrder {
         &mut self,
         plan: &Plan,
         node: &Node,
-        branches: &[Option<BTreeMap<NodeId, u64>>],
-    ) -> Option<BTreeMap<NodeId, u64>> {
-        let mut all = BTreeMap::from_iter(can_number(plan, node).then_some((node.id, 1)));
+        branches: &[BTreeMap<NodeId, u64>],
+    ) -> BTreeMap<NodeId, u64> {
+        let mut all = BTreeMap::from_iter(node.source().map(|_| (node.id, 1)));
         let edges = plan.edges.iter().enumerate();
         for (index, edge) in edges.filter(|(_, edge)| edge.to == node.id && !edge.carries_dead_letters()) {
-            let input = branches[edge.from.0 as usize].as_ref()?;
+            let input = &branches[edge.from.0 as usize];
             let offset = input.keys().filter_map(|source| all.get(source)).max().copied().unwrap_or(0);
             all.extend(input.iter().map(|(&source, count)| (source, count.saturating_add(offset))));
             self.offsets.extend((offset > 0).then_some((index, offset)));
         }
-        Some(all)
+        all
     }
 
-    pub(crate) fn numbering(&self, task: TaskId) -> Option<Numbering> {
+    pub(crate) fn numbering(&self, plan: &Plan, task: TaskId) -> Option<Numbering> {
         let index = self.numbering.iter().position(|other| *other == task)?;
-        Some(Numbering::new(index, (EPOCH_BYTES.0 / self.numbering.len() as u64).max(EPOCH_BYTES.1)))
+        let epoch_bytes = (EPOCH_BYTES / self.numbering.len() as u64).max(LEAST_TASK_BYTES);
+        let numbering = Numbering::new(index, epoch_bytes);
+        let interval = Duration::from_millis(plan.checkpoint_interval_ms);
+        Some(if self.paced.contains(&task.node) { numbering.paced(interval) } else { numbering })
     }
 
     /// The receiving end of a channel of this edge.
@@ -94,25 +105,12 @@ impl BranchOrder {
     }
 }
 
-/// The numbers travel as marks, so a source that needs those for its late rows cannot have them.
-fn can_number(plan: &Plan, node: &Node) -> bool {
-    node.source().is_some_and(|source| {
-        let keeps_late_rows = source.event_time.as_ref().is_some_and(|time| time.late == Late::Keep);
-        !(keeps_late_rows && reaches(plan, node.id, has_windows))
-    })
+/// Whether a step of a node gives its rows an order of its own, which sequence numbers must not undo.
+pub(crate) fn has_own_order(node: &Node) -> bool {
+    node.steps.iter().any(|step| step.folds_rows() || matches!(step.op, Op::MergeByTime { .. }))
 }
 
-fn has_own_order(step: &Step) -> bool {
-    step.folds_rows() || matches!(step.op, Op::MergeByTime { .. })
-}
-
-/// A sink that delivers at least once must not wait for a barrier, and neither must the versions of a join by time.
 fn sorts_its_input(plan: &Plan, node: &Node, registry: &Registry) -> bool {
-    let can_wait = if node.steps.first().is_some_and(|step| step.op.keyword() == TABLE) {
-        !reaches(plan, node.id, has_windows)
-    } else {
-        node.sink().is_some_and(|sink| sink.delivery == Delivery::ExactlyOnce)
-            && !node.steps.iter().any(has_own_order)
-    };
-    can_wait && applies_rows_by_key(plan, node, registry)
+    let is_table = node.steps.first().is_some_and(|step| step.op.keyword() == TABLE);
+    applies_rows_by_key(plan, node, registry) && (is_table || !has_own_order(node))
 }

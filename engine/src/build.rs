@@ -241,7 +241,7 @@ impl Builder<'_> {
                     limit: ReadLimit::new(self.first_epoch_rows()),
                     schedule: self.shared.joins.of_source(node.id, &turn),
                     turn,
-                    numbering: self.shared.branch_order.numbering(id),
+                    numbering: self.shared.branch_order.numbering(self.plan(), id),
                     epoch_requested: false,
                     last: (0, 0),
                     info: named(&source.name),

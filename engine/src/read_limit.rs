@@ -1,6 +1,6 @@
 //! Holds a source task back while a sink that writes at the commit has enough to publish.
 //!
-//! A source that numbers its rows has a second limit, which counts bytes instead of rows.
+//! A source that numbers its rows has further limits. One of them counts bytes instead of rows.
 
 use std::collections::VecDeque;
 
@@ -30,9 +30,13 @@ impl ReadLimit {
         self.forget_published(progress);
     }
 
-    /// As [`Self::follow`], for a fixed limit, which may count something other than rows.
+    /// As [`Self::follow`], for a limit that the control loop does not set.
     pub(crate) fn forget_published(&mut self, progress: &Progress) {
         self.closed.retain(|(epoch, _)| *epoch > progress.published);
+    }
+
+    pub(crate) fn set(&mut self, limit: u64) {
+        self.limit = Some(limit);
     }
 
     pub(crate) fn count(&mut self, rows: u64) {

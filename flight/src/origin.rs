@@ -13,10 +13,10 @@ const _: () = assert!(cfg!(target_endian = "little"), "edges between processes n
 /// Maximum rows that one segment may declare.
 const MOST_ROWS: u64 = u32::MAX as u64;
 
-/// The segments of an origin; listed positions and marks are appended to `body`, whose length must be a multiple of 8.
+/// The segments of an origin; listed positions, marks and sequence numbers are appended to `body`, whose length must be a multiple of 8.
 pub(crate) fn to_wire(origin: &Origin, body: &mut Vec<Buffer>) -> Vec<v1::EdgeSegment> {
     let mut first = 0;
-    origin
+    let segments = origin
         .segments()
         .iter()
         .map(|segment| {
@@ -43,7 +43,9 @@ pub(crate) fn to_wire(origin: &Origin, body: &mut Vec<Buffer>) -> Vec<v1::EdgeSe
             first += segment.rows.len();
             wire
         })
-        .collect()
+        .collect();
+    body.extend(origin.sequence().map(|sequence| sequence.inner().clone()));
+    segments
 }
 
 /// Names seen last: most batches of a channel have the same ones.
@@ -85,10 +87,13 @@ pub(crate) fn from_wire(
         let source = Names::get(&mut names.0, &segment.source);
         parts.push(Origin::new(source, Names::get(&mut names.1, &segment.split), ids).with_marks(marks));
     }
+    let origin = Origin::concat(&parts);
+    let has_sequence = body.len() - at == origin.len() * size_of::<u64>();
+    let sequence = has_sequence.then(|| values(body, &mut at, origin.len())).transpose()?;
     if at != body.len() {
         return Err(format!("{} bytes that belong to no segment", body.len() - at));
     }
-    Ok(Origin::concat(&parts))
+    Ok(origin.with_sequence(sequence))
 }
 
 fn values<T: ArrowNativeType>(body: &Buffer, at: &mut usize, rows: usize) -> Result<ScalarBuffer<T>, String> {

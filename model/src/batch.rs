@@ -102,6 +102,13 @@ impl Batch {
         Self { origin: self.origin.with_marks(marks), ..self }
     }
 
+    /// Replaces the sequence numbers of the rows, as [`Origin::with_sequence`] does.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_sequence(self, sequence: Option<ScalarBuffer<u64>>) -> Self {
+        Self { origin: self.origin.with_sequence(sequence), ..self }
+    }
+
     /// Rows `offset .. offset + length`, without a copy.
     #[must_use]
     pub fn slice(&self, offset: usize, length: usize) -> Self {

@@ -22,7 +22,7 @@ pub const FOURTH: u32 = 4;
 /// Plans may use format 5, which has [facts](crate::facts::PlanFacts) such as being a rebuild.
 pub const FIFTH: u32 = 5;
 
-/// Plans may use format 6, which has the [hidden columns](crate::message) of messages.
+/// Plans may use format 6, which has the [hidden columns](crate::message) of messages. Edges may carry sequence numbers.
 pub const SIXTH: u32 = 6;
 
 /// The newest formats that this build reads and writes.

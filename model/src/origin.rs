@@ -7,7 +7,7 @@ mod segments;
 
 use std::sync::Arc;
 
-use arrow_buffer::{BooleanBuffer, ScalarBuffer};
+use arrow_buffer::{ArrowNativeType, BooleanBuffer, ScalarBuffer};
 
 use self::segments::Segments;
 
@@ -103,6 +103,7 @@ pub struct RowRef {
 pub struct Origin {
     segments: Segments,
     marks: Option<ScalarBuffer<i64>>,
+    sequence: Option<ScalarBuffer<u64>>,
 }
 
 /// The mark of a row that was not behind the watermark of its split.
@@ -111,7 +112,7 @@ pub const NO_MARK: i64 = i64::MIN;
 impl Origin {
     /// The origin of rows that all come from one split.
     pub fn new(source: Arc<str>, split: Arc<str>, rows: RowIds) -> Self {
-        Self { segments: Segments::Known(vec![Segment { source, split, rows }]), marks: None }
+        Self { segments: Segments::Known(vec![Segment { source, split, rows }]), ..Self::default() }
     }
 
     /// The same for `len` rows whose positions are costly. They are computed on first use, which may never come.
@@ -131,7 +132,7 @@ impl Origin {
         len: usize,
         origin: impl FnOnce() -> Self + Send + 'static,
     ) -> Self {
-        Self { segments: Segments::lazy(last.0, last.1, len, Box::new(origin)), marks: None }
+        Self { segments: Segments::lazy(last.0, last.1, len, Box::new(origin)), ..Self::default() }
     }
 
     /// The approximate memory of its positions. It does not compute a lazy origin.
@@ -141,8 +142,8 @@ impl Origin {
 
     /// The names under which a selection of `len` rows stays lazy. A few rows would keep too much else in memory.
     fn lazy_split(&self, len: usize) -> Option<(Arc<str>, Arc<str>)> {
-        let stays =
-            matches!(self.segments, Segments::Lazy(_)) && self.marks.is_none() && len > self.len() / 8;
+        let has_only_segments = self.marks.is_none() && self.sequence.is_none();
+        let stays = matches!(self.segments, Segments::Lazy(_)) && has_only_segments && len > self.len() / 8;
         stays.then(|| self.last_split())?
     }
 
@@ -155,9 +156,7 @@ impl Origin {
     }
 
     /// For each row, the watermark that its split had just before it if the row was behind that, else [`NO_MARK`].
-    /// `None` if no row has a mark. Sources set such marks only if a later step decides by them which rows are late.
-    ///
-    /// The engine also uses marks far below any watermark to number the rows of a source whose branches meet again (ADR 59).
+    /// `None` if no row has a mark. Sources set marks only if a later step decides by them which rows are late.
     pub fn marks(&self) -> Option<&ScalarBuffer<i64>> {
         self.marks.as_ref()
     }
@@ -172,10 +171,33 @@ impl Origin {
         Self { marks: marks.filter(|marks| marks.iter().any(|&mark| mark != NO_MARK)), ..self }
     }
 
+    /// For each row, its sequence number, or 0. The engine numbers the rows of a source whose branches meet again (ADR 59).
+    #[doc(hidden)]
+    pub fn sequence(&self) -> Option<&ScalarBuffer<u64>> {
+        self.sequence.as_ref()
+    }
+
+    /// Replaces the sequence numbers.
+    ///
+    /// # Panics
+    /// If there is not one for each row.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_sequence(self, sequence: Option<ScalarBuffer<u64>>) -> Self {
+        assert!(sequence.as_ref().is_none_or(|all| all.len() == self.len()), "every row needs one number");
+        Self { sequence: sequence.filter(|all| !all.is_empty()), ..self }
+    }
+
     /// An origin of `segments`, which are these rows of `self`.
     fn selection(&self, segments: Vec<Segment>, rows: impl Iterator<Item = usize>) -> Self {
-        let marks = self.marks.as_ref().map(|marks| rows.map(|row| marks[row]).collect());
-        Self { segments: Segments::Known(segments), marks: None }.with_marks(marks)
+        let selected = Self { segments: Segments::Known(segments), ..Self::default() };
+        if self.marks.is_none() && self.sequence.is_none() {
+            return selected;
+        }
+        let rows = Vec::from_iter(rows);
+        selected
+            .with_marks(self.marks.as_ref().map(|all| rows.iter().map(|&row| all[row]).collect()))
+            .with_sequence(self.sequence.as_ref().map(|all| rows.iter().map(|&row| all[row]).collect()))
     }
 
     /// The runs, in row order.
@@ -350,21 +372,33 @@ impl Origin {
 
     /// Concatenates `parts`.
     pub fn concat<'a>(parts: impl IntoIterator<Item = &'a Origin>) -> Self {
-        let (mut segments, mut marks, mut rows) = (Vec::new(), Vec::new(), 0);
+        let (mut segments, mut marks, mut sequence, mut rows) = (Vec::new(), Vec::new(), Vec::new(), 0);
         for part in parts {
             segments.extend_from_slice(&part.segments);
             if let Some(more) = &part.marks {
                 marks.resize(rows, NO_MARK);
                 marks.extend_from_slice(more);
             }
+            if let Some(more) = &part.sequence {
+                sequence.resize(rows, 0);
+                sequence.extend_from_slice(more);
+            }
             rows += part.len();
         }
-        let marks = (!marks.is_empty()).then(|| {
-            marks.resize(rows, NO_MARK);
-            marks.into()
-        });
-        Self { segments: Segments::Known(segments), marks }
+        Self {
+            segments: Segments::Known(segments),
+            marks: padded(marks, rows, NO_MARK),
+            sequence: padded(sequence, rows, 0),
+        }
     }
+}
+
+/// One value for each row, or `None` if there are no values.
+fn padded<T: ArrowNativeType>(mut values: Vec<T>, rows: usize, absent: T) -> Option<ScalarBuffer<T>> {
+    (!values.is_empty()).then(|| {
+        values.resize(rows, absent);
+        values.into()
+    })
 }
 
 #[cfg(test)]
@@ -405,6 +439,18 @@ mod tests {
         assert_eq!(marks(o.expand(&[4, 4, 1], &mut None)), Some(vec![7, 7, 5]));
         let parts = [o.slice(0, 1), o.slice(4, 1), o.slice(5, 1)];
         assert_eq!(marks(Origin::concat(&parts)), Some(vec![NO_MARK, 7, NO_MARK]));
+    }
+
+    #[test]
+    fn sequence_numbers_follow_their_rows() {
+        let sequence = |origin: Origin| origin.sequence().map(|all| all.to_vec());
+        let o = two_files().with_sequence(Some((1..7).collect()));
+        assert_eq!(sequence(o.slice(2, 2)), Some(vec![3, 4]));
+        let keep = BooleanBuffer::from(vec![true, false, false, false, true, false]);
+        assert_eq!(sequence(o.filter(&keep)), Some(vec![1, 5]));
+        assert_eq!(sequence(o.expand(&[4, 4, 1], &mut None)), Some(vec![5, 5, 2]));
+        let plain = two_files().slice(0, 1);
+        assert_eq!(sequence(Origin::concat([&plain, &o.slice(5, 1), &plain])), Some(vec![0, 6, 0]));
     }
 
     #[test]

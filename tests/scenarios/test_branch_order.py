@@ -7,7 +7,8 @@ import sys
 import time
 
 import pytest
-from rigs import PASSWORD, SEED
+from kafka_topics import Topic
+from rigs import PASSWORD, SEED, serve
 from test_source_order import table
 
 BRANCHES = [
@@ -101,6 +102,64 @@ def test_a_table_step_with_more_input_than_an_epoch_may_hold(job):
         rows[row["n"], row["name"]] += 1 if row["_change"] == "insert" else -1
     assert {row: count for row, count in rows.items() if count} == dict.fromkeys(log.expected.items(), 1)
     assert int(re.search(r"(\d+) epochs? committed", summary)[1]) > 1
+
+
+def test_an_http_api_gets_the_changes_of_a_key_in_order(job):
+    received = []
+
+    def answer(_, body):
+        received.extend(json.loads(body))
+        return 200, {}, b""
+
+    (log := Log(job)).add()
+    sink = {"from": BOTH, "http": {"url": f"http://127.0.0.1:{serve(answer)}/", "key": ["n"]}}
+    job.define(sink=sink, edition=2, steps=BRANCHES, delivery="at_least_once").run()
+    last = {row["n"]: row for row in received}
+    assert len(received) == log.count
+    assert {n: row["name"] for n, row in last.items() if row["op"] == "U"} == log.expected
+
+
+@pytest.mark.parametrize("out", ["pg"], indirect=True)
+def test_a_source_that_also_has_late_rows_for_a_window(out, job, request):
+    chance, expected, rows = random.Random(SEED), {}, []
+    for count in range(6000):
+        n, op, minute = chance.randrange(300), chance.choice("DU"), count // 100 if count % 7 else 0
+        rows.append({"n": n, "op": op, "name": f"v{count}", "at": f"2026-01-01T00:{minute:02}:00Z"})
+        expected.pop(n, None)
+        expected |= {n: f"v{count}"} if op == "U" else {}
+    job.add(rows)
+    window = {"name": "counts", "from": "in", "aggregate": {"window": {"size": "1m"}, "compute": {"rows": "count(*)"}}}
+    define(job, out, [*BRANCHES, window], mode="streaming", checkpoint={"interval": "200ms"})
+    job.spec["source"]["eventTime"] = {"column": "at"}
+    job.spec["sinks"] = [job.spec.pop("sink"), {"name": "report", "from": "counts", "file": {"path": "out/", "format": "ndjson"}}]
+    request.getfixturevalue("pg").execute("CREATE TABLE t (n bigint PRIMARY KEY, op text, name text, at timestamptz)")
+    job.start()
+    job.until(lambda: table(out, request) == expected)
+    job.stop()
+    # Each row of the first minute that comes after the 101st row has missed its window.
+    assert len(job.dead_letters()) == sum(count % 7 == 0 for count in range(101, 6000))
+
+
+@pytest.mark.parametrize("out", ["pg"], indirect=True)
+def test_a_sink_that_also_gets_the_result_of_an_aggregate(out, job, request):
+    (log := Log(job)).add()
+    total = {"name": "total", "sql": "SELECT -1::bigint AS n, count(*)::text AS name, 'update' AS _change FROM \"in\""}
+    define(job, out, [*BRANCHES, total]).spec["sink"]["from"] = [*BOTH, "total"]
+    job.run()
+    assert table(out, request) == log.expected | {-1: str(log.count)}
+
+
+@pytest.mark.parametrize("delivery", ["exactly_once", "at_least_once"])
+def test_a_topic_keeps_the_order_of_each_key(delivery, job, server):
+    port, chance, sent = server("kafka").port, random.Random(SEED), {}
+    source, target = Topic(port, 3), Topic(port, 3)
+    for n in range(30):
+        sent[n] = [{"n": n, "op": chance.choice("DU"), "name": f"v{count}"} for count in range(200)]
+        source.send_all(sent[n], key=str(n))
+    job.define(source.source(), {"from": BOTH, **target.sink(key="n")}, edition=2, steps=BRANCHES, delivery=delivery).run()
+    received = [json.loads(record.value()) for record in target.records()]
+    for n, changes in sent.items():
+        assert [row["name"] for row in received if row["n"] == n] == [row["name"] for row in changes]
 
 
 def test_changes_of_a_database(job, pg):

@@ -13,7 +13,7 @@ const READ_AHEAD: u32 = 2;
 
 /// The limit on the rows that one source task reads for an epoch.
 #[derive(Debug)]
-pub(crate) struct EpochSize {
+pub struct EpochSize {
     aim_us: u64,
     rows: u64,
     /// What publishing takes however few rows there are; `None` until a short or minimal epoch has shown it.
@@ -45,7 +45,7 @@ impl Sample {
 
 impl EpochSize {
     /// Aims at half an interval, because a drain has two epochs to publish.
-    pub(crate) fn new(interval: Duration) -> Self {
+    pub fn new(interval: Duration) -> Self {
         let aim_us = (interval / 2).max(LEAST_AIM).as_micros() as u64;
         Self {
             aim_us,
@@ -58,8 +58,14 @@ impl EpochSize {
         }
     }
 
+    /// Begins with one row, for a target that may take seconds for each.
+    #[must_use]
+    pub fn starting_small(self) -> Self {
+        Self { rows: 1, ..self }
+    }
+
     /// Records that an epoch took `us` to publish whose busiest source task had read `rows`. Returns the limit.
-    pub(crate) fn published(&mut self, rows: u64, us: u64) -> u64 {
+    pub fn published(&mut self, rows: u64, us: u64) -> u64 {
         if rows == 0 {
             return self.rows;
         }

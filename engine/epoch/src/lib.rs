@@ -9,7 +9,8 @@ mod codes;
 mod conserve;
 mod crew;
 mod driver;
-mod epoch_size;
+#[doc(hidden)]
+pub mod epoch_size;
 pub mod failed_results;
 mod failpoints;
 mod hold;

@@ -49,7 +49,8 @@ impl RowsToSort {
         let held = std::mem::take(self).held;
         let Some(first) = held.first() else { return Ok(None) };
         let all = Batch::concat(&first.schema(), &held).map_err(not_sorted)?;
-        let number = |row: u32| all.origin().marks().and_then(|marks| Number::of(marks[row as usize]));
+        let number =
+            |row: u32| all.origin().sequence().and_then(|sequence| Number::of(sequence[row as usize]));
         // Numbers of different tasks cannot be compared. So the rows of a task are sorted only among the places at which they arrived.
         let mut places = Vec::from_iter(0..all.num_rows() as u32);
         let (mut rows, mut order) = (places.clone(), places.clone());

@@ -143,7 +143,8 @@ fn map_rows(batch: Batch, map: impl Fn(RowRef) -> RowRef) -> Batch {
 fn with_origin(batch: Batch, parts: &[Origin]) -> Batch {
     let trace = batch.trace().clone();
     let (rows, before) = batch.into_parts();
-    Batch::new(rows, Origin::concat(parts).with_marks(before.marks().cloned())).with_trace(trace)
+    let origin = Origin::concat(parts).with_marks(before.marks().cloned());
+    Batch::new(rows, origin.with_sequence(before.sequence().cloned())).with_trace(trace)
 }
 
 struct Labelling {

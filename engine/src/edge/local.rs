@@ -24,7 +24,8 @@ pub(crate) fn overhead(columns: usize) -> u64 {
 pub(crate) fn cost(batch: &Batch) -> u64 {
     let listed = batch.origin().bytes() as u64;
     let marks = batch.origin().marks().map_or(0, |marks| 8 * marks.len() as u64);
-    credit::cost(batch.rows()) + 64 * batch.rows().num_columns() as u64 + listed + marks
+    let sequence = batch.origin().sequence().map_or(0, |all| 8 * all.len() as u64);
+    credit::cost(batch.rows()) + 64 * batch.rows().num_columns() as u64 + listed + marks + sequence
 }
 
 /// Two ends of a new channel with this window.

@@ -87,7 +87,7 @@ impl Numbering {
         };
         let taken = input.take(indices);
         let parts: Vec<Origin> = taken.segments().iter().map(renumber).collect();
-        Origin::concat(&parts).with_marks(taken.marks().cloned())
+        Origin::concat(&parts).with_marks(taken.marks().cloned()).with_sequence(taken.sequence().cloned())
     }
 }
 

@@ -117,7 +117,7 @@ impl SourceTask {
                 }
                 continue;
             }
-            if !self.epoch_requested && self.limit.is_published() && self.source.wants_epoch() {
+            if !self.epoch_requested && self.limit.is_published() && self.wants_epoch() {
                 self.epoch_requested = true;
                 self.worker.shared.report(Report::Full);
             }
@@ -157,8 +157,13 @@ impl SourceTask {
         }
     }
 
+    fn wants_epoch(&self) -> bool {
+        let for_sink = |numbering: &Numbering| numbering.wants_epoch(self.worker.shared.now_us());
+        self.source.wants_epoch() || self.numbering.as_ref().is_some_and(for_sink)
+    }
+
     fn limits(&self) -> impl Iterator<Item = &ReadLimit> {
-        std::iter::once(&self.limit).chain(self.numbering.iter().map(|numbering| &numbering.limit))
+        std::iter::once(&self.limit).chain(self.numbering.iter().flat_map(Numbering::limits))
     }
 
     /// Whether no commit can happen before more rows are read.
@@ -182,7 +187,8 @@ impl SourceTask {
         let (rows, us) = std::mem::take(&mut self.last);
         self.batch_size.took(rows, us);
         let wanted = self.batch_size.rows().max(self.worker.input_rows());
-        let room = if self.must_read() { u64::MAX } else { self.limit.room() };
+        let room = self.limit.room().min(self.numbering.as_ref().map_or(u64::MAX, Numbering::room));
+        let room = if self.must_read() { u64::MAX } else { room };
         let rows = room.min(wanted.min(self.worker.shared.config.batch_rows) as u64) as usize;
         if std::mem::replace(&mut self.batch_rows, rows) != rows {
             self.source.set_batch_rows(rows);
@@ -227,7 +233,7 @@ impl SourceTask {
         self.worker.follow(progress);
         self.limit.follow(progress);
         if let Some(numbering) = &mut self.numbering {
-            numbering.limit.forget_published(progress);
+            numbering.follow(progress, self.worker.shared.now_us());
         }
         if let Some(events) = &mut self.events
             && progress.watermarks.contains_key(&self.worker.id.node)
@@ -258,7 +264,7 @@ impl SourceTask {
         self.positions.push_back((epoch, read.positions.clone()));
         self.limit.barrier(epoch);
         if let Some(numbering) = &mut self.numbering {
-            numbering.limit.barrier(epoch);
+            numbering.barrier(epoch, self.worker.shared.now_us());
         }
         self.meter.barrier(epoch);
         self.epoch_requested = false;

@@ -28,7 +28,7 @@ use super::time_order::TimeOrder;
 use super::uncommitted::UncommittedTotals;
 use super::uploader::UploadQueue;
 use crate::batch_size::BatchSizer;
-use crate::branch_order::{RowsToSort, Sorted};
+use crate::branch_order::{RowsToSort, Sorted, has_own_order};
 use crate::chain::{Chain, Flow, Signal};
 use crate::coalesce::Coalescer;
 use crate::inbox::Inbox;
@@ -49,6 +49,8 @@ pub(crate) struct Worker {
     chain: Chain,
     /// Holds the input until the next barrier, if it comes through several branches.
     to_sort: Option<RowsToSort>,
+    /// Its rows lose their sequence numbers.
+    has_own_order: bool,
     /// Rows that wait in front of a chain that fetches, and a watermark queued after them.
     input: Coalescer,
     input_mark: Option<Watermark>,
@@ -120,6 +122,7 @@ impl Worker {
             name,
             progress: shared.progress.clone(),
             to_sort: shared.branch_order.rows_to_sort(id.node),
+            has_own_order: has_own_order(shared.plan.node(id.node)),
             missing_rows: MissingRowCounter::new(&shared.plan, id.node, shared.level),
             shared,
             metrics,
@@ -253,7 +256,12 @@ impl Worker {
         Ok(())
     }
 
+    fn holds_branches(&self) -> bool {
+        self.to_sort.as_ref().is_some_and(|rows| !rows.is_empty())
+    }
+
     async fn accept(&mut self, port: Port, batch: Batch) -> Result<()> {
+        let batch = if self.has_own_order { batch.with_sequence(None) } else { batch };
         let mut ready = Vec::new();
         match self.input_rows() {
             rows if rows > 0 && port == Port::Main => self.input.aim(rows),
@@ -312,7 +320,7 @@ impl Worker {
         if watermark <= self.watermark {
             return Ok(());
         }
-        if !self.input.is_empty() || self.to_sort.as_ref().is_some_and(|rows| !rows.is_empty()) {
+        if !self.input.is_empty() || self.holds_branches() {
             self.input_mark = self.input_mark.max(Some(watermark));
             return Ok(());
         }

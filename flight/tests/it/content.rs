@@ -133,7 +133,9 @@ fn origins() -> Origin {
         &range,
         &Origin::new("s".into(), "b".into(), listed),
         &Origin::new("t".into(), "b".into(), none),
-        &Origin::new("t".into(), "c".into(), sub).with_marks(Some((-8..9).collect())),
+        &Origin::new("t".into(), "c".into(), sub)
+            .with_marks(Some((-8..9).collect()))
+            .with_sequence(Some((1..18).collect())),
     ])
 }
 

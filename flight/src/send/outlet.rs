@@ -29,9 +29,11 @@ impl Outlet for FlightOutlet {
                 if let Some(failure) = state.failure() {
                     return Poll::Ready(Err(failure.to_error(&self.0.spec.id)));
                 }
-                match item.take().map(|item| state.push(item)) {
-                    Some(Err(back)) => item = Some(back),
-                    _ => return Poll::Ready(Ok(())),
+                if let Some(item) = item.take_if(|item| state.has_credit_for(item)) {
+                    state.push(item);
+                }
+                if item.is_none() {
+                    return Poll::Ready(Ok(()));
                 }
                 state.wait_for_credit(context.waker());
                 let since = *waiting_since.get_or_insert_with(|| self.0.clock.monotonic_us());
@@ -55,8 +57,8 @@ impl Drop for FlightOutlet {
     fn drop(&mut self) {
         self.0.update(|state| {
             if !state.is_closing() && state.failure().is_none() {
-                // It costs nothing, so it is always taken.
-                let _ = state.push(Item::Closed);
+                // It costs nothing, so it needs no credit.
+                state.push(Item::Closed);
             }
         });
     }

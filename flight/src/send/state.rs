@@ -134,18 +134,19 @@ impl SendState {
         self.granted.min(bound).saturating_sub(self.spent)
     }
 
-    /// Queues a frame if there is credit for it; a batch larger than the window goes when nothing is in flight.
-    pub(crate) fn push(&mut self, item: Item) -> Result<(), Item> {
+    /// A batch larger than the window goes when nothing is in flight.
+    pub(crate) fn has_credit_for(&self, item: &Item) -> bool {
+        item.cost() <= self.available() || self.in_flight() == 0
+    }
+
+    /// Queues a frame for which there is credit.
+    pub(crate) fn push(&mut self, item: Item) {
         let cost = item.cost();
-        if cost > 0 && cost > self.available() && self.in_flight() > 0 {
-            return Err(item);
-        }
         self.spent += cost;
         self.largest = self.largest.max(cost);
         self.last_sent |= item.is_last();
         self.frames.push_back(item);
         self.wake_stream = true;
-        Ok(())
     }
 
     /// Applies a credit update from the receiver; stale ones are ignored.

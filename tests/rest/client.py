@@ -32,7 +32,7 @@ session.cookies.set_policy(http.cookiejar.DefaultCookiePolicy(allowed_domains=[]
 VALUES: dict[str, Any] = {"namespace": "default", "name": "guarded", "kind": "Sink", "id": 999, "version": 1, "from": 1, "to": 1, "link": "source:in"}
 VALUES["savepoint"] = "kept"
 # Bodies, by the last segment of the path.
-BODIES = {
+BODIES: dict[str, Any] = {
     "{name}": {"manifest": MANIFEST.read_text()},
     "apply": {"manifest": MANIFEST.read_text()},
     "plan": {"manifest": MANIFEST.read_text()},

@@ -7,6 +7,10 @@ OPERATOR = bearer("operator")
 # A new cluster takes a moment to support stored objects.
 assert until(lambda: ask("POST", "/v1/objects", OPERATOR, BODIES["objects"])[0] == 200)
 assert ask("POST", "/v1/schemas", OPERATOR, BODIES["schemas"])[0] == 201
+# JSON Schema counts 1.0 as an integer.
+for version, status in [(1.0, 200), (1.5, 400)]:
+    answer = ask("POST", "/v1/schemas", OPERATOR, BODIES["schemas"] | {"version": version})
+    assert answer[0] == status, answer
 for condition, status in [({"if-none-match": "*"}, 201), ({"if-none-match": "*"}, 412), ({"if-match": '"1"'}, 200)]:
     answer = ask("PUT", ONE, OPERATOR | condition, BODIES["plan"])
     assert answer[0] == status, answer

@@ -1,6 +1,7 @@
 //! Request extractors, which reject with a [`Problem`].
 
 use axum::Json;
+use axum::body::Bytes;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::header::{CONTENT_LENGTH, IF_MATCH, IF_NONE_MATCH};
@@ -19,6 +20,7 @@ use utoipa::openapi::{ObjectBuilder, Type};
 use super::problem::Problem;
 use super::session::Sessions;
 use super::views::MAX_NUMBER;
+use super::whole_numbers;
 use crate::codes;
 use crate::control::{Control, Requester};
 
@@ -155,7 +157,7 @@ impl<T: DeserializeOwned, S: Send + Sync, const MOST: usize> FromRequest<S> for 
         if length.is_some_and(|length| length > MOST as u64) {
             return Err(too_large(MOST));
         }
-        match Json::<T>::from_request(request, state).await {
+        match json(request, state).await {
             Ok(Json(body)) => Ok(Self(body)),
             Err(JsonRejection::MissingJsonContentType(_)) => Err(Problem::new(
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
@@ -169,6 +171,22 @@ impl<T: DeserializeOwned, S: Send + Sync, const MOST: usize> FromRequest<S> for 
                 format!("the body: {}", reason(&e.body_text())),
             )),
         }
+    }
+}
+
+/// Parses a body as it was sent, so that errors have the right position. If it does not fit `T`, it may have `2.0` for an integer.
+async fn json<T: DeserializeOwned, S: Send + Sync>(
+    request: Request,
+    state: &S,
+) -> Result<Json<T>, JsonRejection> {
+    let (parts, body) = request.into_parts();
+    let bytes = Bytes::from_request(Request::from_parts(parts.clone(), body), state).await?;
+    match Json::from_request(Request::from_parts(parts, bytes.clone().into()), state).await {
+        Err(unfit @ JsonRejection::JsonDataError(_)) => match whole_numbers::as_integers(&bytes) {
+            Some(converted) => Json::from_bytes(&converted),
+            None => Err(unfit),
+        },
+        parsed => parsed,
     }
 }
 

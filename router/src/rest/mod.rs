@@ -35,6 +35,7 @@ mod swagger;
 mod unread_body;
 mod values;
 mod versions;
+mod whole_numbers;
 
 use std::sync::LazyLock;
 

@@ -1,6 +1,7 @@
 """The operator's fields of an EtlPipeline, and what its controller costs."""
 
 import json
+import time
 
 from testbed.api import ask
 from testbed.layout import AUDIT, Json
@@ -121,6 +122,13 @@ def deletion_timeout() -> None:
     until("the outage in the status", lambda: space.status(PIPELINE, "late")["phase"] == "Unknown")
     space.delete(PIPELINE, "late")
     space.delete("resourcequota", "none")
+
+    # Kubernetes doubles its delay after each refused pod, up to 17 minutes. A change of the StatefulSet makes it try at once.
+    def has_routers() -> bool:
+        space.kubectl(f"annotate statefulset main-router --overwrite retried={time.time_ns()}")
+        return len(cluster.pods("router")) == 3
+
+    until("the pods of the routers", has_routers)
     cluster.settle()
     until("the stop", lambda: cluster.pipeline("late")["phase"] == "paused")
 

@@ -17,27 +17,36 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Follows the leadership until the node or the process ends.
 /// Fails with `log-stopped` when the node has stopped.
 pub(crate) async fn follow(world: LeaderContext, hub: Arc<Hub>, stop: CancellationToken) -> Result<()> {
+    until_stopped(&stop, follow_changes(&world, &hub)).await
+}
+
+/// Runs `work` until `stop` is cancelled. An error after the cancellation is not a failure: a shutdown cancels
+/// `stop` and then stops the log, and another thread can do both while `work` is being polled.
+async fn until_stopped(stop: &CancellationToken, work: impl Future<Output = Result<()>>) -> Result<()> {
+    // Cancel-safe: the router ends after either.
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => Ok(()),
+        ended = work => if stop.is_cancelled() { Ok(()) } else { ended },
+    }
+}
+
+/// Returns only when the node has stopped.
+async fn follow_changes(world: &LeaderContext, hub: &Arc<Hub>) -> Result<()> {
     let mut seen = world.log.leadership();
     loop {
         let change = world.log.leadership_change(&seen);
         let next = if seen.leads {
-            let term = seen.term;
             // Drop the control loop as soon as the leadership changes. Cancel-safe: whatever it started is
             // either a command in the log or will be started again.
             tokio::select! {
                 biased;
-                () = stop.cancelled() => return Ok(()),
-                change = change => change,
-                () = lead(&world, &hub, term) => unreachable!("leading ends only by being dropped"),
+                change = change => change?,
+                () = lead(world, hub, seen.term) => unreachable!("leading ends only by being dropped"),
             }
         } else {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return Ok(()),
-                change = change => change,
-            }
+            change.await?
         };
-        let next = next?;
         report(&seen, &next);
         seen = next;
     }
@@ -85,5 +94,32 @@ impl Drop for TermGuard {
         self.hub.set(None);
         self.leading.end.cancel();
         self.leading.tasks.close();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use conveyor_model::Error;
+
+    use super::*;
+
+    fn log_stopped() -> Error {
+        Error::runtime("log-stopped", "the log's node has stopped")
+    }
+
+    #[tokio::test]
+    async fn a_log_that_a_shutdown_stops_during_a_poll_is_no_failure() {
+        let stop = CancellationToken::new();
+        let work = async {
+            stop.cancel();
+            Err(log_stopped())
+        };
+        until_stopped(&stop, work).await.expect("the shutdown was requested");
+    }
+
+    #[tokio::test]
+    async fn a_log_that_stops_by_itself_is_a_failure() {
+        let ended = until_stopped(&CancellationToken::new(), async { Err(log_stopped()) }).await;
+        assert_eq!(ended.expect_err("nobody requested a shutdown").code(), "log-stopped");
     }
 }

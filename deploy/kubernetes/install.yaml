@@ -97,7 +97,7 @@ spec:
         runAsUser: 65532
       containers:
         - name: operator
-          image: "conveyor:0.5.0"
+          image: "conveyor:0.6.0"
           imagePullPolicy: IfNotPresent
           command: [/conveyor-operator, run]
           args:

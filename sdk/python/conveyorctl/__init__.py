@@ -17,7 +17,7 @@ from ._results import Node, Progress, Result
 from ._run import Run, RunOptions, run, start
 from ._sql import sql
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 __all__ = [
     "Cluster",

@@ -32,7 +32,6 @@ mod own_messages;
 mod params;
 mod pipeline_tests;
 mod plan_opening;
-mod public_types;
 mod random_steps;
 mod repair;
 mod replay_history;

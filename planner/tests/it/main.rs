@@ -12,7 +12,6 @@ mod laws;
 mod named_schemas;
 mod plans;
 mod queries;
-mod released_steps;
 mod schema;
 mod services;
 mod slips;

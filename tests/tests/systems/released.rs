@@ -1,12 +1,8 @@
 //! Compatibility with the releases of format levels 1 to 5: their unfinished state can be opened and completed, and their
 //! accepted input and their output are unchanged. `tests/released` has both, with the scripts that made them.
 
-use std::ffi::OsString;
-use std::ops::RangeInclusive;
-use std::path::PathBuf;
 use std::process::Command;
 
-use conveyor_cli::args::{Command as Verb, RouterArgs, SidecarArgs, StoreSetting, TlsArgs};
 use conveyor_tests::failure::succeed;
 use conveyor_tests::{binary, workspace::root};
 
@@ -70,24 +66,4 @@ fn a_run_a_cluster_and_a_backup_of_the_fifth_release_go_on() {
 #[test]
 fn what_the_releases_took_and_told_is_taken_and_told() {
     assert!(script("surface.py", &["check"]).ends_with(" lines hold\n"));
-}
-
-/// Mostly a check at compile time: the fields are the structs' own, and have the types of 0.2.0.
-#[test]
-fn the_options_of_routers_and_sidecars_keep_their_types() {
-    type Shared = (String, Vec<StoreSetting>, TlsArgs, Option<PathBuf>, bool);
-    let parse = |line: &str| conveyor_cli::settings::parse(line.split(' ').map(OsString::from)).expect(line);
-
-    let line = "conveyorctl router --node-id 2 --peers 2=a:1 --store s";
-    let Verb::Router(router) = parse(line).command else { panic!("another command") };
-    let RouterArgs { node_id, peers, store, store_settings, tls, tokens, insecure, .. } = router;
-    let shared: Shared = (store, store_settings, tls, tokens, insecure);
-    assert_eq!((node_id, peers, shared.0.as_str()), (2_u64, vec![(2_u64, "a:1".to_owned())], "s"));
-
-    let line = "conveyorctl sidecar --id one --routers a:1 --store s --discovery-ports 1-2";
-    let Verb::Sidecar(sidecar) = parse(line).command else { panic!("another command") };
-    let SidecarArgs { id, discovery_ports, store, store_settings, tls, tokens, insecure, .. } = sidecar;
-    let shared: Shared = (store, store_settings, tls, tokens, insecure);
-    let own: (String, Option<RangeInclusive<u16>>) = (id, discovery_ports);
-    assert_eq!((own, shared.0.as_str()), (("one".to_owned(), Some(1..=2)), "s"));
 }

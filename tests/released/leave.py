@@ -13,6 +13,7 @@ from collections.abc import Iterable
 
 import fifth
 import fourth
+import sixth
 import third
 from small import PLACE, Cluster, Embedded, kill
 
@@ -58,7 +59,7 @@ def streams(archive: str) -> dict[str, tuple[str, str, int]]:
     """The streams that the archives of level 3 and later have too."""
     level = re.search(r"level-(\d+)", archive)
     found: dict[str, tuple[str, str, int]] = {}
-    for since, added in (3, third.STREAMS), (4, fourth.STREAMS), (5, fifth.STREAMS):
+    for since, added in (3, third.STREAMS), (4, fourth.STREAMS), (5, fifth.STREAMS), (6, sixth.STREAMS):
         if level and int(level[1]) >= since:
             found |= added
     return found
@@ -114,6 +115,7 @@ def main() -> None:
             # On a busy machine, the job would end before the streams have started.
             for name in PIPELINES.keys() - {"one"}:
                 cluster.until(f"a checkpoint of {name}", lambda: any(PLACE.glob(f"store/pipelines/default/{name}/manifests/*.json")))
+            cluster.until("the first rows", lambda: lines("out/folder/*.ndjson") == EARLY * 9 // 10)
             cluster.run("apply", "one.yaml")
         come = [range(first, first + 10) for first in range(EARLY, 2 * ROWS, 10)]
         # The job is slow, and tests wait for the rest of it.

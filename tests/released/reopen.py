@@ -23,7 +23,7 @@ def rows(output: str) -> collections.Counter[int]:
 
 
 def expected(name: str) -> set[int]:
-    if stream := streams("level-5").get(name):
+    if stream := streams("level-6").get(name):
         return set(range(stream[2]))
     return set(range(ROWS)) if name == "keys" else {i for i in range(2 * ROWS) if i % 10 != 3}
 

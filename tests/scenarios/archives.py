@@ -8,19 +8,24 @@ import contextlib
 import fcntl
 import os
 import shutil
+import signal
+import subprocess
 import uuid
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from rigs import ROOT, Json, Pipeline, Server, numbered
+from rigs import PASSWORD, PROGRAM, ROOT, Json, Pipeline, Server, numbered
+from servers.common import unprivileged
 
 LEAVES = "LEAVE" in os.environ
 END = 10 if LEAVES else 20
 NEW = numbered(END - 10, END)
 ALL = list(range(END))
 REPLACE = {"file": {"path": "out/", "format": "ndjson", "existing": "replace"}}
+BEFORE_COMMIT = "epoch-manifest-before"
+AFTER_COMMIT = "epoch-committed-not-published"
 
 
 class Archives:
@@ -51,13 +56,40 @@ class Archives:
                 shutil.make_archive(str(archive), "xztar", self.folder)
             shutil.rmtree(self.folder)
 
-    def server(self, name: str, is_stored: bool = True) -> Server:
+    def server(self, name: str, *settings: str, is_stored: bool = True) -> Server:
         """Starts a server, by default with the data that the archive has for it."""
         data = self.folder / name
         data.mkdir(exist_ok=True)
-        server = Server(name, port=self.port, data=data if is_stored else None)
+        server = Server(name, *settings, port=self.port, data=data if is_stored else None)
         self.running.callback(server.close)
         return server
+
+    @contextlib.contextmanager
+    def postgres(self) -> Iterator[Any]:
+        """A connection. A position needs its replication slot, so the archive has the server's files, which only one major version reads."""
+        # The cases of level 4 run without it.
+        import psycopg
+
+        data = self.folder / "postgres18/data"
+        if not LEAVES:
+            data.chmod(0o700)
+        if user := unprivileged():
+            for path in data.rglob("*"):
+                shutil.chown(path, user)
+        server = self.server("postgres18")
+        url = f"postgres://postgres@127.0.0.1:{server.port}/postgres"
+        connection: Any = psycopg.connect(url, autocommit=True)
+        with connection:
+            if LEAVES:
+                # The templates and the log of their creation would be most of the archive.
+                connection.execute("ALTER SYSTEM SET wal_recycle = off")
+                connection.execute("SELECT pg_reload_conf(); UPDATE pg_database SET datistemplate = false")
+                for statement in "DROP DATABASE template0", "DROP DATABASE template1", "SELECT pg_switch_wal()", "CHECKPOINT":
+                    connection.execute(statement)
+            connection.at = lambda **more: {"postgres": {"url": url, "password": PASSWORD, **more}}
+            yield connection
+        server.process.send_signal(signal.SIGINT)
+        server.process.wait(120)
 
     def pipeline(self, name: str, rows: Sequence[Json] = ()) -> Pipeline:
         job = Pipeline(self.folder / name)
@@ -70,3 +102,21 @@ class Archives:
 def with_fixed_name(kind: Callable[..., Any], *arguments: Any) -> Any:
     with mock.patch("uuid.uuid4", lambda: uuid.UUID(int=4)):
         return kind(*arguments)
+
+
+def crash(job: Pipeline, point: str, *words: str) -> None:
+    with mock.patch.dict(os.environ, CONVEYOR_CRASH_AT=point):
+        assert job.start(*words).wait(120) in (-signal.SIGABRT, -signal.SIGKILL), job.log()
+
+
+def command(job: Pipeline, *words: str) -> str:
+    """Runs a command that takes no manifest, and returns its output."""
+    return subprocess.check_output([PROGRAM, *words], cwd=job.folder, text=True)
+
+
+def has(job: Pipeline, pattern: str, text: str = "") -> bool:
+    return any(text.encode() in file.read_bytes() for file in job.folder.glob(pattern))
+
+
+def has_saved(job: Pipeline, text: str) -> bool:
+    return has(job, ".conveyor/**/manifests/*.json", text)

@@ -11,13 +11,15 @@ from rigs import Json
 
 
 class Topic:
-    def __init__(self, port: int, partitions: int = 1) -> None:
-        self.name = f"t{uuid.uuid4().hex}"
+    def __init__(self, port: int, partitions: int = 1, name: str | None = None) -> None:
+        """A topic with a given name may exist already."""
+        self.name = name or f"t{uuid.uuid4().hex}"
         self.brokers = [f"127.0.0.1:{port}"]
         self.partitions = partitions
         self.producer = Producer({"bootstrap.servers": self.brokers[0]})
         admin = AdminClient({"bootstrap.servers": self.brokers[0]})
-        admin.create_topics([NewTopic(self.name, partitions, 1)])[self.name].result(60)
+        if name is None or name not in admin.list_topics(timeout=60).topics:
+            admin.create_topics([NewTopic(self.name, partitions, 1)])[self.name].result(60)
 
     def send(self, value: Any, **more: Any) -> None:
         """None is a tombstone."""

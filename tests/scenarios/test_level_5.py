@@ -4,23 +4,17 @@ Making the data needs a build with crash points. The checks under `if LEAVES` en
 """
 
 import json
-import os
 import shutil
-import signal
-import subprocess
 import time
 import urllib.request
-from unittest import mock
 from xml.etree import ElementTree
 
-import psycopg
 import pytest
-from archives import ALL, END, LEAVES, NEW, REPLACE, Archives, with_fixed_name
+from archives import AFTER_COMMIT, ALL, BEFORE_COMMIT, END, LEAVES, NEW, REPLACE, Archives, command, crash, has, has_saved, with_fixed_name
 from brokers import Nats
 from conftest import ClickHouse
 from outputs import output
-from rigs import PASSWORD, PROGRAM, numbered, serve
-from servers.common import unprivileged
+from rigs import numbered, serve
 
 LEVEL = Archives(5, port=27460)
 API_PORT = 27458
@@ -30,31 +24,12 @@ pipeline = LEVEL.pipeline
 OLD = numbered(0, 10)
 DEDUPE = {"dedupe": {"key": ["n"]}}
 OFTEN = {"interval": "100ms"}
-BEFORE_COMMIT = "epoch-manifest-before"
-AFTER_COMMIT = "epoch-committed-not-published"
 
 
 @pytest.fixture(autouse=True)
 def start(request):
     with LEVEL.opened(request.node.name):
         yield LEVEL.server
-
-
-def crash(job, point, *words):
-    with mock.patch.dict(os.environ, CONVEYOR_CRASH_AT=point):
-        assert job.start(*words).wait(120) in (-signal.SIGABRT, -signal.SIGKILL), job.log()
-
-
-def command(job, *words):
-    subprocess.run([PROGRAM, *words], cwd=job.folder, check=True)
-
-
-def has(job, pattern, text=""):
-    return any(text.encode() in file.read_bytes() for file in job.folder.glob(pattern))
-
-
-def has_saved(job, text):
-    return has(job, ".conveyor/**/manifests/*.json", text)
 
 
 def test_rebuilds():
@@ -308,27 +283,9 @@ def test_iceberg_folder():
 
 
 @pytest.fixture
-def database(start):
-    """A position needs its replication slot, so the archive has the server's files, which only one major version reads."""
-    data = LEVEL.folder / "postgres18/data"
-    if not LEAVES:
-        data.chmod(0o700)
-    if user := unprivileged():
-        for path in data.rglob("*"):
-            shutil.chown(path, user)
-    server = start("postgres18")
-    url = f"postgres://postgres@127.0.0.1:{server.port}/postgres"
-    with psycopg.connect(url, autocommit=True) as connection:
-        if LEAVES:
-            # The templates and the log of their creation would be most of the archive.
-            connection.execute("ALTER SYSTEM SET wal_recycle = off")
-            connection.execute("SELECT pg_reload_conf(); UPDATE pg_database SET datistemplate = false")
-            for statement in "DROP DATABASE template0", "DROP DATABASE template1", "SELECT pg_switch_wal()", "CHECKPOINT":
-                connection.execute(statement)
-        connection.at = lambda **more: {"postgres": {"url": url, "password": PASSWORD, **more}}
+def database():
+    with LEVEL.postgres() as connection:
         yield connection
-    server.process.send_signal(signal.SIGINT)
-    server.process.wait(120)
 
 
 def test_postgres(database):

@@ -1,4 +1,4 @@
-//! Compatibility with the releases of format levels 1 to 5: their unfinished state can be opened and completed, and their
+//! Compatibility with the releases of format levels 1 to 6: their unfinished state can be opened and completed, and their
 //! accepted input and their output are unchanged. `tests/released` has both, with the scripts that made them.
 
 use std::process::Command;
@@ -39,28 +39,32 @@ fn a_run_of_the_second_release_that_was_killed_halfway_goes_on() {
     assert_eq!(script("reopen.py", &["0.2.0/run.tar.xz", "run"]), "every row is there once\n");
 }
 
-#[test]
-fn a_run_a_cluster_and_a_backup_of_the_third_release_go_on() {
+/// Finishes the archives of a format level.
+fn finish_level(level: u32) {
     for (archive, what) in [("run", "run"), ("cluster", "cluster"), ("cluster", "backup")] {
-        let archive = format!("level-3/{archive}.tar.xz");
+        let archive = format!("level-{level}/{archive}.tar.xz");
         assert_eq!(script("reopen.py", &[&archive, what]), "every row is there once\n");
     }
+}
+
+#[test]
+fn a_run_a_cluster_and_a_backup_of_the_third_release_go_on() {
+    finish_level(3);
 }
 
 #[test]
 fn a_run_a_cluster_and_a_backup_of_the_fourth_release_go_on() {
-    for (archive, what) in [("run", "run"), ("cluster", "cluster"), ("cluster", "backup")] {
-        let archive = format!("level-4/{archive}.tar.xz");
-        assert_eq!(script("reopen.py", &[&archive, what]), "every row is there once\n");
-    }
+    finish_level(4);
 }
 
 #[test]
 fn a_run_a_cluster_and_a_backup_of_the_fifth_release_go_on() {
-    for (archive, what) in [("run", "run"), ("cluster", "cluster"), ("cluster", "backup")] {
-        let archive = format!("level-5/{archive}.tar.xz");
-        assert_eq!(script("reopen.py", &[&archive, what]), "every row is there once\n");
-    }
+    finish_level(5);
+}
+
+#[test]
+fn a_run_a_cluster_and_a_backup_of_the_sixth_release_go_on() {
+    finish_level(6);
 }
 
 #[test]

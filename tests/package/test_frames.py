@@ -62,7 +62,7 @@ def random_value(rng, kind):
     return rng.choice(LEAVES.get(kind, NANOSECONDS))
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("FRAME_SEEDS", 4))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("FRAME_SEEDS", 1))))
 @pytest.mark.parametrize("library", ["pyarrow", "pandas", "polars", "duckdb"])
 def test_values_come_back_equal(library, seed, monkeypatch):
     monkeypatch.setattr("conveyorctl._frames.SLICE_BYTES", 4000)

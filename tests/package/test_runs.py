@@ -3,7 +3,6 @@
 import json
 import os
 import pickle
-import runpy
 import signal
 import socket
 import subprocess
@@ -13,7 +12,6 @@ from pathlib import Path
 import conveyorctl as conveyor
 import psutil
 import pyarrow as pa
-import pyarrow.parquet as pq
 import pytest
 from support import ROOT, START, through, until, written
 
@@ -140,17 +138,3 @@ def test_the_notebook_runs_and_again_after_edits():
     _, progress, totals, letters, repaired, *_, edited = (out.data["text/html"] for cell in notebook.cells for out in cell.get("outputs", ()) if "data" in out)
     assert "default/totals" in progress and "9.75" in totals and "n/a" in letters and "15.50" in repaired
     assert "Gb" in edited and "19.75" in edited and "15.50" in edited
-
-
-def test_the_dagster_asset_needs_no_disk(monkeypatch, tmp_path):
-    import dagster
-
-    monkeypatch.setenv("ORDERS_BASE", str(tmp_path))
-    asset = runpy.run_path(ROOT / "examples/python/orders_assets.py")["orders"]
-    Path("in").mkdir()
-    for ids in ([1, 2], [], [3]):
-        for n in ids:
-            Path(f"in/{n}.csv").write_text(f"id,amount\n{n},5\n")
-        (event,) = dagster.materialize([asset]).asset_materializations_for_node("orders")
-        assert event.metadata["rows"].value == len(ids)
-    assert sorted(pq.read_table("out")["id"].to_pylist()) == [1, 2, 3]

@@ -1,17 +1,49 @@
 //! The Python package: the cases in `tests/package`.
 
+use std::path::PathBuf;
 use std::process::Command;
 
+use anyhow::Result;
 use conveyor_tests::{binary, python, workspace};
 
-#[test]
-fn the_python_package() {
-    let requirements = include_str!("../../package/requirements.txt").trim().replace('\n', " ");
-    let mut interpreter = Command::new(python::with(&requirements).expect("Python"));
-    interpreter
+/// The other tools that the package works with. Some of them have no build for the newest Python.
+const TOOLS: &str = include_str!("../../package/tools.txt");
+const WITH_DLT: [&str; 2] = ["test_dlt.py", "test_dlt_rows.py"];
+const WITH_ORCHESTRATORS: [&str; 2] = ["test_dagster.py", "test_orchestrators.py"];
+
+fn pytest(interpreter: PathBuf, arguments: &[&str]) -> Result<()> {
+    let mut command = Command::new(interpreter);
+    command
         .current_dir(workspace::root().join("tests/package"))
         .env("PYTHONPATH", workspace::root().join("sdk/python"))
         .env("PYTHONDONTWRITEBYTECODE", "1")
-        .env("CONVEYOR_BIN", binary::conveyorctl().expect("the program"));
-    python::pytest(&mut interpreter, &[]).unwrap_or_else(|error| panic!("{error}"));
+        .env("CONVEYOR_BIN", binary::conveyorctl()?);
+    python::pytest(&mut command, arguments)
+}
+
+/// Runs every file that needs none of the other tools.
+fn without_other_tools(interpreter: PathBuf) -> Result<()> {
+    let others = WITH_DLT.into_iter().chain(WITH_ORCHESTRATORS);
+    let arguments: Vec<&str> = others.flat_map(|file| ["--ignore", file]).collect();
+    pytest(interpreter, &arguments)
+}
+
+#[test]
+fn on_the_newest_python() -> Result<()> {
+    without_other_tools(python::newest()?)
+}
+
+#[test]
+fn on_the_python_of_the_checkout() -> Result<()> {
+    without_other_tools(python::with(python::SDK_TESTS)?)
+}
+
+#[test]
+fn with_dlt() -> Result<()> {
+    pytest(python::with(TOOLS)?, &WITH_DLT)
+}
+
+#[test]
+fn with_orchestrators() -> Result<()> {
+    pytest(python::with(TOOLS)?, &WITH_ORCHESTRATORS)
 }

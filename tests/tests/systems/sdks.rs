@@ -15,7 +15,11 @@ fn interpreter() -> PathBuf {
 }
 
 fn script(name: &str) -> Command {
-    let mut command = Command::new(interpreter());
+    script_on(&interpreter(), name)
+}
+
+fn script_on(interpreter: &Path, name: &str) -> Command {
+    let mut command = Command::new(interpreter);
     command.arg("-B").arg(root().join(name)).env("PYTHONPATH", root().join("sdk/python"));
     command
 }
@@ -41,9 +45,16 @@ fn both_sdks_serve_a_stock_flight_client() {
 
 #[test]
 fn the_python_sdk_takes_ordinary_functions_and_pandas() {
-    let mut command = Command::new(python::with("pyarrow==27.0.0 pandas==3.1.2").expect("Python"));
-    command.arg("-B").arg(root().join("sdk/tests/test_functions.py"));
-    succeed(command.env("PYTHONPATH", root().join("sdk/python"))).expect("the tests pass");
+    let python = python::with("pyarrow==27.0.0 pandas==3.1.2").expect("Python");
+    succeed(&mut script_on(&python, "sdk/tests/test_functions.py")).expect("the tests pass");
+}
+
+#[test]
+fn the_python_sdk_passes_on_the_newest_python() {
+    let python = python::newest().expect("Python");
+    for name in ["sdk/tests/test_sdk.py", "sdk/tests/test_functions.py"] {
+        succeed(&mut script_on(&python, name)).expect(name);
+    }
 }
 
 #[test]

@@ -160,6 +160,11 @@ fn data_of_level_5() {
 }
 
 #[test]
+fn data_of_level_6() {
+    pytest(&["test_level_6.py"]);
+}
+
+#[test]
 fn results_that_follow_changes_and_resets() {
     // They share their servers.
     pytest(&["test_sql_changes.py", "test_resets.py", "test_reset_targets.py"]);

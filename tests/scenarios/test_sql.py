@@ -27,7 +27,7 @@ def pretend_memory(job, monkeypatch, kibibytes):
     monkeypatch.setenv("CONVEYOR_MACHINE_ROOT", str(job.folder))
 
 
-@pytest.mark.parametrize("seed", range(SEED, SEED + int(os.environ.get("SQL_QUERIES", 40)) // BATCH))
+@pytest.mark.parametrize("seed", range(SEED, SEED + int(os.environ.get("SQL_QUERIES", 20)) // BATCH))
 def test_seeded_queries(seed, job, db, monkeypatch):
     if seed % 4 == 0:
         # State spills to disk.

@@ -26,8 +26,10 @@ use members::Coming;
 pub use record::Record;
 use watch::Watch;
 
-/// Rows of the input.
-const ROWS: usize = 60_000;
+/// Rows of the input, unless a test wants fewer.
+pub const ROWS: usize = 60_000;
+/// A rate limit makes a job last this long, and so for several epochs, whatever its input.
+const JOB_SECONDS: usize = 5;
 /// Longest time from the end of a fault to the end of the job.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(15);
 /// Longer than a lease, which is 3 seconds.
@@ -62,6 +64,7 @@ pub struct Matrix {
     cluster: Cluster,
     folder: TempDir,
     stop_file: PathBuf,
+    rows: usize,
     tried: u32,
 }
 
@@ -70,9 +73,9 @@ impl Matrix {
     ///
     /// # Errors
     /// When any of that fails.
-    pub fn new(seed: u64) -> Result<Self> {
+    pub fn new(seed: u64, rows: usize) -> Result<Self> {
         let folder = tempfile::tempdir().context("cannot create a folder")?;
-        traffic::write_input(folder.path(), ROWS, seed)?;
+        traffic::write_input(folder.path(), rows, seed)?;
         let output = folder.path().join("reference");
         let manifest = folder.path().join("reference.yaml");
         let shape = Shape { parallelism: 1, interval: "50ms" };
@@ -90,7 +93,7 @@ impl Matrix {
         ];
         let options = Options { settings, spare_routers: SPARE_ROUTERS, ..Options::default() };
         let cluster = Cluster::start(&options, folder.path())?;
-        let matrix = Self { cluster, folder, stop_file, tried: 0 };
+        let matrix = Self { cluster, folder, stop_file, rows, tried: 0 };
         matrix.occupy_first_sidecar()?;
         Ok(matrix)
     }
@@ -160,7 +163,7 @@ impl Matrix {
                 let status = cluster.status(name).ok()?;
                 let has_ended = status["phase"] == "finished" || status["phase"] == "failed";
                 let read = status["nodes"][0]["counters"]["rowsIn"].as_u64().unwrap_or(0);
-                (has_ended || read >= ROWS as u64 * tenths / 10).then_some(())
+                (has_ended || read >= self.rows as u64 * tenths / 10).then_some(())
             })?;
         }
         self.cluster.wait_phase(name, "finished").map(drop)
@@ -168,13 +171,13 @@ impl Matrix {
 
     fn manifest(&self, name: &str, output: &str) -> String {
         let shape = Shape { parallelism: 1, interval: "50ms" };
+        let rate = self.rows / JOB_SECONDS;
         traffic::manifest(Mode::Job, shape, self.folder.path(), output)
             .replacen("metadata: {name: killed}", &format!("metadata: {{name: {name}}}"), 1)
             .replacen("spec:\n", "spec:\n  placement: {spread: true}\n", 1)
-            // So that the job lasts for several epochs.
             .replacen(
                 "    - validate:",
-                "    - rate_limit: {rowsPerSecond: 12000, burst: 500}\n    - validate:",
+                &format!("    - rate_limit: {{rowsPerSecond: {rate}, burst: 500}}\n    - validate:"),
                 1,
             )
     }

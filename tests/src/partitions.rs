@@ -18,9 +18,10 @@ use crate::traffic::{self, Mode, Shape};
 use crate::{binary, oracle};
 use terms::Terms;
 
-/// Input rows, and the rate limit per second, so that a job lasts a few seconds.
-const ROWS: usize = 40_000;
-const ROWS_PER_SECOND: usize = 10_000;
+/// Rows of the input, unless a test wants fewer.
+pub const ROWS: usize = 40_000;
+/// A rate limit makes a job last this long, whatever its input.
+const JOB_SECONDS: usize = 4;
 /// Longer than a lease, which is 3 seconds.
 const FAULT: Duration = Duration::from_secs(4);
 /// Times that a flapping link fails, and how long it is up and down.
@@ -74,6 +75,7 @@ pub struct Partitions {
     cluster: Cluster,
     folder: TempDir,
     terms: Terms,
+    rows: usize,
     tried: u32,
 }
 
@@ -82,13 +84,13 @@ impl Partitions {
     ///
     /// # Errors
     /// When either fails.
-    pub fn new(seed: u64) -> Result<Self> {
+    pub fn new(seed: u64, rows: usize) -> Result<Self> {
         let folder = tempfile::tempdir().context("cannot create a folder")?;
-        traffic::write_input(folder.path(), ROWS, seed)?;
+        traffic::write_input(folder.path(), rows, seed)?;
         let options = Options { faulty_network: true, ..Options::default() };
         let cluster = Cluster::start(&options, folder.path())?;
         let terms = Terms::watch(&cluster)?;
-        let made = Self { cluster, folder, terms, tried: 0 };
+        let made = Self { cluster, folder, terms, rows, tried: 0 };
         let mut run = binary::command()?;
         let reference = made.manifest("reference", "")?;
         run.args(["run", "-f"]).arg(reference).arg("--data-dir").arg(made.folder.path().join("data"));
@@ -103,7 +105,8 @@ impl Partitions {
     pub fn try_case(&mut self, case: Case) -> Result<Seen> {
         self.tried += 1;
         let name = format!("case-{}", self.tried);
-        let steps = format!("    - rate_limit: {{rowsPerSecond: {ROWS_PER_SECOND}, burst: 500}}\n");
+        let rate = self.rows / JOB_SECONDS;
+        let steps = format!("    - rate_limit: {{rowsPerSecond: {rate}, burst: 500}}\n");
         let manifest = self.manifest(&name, &steps)?;
         self.cluster.apply(&manifest)?;
         let started = |c: &Cluster| c.status(&name).ok()?["epoch"].as_u64().filter(|e| *e > 0);

@@ -50,6 +50,7 @@ export async function audit(page: Page, name: string) {
   for (const colorScheme of themes) {
     await page.emulateMedia({ colorScheme });
     await screenshot(colorScheme);
+    if (process.env.AXE === "off") continue;
     const axe = new AxeBuilder({ page })
       .setLegacyMode()
       .options({ resultTypes: ["violations"], preload: false });

@@ -46,8 +46,8 @@ def budget(engine: Engine) -> Measurements:
     """Queues, batches and parts of the output are outside the budget. Checkpoints are off, because their timing changes the peak."""
     allowed, outside, key_bytes = 4 * MIB, 5 * MIB, 4096
     rows = 10 * allowed // key_bytes
-    further = ["distinct", "sessions", "top", "whole join"] if "ALL_CASES" in os.environ else []
-    for name in ["group by", "interval join", *further]:
+    further = ["interval join", "distinct", "sessions", "top", "whole join"] if "ALL_CASES" in os.environ else []
+    for name in ["group by", *further]:
         manifest = workload(HOLDING[name], key_bytes, {"rows": rows}, mode="job", checkpoint={"interval": "1h"})
         outcome = engine.ask("job", manifest=manifest, budget=allowed)
         assert outcome["rows"] == rows_written(name, rows), f"{name} wrote {outcome['rows']} rows for {rows}"

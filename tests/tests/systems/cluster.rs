@@ -1,7 +1,7 @@
 //! A cluster of real processes with TLS: the same rows as `run`, whatever is killed.
 
 use conveyor_tests::cluster::{Cluster, Options};
-use conveyor_tests::matrix::{Cell, Fault, Matrix, phase_named, role_named};
+use conveyor_tests::matrix::{Cell, Fault, Matrix, ROWS, phase_named, role_named};
 use conveyor_tests::{examples, oracle, workspace};
 
 /// Attempts per cell until its phase is reached.
@@ -36,7 +36,8 @@ fn the_flights_pipeline_spread_over_four_sidecars_makes_the_rows_that_duckdb_say
 /// A seeded sample of the fault matrix that a full run extends; `fault-matrix` tries all of it.
 #[test]
 fn what_is_killed_or_stopped_at_any_moment_loses_and_doubles_nothing() {
-    let mut matrix = Matrix::new(2).expect("a cluster and its reference run");
+    let rows = if conveyor_tests::sample::is_full() { ROWS } else { ROWS / 4 };
+    let mut matrix = Matrix::new(2, rows).expect("a cluster and its reference run");
     let mut cells = vec![("leader", "commit proposed", Fault::Kill), ("sink", "state upload", Fault::Zombie)];
     if conveyor_tests::sample::is_full() {
         cells.extend([

@@ -3,10 +3,10 @@
 use std::net::TcpListener;
 use std::process::Command;
 
-use conveyor_tests::binary;
 use conveyor_tests::cluster::{Cluster, Options};
 use conveyor_tests::failure::succeed;
 use conveyor_tests::workspace::root;
+use conveyor_tests::{binary, sample};
 
 /// Runs the Playwright tests whose paths contain `name`.
 fn playwright(name: &str, settings: &[(&str, String)]) -> anyhow::Result<()> {
@@ -52,6 +52,8 @@ fn every_page_works_behind_a_proxy_and_survives_a_killed_leader() -> anyhow::Res
         ("CONVEYOR_CA", cluster.cert("ca.crt").display().to_string()),
         ("CONVEYOR_TOKEN_FILE", cluster.cert("admin.token").display().to_string()),
         ("ROUTER_PIDS", pids.join(",")),
+        // Each audit by axe takes seconds. The other tests of this module always have theirs.
+        ("AXE", if sample::is_full() { "on" } else { "off" }.to_owned()),
     ];
     playwright("cluster", &settings).inspect_err(|_| println!("{}", cluster.logs()))
 }

@@ -1,12 +1,12 @@
 //! Checks that `deploy` uses only commands, variables, values and certificate names that `conveyorctl` knows.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use conveyor_tests::failure::succeed;
 use conveyor_tests::workspace::root;
-use conveyor_tests::{binary, python};
+use conveyor_tests::{binary, python, sample};
 use serde_json::Value;
 
 const YAML: &str = "PyYAML==6.0.5";
@@ -131,17 +131,29 @@ fn below(folder: &Path) -> BTreeSet<String> {
     String::from_utf8(found.stdout).expect("names").lines().map(str::to_owned).collect()
 }
 
+/// The debug program takes a minute to compress, so only a full run packs it.
+fn program_to_pack(folder: &Path) -> PathBuf {
+    let program = binary::conveyorctl().expect("a binary");
+    if sample::is_full() { program } else { launcher(&program, folder) }
+}
+
+/// Compiles a small program that starts another.
+fn launcher(program: &Path, folder: &Path) -> PathBuf {
+    let source = format!(
+        "#include <unistd.h>\nint main(int count, char **arguments) {{ return execv({program:?}, arguments); }}\n"
+    );
+    std::fs::write(folder.join("launcher.c"), source).expect("a file");
+    succeed(Command::new("cc").args(["-o", "launcher", "launcher.c"]).current_dir(folder))
+        .expect("it compiles");
+    folder.join("launcher")
+}
+
 #[test]
 fn the_package_installs_a_program_with_pages_completions_and_units() {
     let folder = tempfile::tempdir().expect("a folder");
     let (made, root_of) = (folder.path().join("made"), folder.path().join("root"));
     let mut package = Command::new(root().join("deploy/package"));
-    package
-        .arg("--fast")
-        .arg("--out")
-        .arg(&made)
-        .arg("--binary")
-        .arg(binary::conveyorctl().expect("a binary"));
+    package.arg("--fast").arg("--out").arg(&made).arg("--binary").arg(program_to_pack(folder.path()));
     let printed = String::from_utf8(succeed(&mut package).expect("a package").stdout).expect("names");
     let [deb, archive] = printed.lines().collect::<Vec<_>>()[..] else { panic!("two files: {printed}") };
 
@@ -192,7 +204,8 @@ fn the_package_installs_a_program_with_pages_completions_and_units() {
 fn the_wheel_and_the_archive_are_made_without_dpkg() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut script = Command::new(root().join("tests/without-dpkg"));
-    succeed(script.arg(binary::conveyorctl().expect("a binary")).current_dir(&folder)).expect("packages");
+    let program = launcher(&binary::conveyorctl().expect("a binary"), folder.path());
+    succeed(script.arg(program).current_dir(&folder)).expect("packages");
     let made = below(&folder.path().join("made"));
     let kinds: Vec<_> = made.iter().filter_map(|name| name.rsplit('.').next()).collect();
     assert_eq!(kinds, ["SHA256SUMS", "gz", "whl"]);

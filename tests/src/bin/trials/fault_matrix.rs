@@ -113,7 +113,7 @@ impl Shared<'_> {
             let Some(cell) = next else { return Ok(()) };
             let mut matrix = match current.take() {
                 Some((seed, matrix)) if seed == cell.seed && matrix.can_try(cell.phase) => matrix,
-                _ => Matrix::new(cell.seed)?,
+                _ => Matrix::new(cell.seed, conveyor_tests::matrix::ROWS)?,
             };
             let came = matrix.try_cell(&cell).map_err(|error| format!("{error:#}"));
             self.tell(&cell, &came, &matrix)?;

@@ -18,7 +18,7 @@ pub(crate) fn run() -> Result<()> {
     }
     say("| case | seed | new leader | end of the job |\n|---|---|---|---|");
     for seed in 1..=seeds {
-        let mut partitions = Partitions::new(seed)?;
+        let mut partitions = Partitions::new(seed, conveyor_tests::partitions::ROWS)?;
         for case in CASES.iter().filter(|c| only.as_ref().is_none_or(|o| *o == format!("{c:?}"))) {
             let seen = partitions.try_case(*case)?;
             let leader = seen.new_leader.map_or("-".to_owned(), |t| format!("{:.1} s", t.as_secs_f64()));

@@ -1,5 +1,6 @@
 """The columns of a table as a target: their types and names, and the objects that depend on them."""
 
+import re
 from datetime import date
 
 import psycopg
@@ -98,6 +99,113 @@ def test_a_table_that_others_refer_to_is_merged(pg, job, action):
     pg.execute("DELETE FROM lines")
     job.run()
     assert both() == [[("b", 7), ("c", 8)], []]
+
+
+def as_loader(pg, **more):
+    """The sink of a user who is no superuser, and has privileges only on `t`."""
+    role = pg.info.dbname
+    pg.execute(f"CREATE ROLE {role} LOGIN PASSWORD 'conveyor'; GRANT ALL ON t TO {role}; GRANT CREATE ON SCHEMA public TO {role}")
+    return table(pg, url=pg.url.replace("postgres@", f"{role}@"), **more)
+
+
+def contents(pg, *names):
+    return [pg.execute(f"TABLE {name} ORDER BY 1").fetchall() for name in names]
+
+
+PLAIN = "CREATE TABLE t (id int PRIMARY KEY);"
+SPLIT = "CREATE TABLE t (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE part PARTITION OF t DEFAULT;"
+REFERRERS = {
+    "row security": f"""{PLAIN} CREATE TABLE lines (id int REFERENCES t ON DELETE CASCADE);
+        GRANT SELECT ON lines TO PUBLIC; ALTER TABLE lines ENABLE ROW LEVEL SECURITY""",
+    "to one partition": f"{SPLIT} CREATE TABLE lines (id int REFERENCES part ON DELETE SET NULL)",
+    "to the parent": """CREATE TABLE whole (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE t PARTITION OF whole DEFAULT;
+        CREATE TABLE lines (id int REFERENCES whole ON DELETE CASCADE) PARTITION BY RANGE (id); CREATE TABLE rest PARTITION OF lines DEFAULT""",
+    "deferred default": f"{PLAIN} CREATE TABLE lines (id int DEFAULT 1 REFERENCES t ON DELETE SET DEFAULT DEFERRABLE INITIALLY DEFERRED)",
+}
+
+
+@pytest.mark.parametrize("kind", REFERRERS)
+def test_a_rebuild_changes_no_row_that_refers_to_its_table(pg, job, kind):
+    pg.execute(f"{REFERRERS[kind]}; INSERT INTO t VALUES (1), (2), (3); INSERT INTO lines VALUES (1), (2)")
+    sink = as_loader(pg, existing="replace")
+    load(job, sink, "id\n1\n4\n").fails("`lines` still refers to")
+    assert contents(pg, "t", "lines") == [[(1,), (2,), (3,)], [(1,), (2,)]]
+    assert not pg.execute("SELECT FROM pg_class WHERE relname LIKE 'conveyor%trash%'").fetchall()
+    load(job, sink, "id\n1\n2\n4\n").run()
+    assert contents(pg, "t", "lines") == [[(1,), (2,), (4,)], [(1,), (2,)]]
+
+
+@pytest.mark.parametrize(("action", "has_items"), [("ON DELETE CASCADE", True), ("", True), ("ON DELETE CASCADE", False)])
+def test_a_child_survives_the_parent_that_it_has_left(pg, job, action, has_items):
+    pg.execute(f"""CREATE TABLE t (id int PRIMARY KEY, parent int REFERENCES t {action}, note text DEFAULT 'new');
+        INSERT INTO t VALUES (1, NULL, 'old'), (2, 1, 'old'), (3, 2, 'old');
+        CREATE TABLE items (id int {"REFERENCES t ON DELETE CASCADE" * has_items}); INSERT INTO items VALUES (3)""")
+    sink = table(pg, existing="replace", mode="upsert")
+    before = contents(pg, "t", "items")
+    load(job, sink, "id,parent\n2,1\n3,2\n").fails("still refers to")
+    assert contents(pg, "t", "items") == before
+    load(job, sink, "id,parent\n4,\n2,4\n3,2\n").run()
+    assert contents(pg, "t", "items") == [[(2, 4, "old"), (3, 2, "old"), (4, None, "new")], [(3,)]]
+
+
+def test_a_rebuild_frees_unique_values_and_keeps_those_that_are_referred_to(pg, job):
+    pg.execute("""CREATE TABLE t (id int PRIMARY KEY, code text UNIQUE); INSERT INTO t VALUES (1, 'a'), (2, 'b');
+        CREATE TABLE lines (code text REFERENCES t (code) ON UPDATE SET NULL); INSERT INTO lines VALUES ('a')""")
+    load(job, table(pg, existing="replace"), "id,code\n1,c\n3,b\n").fails("would delete or change rows of `lines`")
+    assert contents(pg, "t", "lines") == [[(1, "a"), (2, "b")], [("a",)]]
+    load(job, table(pg, existing="replace"), "id,code\n1,a\n3,b\n").run()
+    assert contents(pg, "t", "lines") == [[(1, "a"), (3, "b")], [("a",)]]
+
+
+def test_a_rebuild_does_not_delete_what_the_server_does_not_count(pg, job):
+    pg.execute(f"""{PLAIN} CREATE TABLE lines (id int REFERENCES t ON DELETE CASCADE); INSERT INTO t VALUES (1), (2), (3);
+        INSERT INTO lines VALUES (1); ALTER DATABASE {pg.info.dbname} SET track_counts = off""")
+    # A superuser turns the counters on.
+    load(job, table(pg, existing="replace"), "id\n2\n3\n").fails("still refers to")
+    sink = as_loader(pg, existing="replace")
+    load(job, sink, "id\n1\n2\n3\n4\n").run()
+    load(job, sink, "id\n1\n").fails("track_counts = off")
+    assert contents(pg, "t", "lines") == [[(1,), (2,), (3,), (4,)], [(1,)]]
+    pg.execute(re.search("`(ALTER ROLE .*?)`", job.log())[1])
+    job.run()
+    assert contents(pg, "t", "lines") == [[(1,)], [(1,)]]
+
+
+def test_a_rebuild_deletes_no_row_that_it_cannot_read(pg, job):
+    pg.execute(f"""{PLAIN} INSERT INTO t VALUES (1); ALTER TABLE t ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY adds ON t FOR INSERT WITH CHECK (true); CREATE POLICY deletes ON t FOR DELETE USING (true)""")
+    load(job, as_loader(pg, existing="replace"), "id\n2\n").fails("`FOR SELECT`")
+    assert contents(pg, "t") == [[(1,)]]
+    pg.execute("CREATE POLICY reads ON t FOR SELECT USING (true)")
+    trash = re.search(r"SELECT \* FROM ([^`]*)", job.run())[1]
+    assert contents(pg, "t", trash) == [[(2,)], [(1,)]]
+
+
+def test_a_reset_changes_no_row_that_refers_to_a_partition(pg, job):
+    pg.execute(f"{SPLIT} CREATE TABLE lines (id int REFERENCES part ON DELETE CASCADE)")
+    job.add([{"id": 1}])
+    job.define(sink=table(pg), edition=2).run()
+    pg.execute("INSERT INTO lines VALUES (1)")
+    job.fails("would delete or change rows of `lines`", "run", "--reset")
+    assert contents(pg, "t", "lines") == [[(1,)], [(1,)]]
+    pg.execute("DELETE FROM lines")
+    job.run("run", "--reset")
+    assert contents(pg, "t") == [[(1,)]]
+
+
+def test_only_a_truncate_from_the_log_of_a_source_cascades(pg, job):
+    pg.execute(f"{SPLIT} CREATE TABLE lines (id int CONSTRAINT link REFERENCES part ON DELETE CASCADE)")
+    job.define({"file": {"path": "in/*.ndjson"}, "schema": {"id": "int64", "_change": "string", "_lsn": "int64"}}, table(pg, mode="changes"))
+    pg.execute("INSERT INTO t VALUES (1); INSERT INTO lines VALUES (1)")
+    job.add([{"_change": "truncate", "_lsn": 7}, {"_change": "insert", "id": 2}])
+    job.run()
+    pg.execute("INSERT INTO lines VALUES (2)")
+    job.add([{"_change": "insert", "id": 3}, {"_change": "truncate"}, {"_change": "insert", "id": 2}, {"_change": "insert", "id": 4}])
+    job.fails("would delete or change rows of `lines`")
+    assert contents(pg, "t", "lines") == [[(2,)], [(2,)]]
+    pg.execute("ALTER TABLE lines DROP CONSTRAINT link")
+    job.run()
+    assert contents(pg, "t", "lines") == [[(2,), (4,)], [(2,)]]
 
 
 def test_an_edit_that_waits_for_a_report_lets_others_read(pg, job):

@@ -107,6 +107,14 @@ impl Connection {
         self.call(self.client.batch_execute(&self.request(sql)).boxed()).await
     }
 
+    /// Runs a statement, and returns the number of rows that it has written or deleted itself.
+    pub(super) async fn affected(&self, sql: &str) -> Result<u64, Fault> {
+        match self.call(self.client.simple_query(&self.request(sql)).boxed()).await?.last() {
+            Some(SimpleQueryMessage::CommandComplete(rows)) => Ok(*rows),
+            _ => Err(malformed("a statement has no result").into()),
+        }
+    }
+
     /// All rows of statements.
     pub(super) async fn rows(&self, sql: &str) -> Result<Vec<SimpleQueryRow>, Fault> {
         let messages = self.call(self.client.simple_query(&self.request(sql)).boxed()).await?;

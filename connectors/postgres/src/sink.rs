@@ -4,6 +4,7 @@
 
 mod binary;
 mod bounds;
+mod cascades;
 mod checks;
 mod committer;
 mod cutover;

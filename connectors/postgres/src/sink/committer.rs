@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
+use arrow::array::{Array as _, RecordBatch};
 use arrow::compute::concat_batches;
 use async_trait::async_trait;
 use conveyor_connector_sdk::replace;
@@ -21,6 +21,7 @@ use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Result, level};
 
+use super::cascades::{self, Event, Rows, Watch};
 use super::direct::Direct;
 use super::key_range::KeyRange;
 use super::ledger::Ledger;
@@ -33,6 +34,7 @@ use super::target::Target;
 use super::unchanged::load;
 use super::validation::{self, Validation};
 use super::{Settings, WriteMode, many, result, target, trash};
+use crate::changes::LSN;
 use crate::codes;
 use crate::connection::Connection;
 use crate::fault::Fault;
@@ -301,10 +303,31 @@ async fn merge(connection: &Connection, target: &Target, rows: &RecordBatch, use
         connection.run(&format!("TRUNCATE {BATCH}")).await?;
     }
     let mut refused = load(connection, target, rows).await?;
-    let by_table = apply(connection, 0..rows.num_rows(), |part| target.merge(BATCH, part)).await?;
+    let statements = |part: &str| target.merge(BATCH, part);
+    let mut by_table = Vec::new();
+    let mut next = 0;
+    for row in watched_truncations(target, rows)? {
+        by_table.extend(apply(connection, next..row, statements).await?);
+        next = row + 1;
+        let watch = Watch::start(connection, &target.table, Event::Delete).await?;
+        by_table.extend(apply(connection, row..next, statements).await?);
+        let help = "Drop that foreign key, run the pipeline again, and add the key when it has caught up";
+        watch.check("emptying", help).await?;
+    }
+    by_table.extend(apply(connection, next..rows.num_rows(), statements).await?);
     refused.extend(by_table.into_iter().map(|(row, refusal)| (row, refusal.row_error())));
     refused.cold_sort_by_key(|(row, _)| *row);
     Ok(refused)
+}
+
+/// The truncations that could cascade, and that are in no log of a source. They make room for a new copy of the same rows.
+fn watched_truncations(target: &Target, rows: &RecordBatch) -> Result<Vec<usize>> {
+    if !target.rules.cascades {
+        return Ok(Vec::new());
+    }
+    let actions = Action::of(target, rows)?;
+    let is_logged = |row: usize| rows.column_by_name(LSN).is_some_and(|positions| positions.is_valid(row));
+    Ok((0..actions.len()).filter(|row| actions[*row] == Action::Truncate && !is_logged(*row)).collect())
 }
 
 /// Concatenates small batches. Larger ones stay separate, and so do their key ranges.
@@ -396,8 +419,10 @@ impl Committer for Publisher {
             let policy = self.trash;
             if let Some(record) = policy.record(context, &life, Cause::Reset, &settings.table) {
                 trashed = trash::keep(&connection, settings, policy, record, (&table, "true")).await?;
+                trash::delete_visible(&connection, &table).await?;
+            } else {
+                cascades::delete(&connection, &table, Rows::All).await?;
             }
-            target::delete(&connection, &table, "true").await?;
         }
         ledger.create(&connection).await?;
         let lineage = Ledger::of_lineage(settings);

@@ -17,13 +17,13 @@ use conveyor_model::trash::{Cause, Retention};
 use conveyor_model::waits::Waiting;
 use conveyor_model::{Epoch, Error, Result};
 
-use self::references::References;
 use self::upsert::MissingKeys;
+use super::cascades::{self, Event, Rows, Watch};
 use super::committer::Publisher;
 use super::ledger::Ledger;
 use super::own_table::identify_rows;
-use super::target::{check_deletable, count, delete};
-use super::trash;
+use super::target::count;
+use super::{Settings, trash};
 use crate::catalog::Table;
 use crate::codes;
 use crate::connection::Connection;
@@ -34,6 +34,17 @@ pub(super) struct Replacer {
     rebuild: Rebuild,
     lineage: Lineage,
     replacement: Replacement,
+}
+
+/// What has become of the rows of a table, before the new ones are written.
+struct Removal {
+    table: Table,
+    /// The entry of the trash, if some rows were not superseded.
+    trashed: Option<TableRecord>,
+    /// The settings that merge the new rows, if other tables refer to this one.
+    upserting: Option<Settings>,
+    /// The condition for the rows that can only be deleted afterwards.
+    postponed: Option<String>,
 }
 
 impl Replacer {
@@ -70,7 +81,7 @@ impl Replacer {
         connection.run("SET LOCAL statement_timeout = 0").await?;
         let needs_ledger = settings.existing.is_none() || settings.set_aside_refused;
         let has_lineage = needs_ledger || self.may_write_ledger(&connection).await?;
-        let (mut trashed, mut references) = (None, None);
+        let mut removal = None;
         if connection.is(&settings.table.exists()).await? {
             // Readers continue, and other writers wait.
             connection.run(&format!("LOCK {} IN SHARE ROW EXCLUSIVE MODE", settings.table.sql())).await?;
@@ -83,19 +94,16 @@ impl Replacer {
                 earlier.recorded = Some((Ledger::of_lineage(&settings).read(&connection).await?, rows));
             }
             let table = Table::get(&connection, &settings.table).await?;
-            references = References::of(&connection, &settings, &schema, &table).await?;
-            trashed = self.remove_rows(&connection, (&table, references.as_ref()), earlier, staged).await?;
+            removal = Some(self.remove_rows(&connection, table, earlier, staged).await?);
         }
         columns::adapt(&connection, &settings, &schema).await?;
         if needs_ledger {
             record.create(&connection).await?;
         }
-        if let Some(references) = references {
-            self.sink.settings = references.upserting;
-        }
-        let refused = self.sink.write(&connection, epoch, staged).await;
-        self.sink.settings = settings.clone();
-        let refused = refused?;
+        let refused = match &removal {
+            Some(removal) => self.write_after(&connection, removal, epoch, staged).await?,
+            None => self.sink.write(&connection, epoch, staged).await?,
+        };
         if refused > 0 {
             tracing::error!(
                 "{} refuses {refused} rows: they are kept in {} with the reason",
@@ -111,11 +119,38 @@ impl Replacer {
         }
         statements.push("COMMIT".to_owned());
         connection.run(&statements.join("; ")).await?;
-        if let Some(record) = trashed {
+        if let Some(record) = removal.and_then(|removal| removal.trashed) {
             record.announce(&trash::query(&settings, &record), self.lineage.advice());
             self.replacement = Replacement::Trashed;
         }
         Ok(())
+    }
+
+    /// Writes the new rows, and completes the removal. Returns how many rows the table has refused.
+    async fn write_after(
+        &mut self,
+        connection: &Connection,
+        Removal { table, upserting, postponed, .. }: &Removal,
+        epoch: Epoch,
+        staged: &[StagedRef],
+    ) -> Result<usize> {
+        let refused = match upserting {
+            Some(upserting) => {
+                let watch = Watch::start(connection, table, Event::Update).await?;
+                let settings = std::mem::replace(&mut self.sink.settings, upserting.clone());
+                let written = self.sink.write(connection, epoch, staged).await;
+                self.sink.settings = settings;
+                let refused = written?;
+                let help = "Keep the values that they refer to, or give that key `ON UPDATE CASCADE`";
+                watch.check("updating the rows of", help).await?;
+                refused
+            }
+            None => self.sink.write(connection, epoch, staged).await?,
+        };
+        if let Some(condition) = postponed {
+            cascades::delete(connection, table, Rows::Missing(condition)).await?;
+        }
+        Ok(refused)
     }
 
     /// Creates the ledger and returns true, unless the user may not write one, or a publication would get a new table.
@@ -146,33 +181,35 @@ impl Replacer {
         if connection.is(&is_readable).await? { count(connection, table).await } else { Ok(0) }
     }
 
-    /// Deletes the rows that the new ones replace. Returns the entry of the trash, if some were not superseded.
+    /// Deletes the rows that the new ones replace. That comes first where it can, because new rows may take their unique values.
     async fn remove_rows(
         &self,
         connection: &Connection,
-        (table, references): (&Table, Option<&References>),
+        table: Table,
         mut earlier: Earlier,
         staged: &[StagedRef],
-    ) -> Result<Option<TableRecord>> {
+    ) -> Result<Removal> {
         let Publisher { settings, context, trash: policy, .. } = &self.sink;
-        if columns::follows_rows(connection, settings, table).await? {
-            identify_rows(connection, table).await?;
+        let upserting = references::upserting(connection, settings, &context.schema, &table).await?;
+        if columns::follows_rows(connection, settings, &table).await? {
+            identify_rows(connection, &table).await?;
         }
         earlier.shares_a_column =
             context.schema.fields().iter().any(|field| table.column(field.name()).is_some());
         let is_superseded = self.lineage.supersedes(staged.iter().map(|object| object.rows).sum(), &earlier)
-            && !trash::has_other_values(connection, settings, &context.schema, table).await?;
+            && !trash::has_other_values(connection, settings, &context.schema, &table).await?;
         let upserts = settings.mode == super::WriteMode::Upsert;
         // An upsert deletes nothing by itself, so only `existing` says that the rows of other keys are outdated.
         let keeps_other_keys = upserts && settings.existing.is_none();
         let record = policy
             .record(context, &self.rebuild.by.life, Cause::Rebuild, &settings.table)
             .filter(|_| !is_superseded || keeps_other_keys);
-        let writing = references.map_or(settings, |of| &of.upserting);
-        let missing = MissingKeys::new(connection, writing, &context.schema, table).await?;
-        let has_other_columns = missing.as_ref().is_some_and(MissingKeys::has_other_columns);
+        let writing = upserting.as_ref().unwrap_or(settings);
+        let missing = MissingKeys::new(connection, writing, &context.schema, &table).await?;
+        // New rows may swap the values of a unique index, so earlier ones stay only if they have something to keep.
+        let merges = upserting.is_some() || missing.as_ref().is_some_and(MissingKeys::has_other_columns);
         let condition = match &missing {
-            Some(missing) if record.is_some() || has_other_columns || references.is_some() => {
+            Some(missing) if record.is_some() || merges => {
                 missing.condition(connection, &*self.sink.staging, staged).await?
             }
             _ => "true".to_owned(),
@@ -180,16 +217,19 @@ impl Replacer {
         let trashed = match record {
             Some(record) => {
                 let replaced = if upserts { &condition } else { "true" };
-                trash::keep(connection, settings, *policy, record, (table, replaced)).await?
+                trash::keep(connection, settings, *policy, record, (&table, replaced)).await?
             }
             None => None,
         };
-        match references {
-            Some(references) => references.delete(connection, table, &condition).await?,
-            // New rows may swap the values of a unique index, so earlier ones stay only if they have something to keep.
-            None => delete(connection, table, if has_other_columns { &condition } else { "true" }).await?,
+        let mut postponed = None;
+        if !merges && settings.existing.is_some() && policy.retention.keep().is_zero() {
+            cascades::delete(connection, &table, Rows::All).await?;
+        } else if !merges {
+            trash::delete_visible(connection, &table).await?;
+        } else if !cascades::delete_early(connection, &table, &condition).await? {
+            postponed = Some(condition);
         }
-        Ok(trashed)
+        Ok(Removal { table, trashed, upserting, postponed })
     }
 }
 
@@ -198,15 +238,11 @@ impl Committer for Replacer {
     /// There are no epochs. This only refuses a table that must not be replaced.
     async fn ledger(&mut self) -> Result<Option<Epoch>> {
         let connection = self.sink.take_connection().await?;
-        let Some(table) = Table::find(&connection, &self.sink.settings.table).await? else { return Ok(None) };
+        if Table::find(&connection, &self.sink.settings.table).await?.is_none() {
+            return Ok(None);
+        }
         // The lock keeps a concurrent run from changing the rows and the record in between.
         self.record().begin(&connection).await?;
-        if References::of(&connection, &self.sink.settings, &self.sink.context.schema, &table)
-            .await?
-            .is_none()
-        {
-            check_deletable(&connection, &table).await?;
-        }
         self.check_own(&connection).await?;
         connection.run("ROLLBACK").await?;
         Ok(None)

@@ -8,11 +8,12 @@ use conveyor_model::sink::{SinkContext, Staging};
 use conveyor_model::{Error, Result};
 
 use super::Settings;
+use super::cascades::{self, Rows};
 use super::many::without_key;
 use super::merge::{BATCH, load};
 use super::own_table::{alter, identify_rows};
 use super::rebuild::columns;
-use super::target::{Target, delete_all, same};
+use super::target::{Target, same};
 use crate::catalog::Table;
 use crate::codes;
 use crate::connection::Connection;
@@ -127,7 +128,7 @@ pub(super) async fn replace(connection: &Connection, settings: &Settings, schema
     identify_rows(connection, &table).await?;
     // The time of these statements grows with the table.
     connection.run("SET LOCAL statement_timeout = 0").await?;
-    delete_all(connection, &table.name).await?;
+    cascades::delete(connection, &table, Rows::All).await?;
     let constraint =
         format!("SELECT conname FROM pg_constraint WHERE conrelid = {} AND conname ~ '^{KEY}'", table.oid);
     if !has_key(&table, &settings.key)

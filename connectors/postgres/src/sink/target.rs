@@ -52,7 +52,7 @@ pub(super) struct Rules {
     pub(super) exclusion: bool,
     /// A foreign key to the table itself.
     pub(super) references_itself: bool,
-    /// A delete changes other rows, by a foreign key.
+    /// A delete changes other rows, by a foreign key to the table or to one of its partitions.
     pub(super) cascades: bool,
     /// The sink may look at the rows, which `append` does not need.
     pub(super) readable: bool,
@@ -69,7 +69,8 @@ const RULES: &str = "
         relhasrules OR relrowsecurity AS rewrites,
         EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisexclusion) AS exclusion,
         EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND confrelid = c.oid) AS references_itself,
-        EXISTS (SELECT FROM pg_constraint WHERE confrelid = c.oid AND confdeltype IN ('c', 'n', 'd')) AS cascades,
+        EXISTS (SELECT FROM pg_constraint WHERE confdeltype IN ('c', 'n', 'd')
+            AND confrelid = ANY (c.oid || ARRAY(SELECT relid::oid FROM pg_partition_tree(c.oid)))) AS cascades,
         has_table_privilege(c.oid, 'SELECT') AS readable,
         EXISTS (SELECT FROM pg_db_role_setting, unnest(setconfig) setting WHERE setting ~* '^datestyle=.*(dmy|mdy|ymd)'
             AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
@@ -159,43 +160,6 @@ pub(super) async fn count(connection: &Connection, name: &TableName) -> Result<u
     let Some(table) = Table::find(connection, name).await? else { return Ok(0) };
     let count = connection.value(&format!("SELECT count(*) FROM {}", table.only())).await?;
     Ok(count.and_then(|count| count.parse().ok()).expect("a count is a number"))
-}
-
-/// Refuses a table whose rows cannot be deleted without an effect on another table.
-pub(super) async fn check_deletable(connection: &Connection, table: &Table) -> Result<()> {
-    let query = format!(
-        "SELECT conrelid::regclass FROM pg_constraint WHERE confrelid = {} AND conrelid <> confrelid AND confdeltype IN ('c', 'n', 'd') LIMIT 1",
-        table.oid
-    );
-    let Some(other) = connection.value(&query).await? else { return Ok(()) };
-    Err(Error::bad_input(
-        codes::POSTGRES_TABLE_MISFIT,
-        format!("replacing the rows of `{}` would delete or change rows of `{other}`", table.name),
-    )
-    .because("its foreign key has an `ON DELETE` action")
-    .help("use `mode: upsert` in an incremental job"))
-}
-
-/// Deletes all rows. A `TRUNCATE` would lock readers out, and show an empty table to older snapshots.
-pub(super) async fn delete_all(connection: &Connection, name: &TableName) -> Result<()> {
-    delete(connection, &Table::get(connection, name).await?, "true").await
-}
-
-/// Deletes the rows that match a condition, in which the table is called `target`.
-pub(super) async fn delete(connection: &Connection, table: &Table, condition: &str) -> Result<()> {
-    check_deletable(connection, table).await?;
-    connection.run(&format!("DELETE FROM {} target WHERE {condition}", table.only())).await.map_err(|fault| {
-        let is_referenced = fault.state() == "23503";
-        let error = Error::from(fault);
-        if is_referenced {
-            error.help(
-                "other rows refer to these, so they cannot be replaced. \
-                 Remove `existing`, and set `mode: upsert` and `laterRuns: incremental`",
-            )
-        } else {
-            error
-        }
-    })
 }
 
 async fn rules(connection: &Connection, table: &Table) -> Result<Rules> {

@@ -4,14 +4,17 @@ use arrow::datatypes::Schema;
 use async_trait::async_trait;
 use conveyor_connector_sdk::settings::ConnectorSettings as _;
 use conveyor_connector_sdk::trash::{self, Policy, TABLE_PREFIX, TableRecord, TableTrash};
-use conveyor_model::Result;
 use conveyor_model::sink::SinkContext;
 use conveyor_model::trash::Trash;
+use conveyor_model::{Error, Result};
 use serde_json::Value;
 
+use super::cascades::{self, Rows};
 use super::rebuild::columns::follows_rows;
+use super::target::count;
 use super::{Config, Settings};
 use crate::catalog::Table;
+use crate::codes;
 use crate::connection::Connection;
 use crate::fault::Fault;
 use crate::sql::{TableName, literal, quoted};
@@ -109,6 +112,21 @@ pub(super) async fn keep(
         policy.proceed_without(&record, &why, &remedy)?;
     }
     Ok(None)
+}
+
+/// Deletes all rows, and fails if row security has hidden some of them from the queries that count them and fill the trash.
+pub(super) async fn delete_visible(connection: &Connection, table: &Table) -> Result<()> {
+    let may_hide = format!("row_security_active({0}::oid) AND has_table_privilege({0}, 'SELECT')", table.oid);
+    let visible = match connection.is(&may_hide).await? {
+        true => Some(count(connection, &table.name).await?),
+        false => None,
+    };
+    let deleted = cascades::delete(connection, table, Rows::All).await?;
+    let Some(visible) = visible.filter(|visible| *visible < deleted) else { return Ok(()) };
+    Err(Error::bad_input(codes::POSTGRES_RIGHTS, format!("the rows of `{}` cannot be replaced", table.name))
+        .in_split(&connection.server.place)
+        .because(format!("row security lets the user delete {deleted} rows, but read only {visible}"))
+        .help("no row was changed. Add a policy `FOR SELECT` with the rows that the user may delete"))
 }
 
 async fn copy(

@@ -1,6 +1,7 @@
 """ClickHouse's own HTTP interface. No registry has a current server, but chDB's library runs `clickhouse-local`, which can listen.
 
-It has no replicated tables and no TLS.
+It has no replicated tables and no TLS. It cannot create row policies either, so the user `tenant` has a fixed one: of the tables
+`tenants.t` and `tenants.log`, it sees the rows with `n >= 10`.
 """
 
 import sys
@@ -25,6 +26,8 @@ def install(folder: Path) -> None:
 def command(programs: Path, folder: Path, port: int, settings: list[str]) -> list[str]:
     account = "<networks><ip>127.0.0.1</ip></networks><profile>default</profile><quota>default</quota>"
     users = f"<default><password/>{account}</default><conveyor><password>{PASSWORD}</password>{account}</conveyor>"
+    policies = "".join(f"<{table}><filter>n >= 10</filter></{table}>" for table in ("t", "log"))
+    users += f"<tenant><password>{PASSWORD}</password>{account}<databases><tenants>{policies}</tenants></databases></tenant>"
     server = "".join(f"<{name}>{value}</{name}>" for name, value in (setting.split("=", 1) for setting in settings))
     files = {
         "users.xml": f"<profiles><default/></profiles><quotas><default/></quotas><users>{users}</users>",

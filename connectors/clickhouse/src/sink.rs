@@ -8,6 +8,7 @@ mod ddl;
 mod dry_run;
 mod grants;
 mod guarantee;
+mod hidden;
 mod layout;
 mod ledger;
 mod own_columns;

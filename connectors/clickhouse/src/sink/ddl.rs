@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use conveyor_model::{Error, Result};
 
 use super::config::{Config, WriteMode};
+use super::hidden;
 use super::layout::{CREATED, Layout, OURS};
 use crate::client::Client;
 use crate::sql::{TableName, list, literal, quoted};
@@ -146,29 +147,35 @@ pub(super) async fn create_table(
     .await
 }
 
-/// The number of a table's rows; 0 if it does not exist.
+/// The number of a table's rows, including [hidden] ones; 0 if it does not exist.
 pub(super) async fn count(client: &Client, table: &TableName) -> Result<u64> {
-    match Table::describe(client, table).await? {
-        Some(_) => client.value(&format!("SELECT count() FROM {table}")).await,
-        None => Ok(0),
+    if Table::describe(client, table).await?.is_none() {
+        return Ok(0);
     }
+    let visible: u64 = client.value(&format!("SELECT count() FROM {table}")).await?;
+    Ok(visible + hidden::count(client, table).await?)
 }
 
-/// The number of rows that a `MergeTree` has once all its parts are merged.
+/// The number of rows that a `MergeTree` has once all its parts are merged. Each [hidden] row counts.
 pub(super) async fn count_merged(client: &Client, name: &TableName, table: &Table) -> Result<u64> {
-    client
-        .value(&format!("SELECT count() FROM {name}{}", if table.keeps_rows() { "" } else { " FINAL" }))
-        .await
+    let query = format!("SELECT count() FROM {name}{}", if table.keeps_rows() { "" } else { " FINAL" });
+    let visible: u64 = client.value(&query).await?;
+    Ok(visible + hidden::count(client, name).await?)
 }
 
-/// The number of rows in each partition that has any, by its id.
+/// The number of rows in each partition that has any, by its id. It includes [hidden] ones.
 pub(super) async fn partitions(client: &Client, table: &TableName) -> Result<BTreeMap<String, u64>> {
+    if hidden::count(client, table).await? > 0 {
+        return hidden::partitions(client, table).await;
+    }
     let query = format!("SELECT _partition_id, count() FROM {table} GROUP BY _partition_id");
     Ok(client.rows::<(String, u64)>(&query).await?.into_iter().collect())
 }
 
+/// Whether a table has no rows, not even [hidden] ones.
 pub(super) async fn is_empty(client: &Client, table: &TableName) -> Result<bool> {
-    Ok(client.rows::<(u8,)>(&format!("SELECT 1 FROM {table} LIMIT 1")).await?.is_empty())
+    Ok(client.rows::<(u8,)>(&format!("SELECT 1 FROM {table} LIMIT 1")).await?.is_empty()
+        && hidden::count(client, table).await? == 0)
 }
 
 /// The statements that give a copy this layout. The source truncates it before its key or a type changes.

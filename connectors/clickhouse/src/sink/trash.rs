@@ -12,7 +12,7 @@ use conveyor_model::trash::Trash;
 use serde_json::Value;
 
 use super::config::Config;
-use super::ddl;
+use super::{ddl, hidden};
 use crate::client::{Client, is_access_denied};
 use crate::sql::{TableName, literal};
 use crate::table::Table;
@@ -94,6 +94,7 @@ impl DatabaseTrash {
         if !table.is_replicated() && table.engine().0.ends_with("MergeTree") {
             return self.attach(record, (name, table), &ddl::partitions(&self.client, name).await?).await;
         }
+        hidden::check_none(&self.client, name).await?;
         let trash = self.table_of(&record.removal.id);
         let create =
             format!("CREATE TABLE {trash} ENGINE = MergeTree ORDER BY tuple() EMPTY AS SELECT * FROM {name}");

@@ -3,7 +3,9 @@
 import json
 import re
 import shutil
+import urllib.request
 
+import pyarrow
 import pytest
 from outputs import TABLES
 from rigs import PASSWORD, numbered
@@ -139,6 +141,83 @@ def test_an_iceberg_sink_does_not_expire_a_snapshot_in_the_trash(lake, job):
     assert len(lake.table().snapshots()) == 3
 
 
+def purge(job, *chosen, fails=False):
+    return ctl(job, "trash", "purge", *(entry["id"] for entry in chosen), "-f", "p.yaml", fails=fails)
+
+
+def snapshot_of(entry):
+    return int(entry["query"].split()[-1])
+
+
+def point(lake, name, kind, snapshot):
+    """Sets a branch or a tag as another engine does, and not through the sink's proxy."""
+    update = {"action": "set-snapshot-ref", "ref-name": name, "type": kind, "snapshot-id": snapshot}
+    url = f"http://127.0.0.1:{lake.port}/v1/namespaces/{lake.namespace}/tables/t"
+    body = json.dumps({"requirements": [], "updates": [update]}).encode()
+    urllib.request.urlopen(urllib.request.Request(url, body, {"content-type": "application/json"})).close()
+
+
+def at_reference(lake, name):
+    return lake.table().scan().use_ref(name).to_arrow()["n"].to_pylist()
+
+
+def test_a_purge_spares_what_a_rollback_a_tag_or_another_entry_needs(lake, job):
+    for day in 1, 2:
+        daily(job, lake.at(), day)
+    [first] = entries(job)
+    point(lake, "audit", "tag", snapshot_of(first))
+    assert "Drop `audit`" in purge(job, first, fails=True) and at_reference(lake, "audit") == [1]
+    lake.table().manage_snapshots().remove_tag("audit").commit()
+    point(lake, "main", "branch", snapshot_of(first))
+    assert "iceberg-snapshot-in-use" in purge(job, first, fails=True) and lake.numbers() == [1]
+
+    daily(job, lake.at(), 3)
+    [_, second] = entries(job)
+    assert f"trash purge {first['id']} {second['id']}" in purge(job, second, fails=True)
+    purge(job, first)
+    assert entries(job) == [second]
+    assert lake.table().scan(snapshot_id=snapshot_of(second)).to_arrow()["n"].to_pylist() == [1]
+
+    point(lake, "main", "branch", snapshot_of(second))
+    lake.table().append(pyarrow.table({"n": [4]}))
+    purge(job, second)
+    assert (entries(job), lake.numbers()) == ([], [1, 4])
+
+
+@pytest.mark.parametrize("version", [2, 3])
+def test_a_purge_leaves_the_entry_before_it(version, lake, job):
+    sink = lake.at(formatVersion=version, maintenance={"keepSnapshots": "1ms"})
+    for day in 1, 2, 3:
+        daily(job, sink, day)
+    first, second = entries(job)
+    [purged] = lake.table().scan(snapshot_id=snapshot_of(second)).plan_files()
+    purge(job, second)
+    assert not lake.table().io.new_input(purged.file.file_path).exists()
+    daily(job, sink, 3)
+    assert (entries(job), lake.numbers()) == ([first], [3])
+    assert lake.table().scan(snapshot_id=snapshot_of(first)).to_arrow()["n"].to_pylist() == [1]
+
+
+@pytest.mark.parametrize(("name", "kind", "by"), [("new", "tag", "purge"), ("old", "branch", "purge"), ("main", "branch", "purge"), ("new", "branch", "expiry")])
+def test_a_reference_that_is_set_during_a_removal_keeps_its_rows(name, kind, by, lake, job):
+    def before_removal(request, body):
+        if b"remove-snapshots" in body and pending:
+            point(lake, name, kind, pending.pop())
+        return lake.forward(request, body)
+
+    pending = []
+    lake.intercept(before_removal)
+    daily(job, lake.at(), 1)
+    pending.append(lake.table().current_snapshot().snapshot_id)
+    if by == "expiry":
+        daily(job, lake.at(maintenance={"keepSnapshots": "1ms"}), 2, trash={"keep": "0s"})
+    else:
+        daily(job, lake.at(), 2)
+        point(lake, "old", "branch", lake.table().current_snapshot().snapshot_id)
+        assert "iceberg-snapshot-in-use" in purge(job, *entries(job), fails=True)
+    assert (pending, at_reference(lake, name), lake.numbers()) == ([], [1], [1 if name == "main" else 2])
+
+
 def in_postgres(pg, **more):
     return {"postgres": {"url": pg.url, "password": PASSWORD, "table": "t", **more}}
 
@@ -211,6 +290,39 @@ def test_clickhouse_keeps_the_rows_of_any_engine_and_without_a_ttl(storage, ch, 
     [entry] = entries(job)
     assert (ch(entry["query"]), ch.numbers()) == ([[1]], [2])
     assert "TTL" not in json.dumps(ch(f"SHOW CREATE TABLE {entry['query'].split()[-1]}"))
+
+
+def test_rows_that_a_row_policy_hides_are_rows_too(ch, job, other):
+    ch("DROP DATABASE IF EXISTS tenants SYNC")
+    ch("CREATE DATABASE tenants")
+    ch("CREATE TABLE tenants.t (n Int64) ENGINE = MergeTree PARTITION BY n % 2 ORDER BY n")
+    ch("CREATE TABLE tenants.log (n Int64) ENGINE = Log")
+    ch("INSERT INTO tenants.t VALUES (1), (2)")
+    hidden = {"user": "tenant", "table": "tenants.t"}
+    job.add([{"n": 10}])
+    job.define(sink=ch.at(**hidden), laterRuns="rebuild").fails("target-exists")
+    for existing, kept, left in ("replacePartitions", [2], [1, 10]), ("replace", [1, 10], [10]):
+        printed = job.define(sink=ch.at(**hidden, existing=existing), laterRuns="rebuild").run()
+        trash = re.search(r"SELECT \* FROM ([^`]*)", printed)[1]
+        assert (ch.numbers(trash), ch.numbers("tenants.t")) == (kept, left)
+
+    other.name = "other"
+    other.add([{"n": 1}])
+    other.define(sink=ch.at(user="tenant", table="tenants.log"), edition=2).run()
+    other.fails("a row policy hides", *RESET)
+    assert ch.numbers("tenants.log") == [1]
+    other.define(sink=ch.at(table="tenants.log"), edition=2).run(*RESET)
+    assert ch.numbers("tenants.log") == [1]
+
+
+@pytest.mark.parametrize("mode", ["alter_update", "lightweight_update_force"])
+def test_rows_that_a_lightweight_delete_has_left_in_their_parts_are_none(mode, ch, job):
+    ch("CREATE TABLE t (n Int64) ENGINE = MergeTree ORDER BY n SETTINGS enable_block_number_column = 1, enable_block_offset_column = 1")
+    ch("INSERT INTO t VALUES (1), (2)")
+    ch(f"DELETE FROM t WHERE n > 0 SETTINGS lightweight_delete_mode = '{mode}'")
+    job.add([{"n": 3}])
+    assert job.define(sink=ch.at(), laterRuns="rebuild").run("run", "--quiet") == ""
+    assert ch.numbers() == [3]
 
 
 def test_a_merged_table_does_not_hide_the_row_of_another_writer(ch, job):

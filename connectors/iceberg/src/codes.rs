@@ -16,6 +16,8 @@ pub(crate) const ICEBERG_INTERNAL: &str = "iceberg-internal";
 pub(crate) const ICEBERG_NO_TABLE: &str = "iceberg-no-table";
 /// The catalog refuses a request or the login. (input)
 pub(crate) const ICEBERG_REFUSED: &str = "iceberg-refused";
+/// An entry of the trash is not purged, because a branch, a tag or another entry needs its snapshot. (input)
+pub(crate) const ICEBERG_SNAPSHOT_IN_USE: &str = "iceberg-snapshot-in-use";
 /// The table does not fit the rows or the settings, or uses a feature that is not supported. (input)
 pub(crate) const ICEBERG_UNFIT: &str = "iceberg-unfit";
 /// The catalog cannot be reached, or has failed. (unavailable)

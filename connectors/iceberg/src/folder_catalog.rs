@@ -41,7 +41,8 @@ fn file(number: u64) -> String {
     format!("v{number}{SUFFIX}")
 }
 
-fn now_ms() -> i64 {
+/// The time for metadata that no pipeline writes.
+pub(crate) fn now_ms() -> i64 {
     std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
 }
 

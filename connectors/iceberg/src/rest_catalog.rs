@@ -140,15 +140,22 @@ impl RestCatalog {
         self.table(name, loaded).await
     }
 
-    /// Applies updates unless the table's main branch or schema has changed since it was loaded.
+    /// Applies updates unless the table's main branch or schema has changed since it was loaded. The removal of snapshots
+    /// requires that of each reference, because the catalog would drop one that has moved to them.
     pub(crate) async fn commit(&self, base: &Table, updates: Vec<Value>) -> Result<Table> {
         let Table { name, metadata, files } = base;
-        let request = json!({"identifier": name, "updates": updates, "requirements": [
-            {"type": "assert-table-uuid", "uuid": metadata.table_uuid},
-            {"type": "assert-ref-snapshot-id", "ref": MAIN, "snapshot-id": metadata.current().map(|of| of.snapshot_id)},
-            {"type": "assert-current-schema-id", "current-schema-id": metadata.current_schema_id},
-            {"type": "assert-last-assigned-field-id", "last-assigned-field-id": metadata.last_column_id},
-        ]});
+        let points_at = |name: &str, id: Option<i64>| json!({"type": "assert-ref-snapshot-id", "ref": name, "snapshot-id": id});
+        let mut requirements = vec![
+            json!({"type": "assert-table-uuid", "uuid": metadata.table_uuid}),
+            points_at(MAIN, metadata.current().map(|of| of.snapshot_id)),
+            json!({"type": "assert-current-schema-id", "current-schema-id": metadata.current_schema_id}),
+            json!({"type": "assert-last-assigned-field-id", "last-assigned-field-id": metadata.last_column_id}),
+        ];
+        if updates.iter().any(|update| update["action"] == "remove-snapshots") {
+            let others = metadata.refs.iter().filter(|(name, _)| *name != MAIN);
+            requirements.extend(others.map(|(name, reference)| points_at(name, Some(reference.snapshot_id))));
+        }
+        let request = json!({"identifier": name, "updates": updates, "requirements": requirements});
         let error = match self.rest.send::<Loaded>(self.rest.url(&name.path()).await?, Some(&request)).await {
             Ok(now) => {
                 return Ok(Table {

@@ -65,7 +65,7 @@ impl Edit {
             manifests.push(manifest);
         }
         manifests.extend(kept);
-        let first_row_id = (metadata.format_version >= 3).then(|| metadata.next_row_id.unwrap_or(0));
+        let first_row_id = metadata.first_new_row_id();
         let mut next_row_id = first_row_id;
         for manifest in manifests.iter_mut().filter(|of| !of.has_deletes && of.first_row_id.is_none()) {
             manifest.first_row_id = next_row_id;

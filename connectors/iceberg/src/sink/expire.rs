@@ -6,8 +6,9 @@ use std::time::Duration;
 use conveyor_connector_sdk::trash::TableRecord;
 use conveyor_model::Result;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use serde_json::json;
+use serde_json::{Value, json};
 
+use super::late_references;
 use crate::catalog::Catalog;
 use crate::codes;
 use crate::spec::manifest_list::Manifest;
@@ -31,7 +32,7 @@ pub(super) struct Trashed<'a> {
     /// The snapshot that has the rows.
     pub(super) earlier: &'a Snapshot,
     /// The snapshot that has the record.
-    removal: &'a Snapshot,
+    pub(super) removal: &'a Snapshot,
 }
 
 /// The entries whose snapshots still exist.
@@ -106,29 +107,48 @@ pub(super) async fn run(catalog: &Catalog, table: &Table, keep: Option<Duration>
     {
         return Ok(());
     }
-    match remove_snapshots(catalog, table, expired).await {
+    match remove_snapshots(catalog, table, expired, Vec::new()).await {
         Err(error) if error.code() == codes::ICEBERG_CONFLICT => Ok(()),
-        removed => removed,
+        removed => removed.map(drop),
     }
 }
 
-/// Removes snapshots, and deletes the files that only they list.
+/// Removes snapshots that no reference names, in one commit with `updates`, and deletes the files that only they list.
+/// Returns the table afterwards, which still has a snapshot that has got a reference in the meantime.
 pub(super) async fn remove_snapshots(
     catalog: &Catalog,
     table: &Table,
-    expired: Vec<&Snapshot>,
-) -> Result<()> {
-    let ids = Vec::from_iter(expired.iter().map(|snapshot| snapshot.snapshot_id));
-    let now = catalog.commit(table, vec![json!({"action": "remove-snapshots", "snapshot-ids": ids})]).await?;
-    if table.metadata.property("gc.enabled") == Some(false) {
-        return Ok(());
+    mut snapshots: Vec<&Snapshot>,
+    mut updates: Vec<Value>,
+) -> Result<Table> {
+    let ids = Vec::from_iter(snapshots.iter().map(|snapshot| snapshot.snapshot_id));
+    updates.push(json!({"action": "remove-snapshots", "snapshot-ids": ids}));
+    let mut now = catalog.commit(table, updates).await?;
+    snapshots.retain(|of| now.metadata.snapshot(of.snapshot_id).is_none());
+    let dropped = match late_references::find(table, &now, &snapshots).await {
+        Ok(dropped) => dropped,
+        Err(error) => {
+            tracing::warn!(%error, "`{}` has changed while snapshots were removed, so their files stay", table.name);
+            return Ok(now);
+        }
+    };
+    if !dropped.is_empty() {
+        now = late_references::restore(catalog, now, &dropped, &snapshots).await.inspect_err(|error| {
+            let names = Vec::from_iter(dropped.keys().map(String::as_str)).join(", ");
+            tracing::error!(%error, "`{}` has lost the new references {names}; their files stay", table.name);
+        })?;
+        snapshots.retain(|of| now.metadata.snapshot(of.snapshot_id).is_none());
     }
-    let gone =
-        Vec::from_iter(expired.into_iter().filter(|of| now.metadata.snapshot(of.snapshot_id).is_none()));
-    let (kept, mut old) = (
-        manifests(&now, now.metadata.snapshots.iter().collect()).await?,
-        manifests(table, gone.clone()).await?,
-    );
+    if now.metadata.property("gc.enabled") != Some(false) {
+        remove_files(table, &now, snapshots).await?;
+    }
+    Ok(now)
+}
+
+/// Deletes the files of the snapshots of `table` that are `gone`, unless one that remains `now` reaches them.
+async fn remove_files(table: &Table, now: &Table, gone: Vec<&Snapshot>) -> Result<()> {
+    let kept = manifests(now, now.metadata.snapshots.iter().collect()).await?;
+    let mut old = manifests(table, gone.clone()).await?;
     old.retain(|path, _| !kept.contains_key(path));
     let mut files = HashSet::new();
     for manifest in old.values() {
@@ -142,7 +162,8 @@ pub(super) async fn remove_snapshots(
     // Files that were added from elsewhere may still be used there.
     let folder = table.metadata.folder("data") + "/";
     let is_own = |path: &String| path.starts_with(&folder);
-    let lists = gone.into_iter().map(|snapshot| snapshot.manifest_list.clone());
+    let mut lists = HashSet::<_>::from_iter(gone.into_iter().map(|snapshot| snapshot.manifest_list.clone()));
+    now.metadata.snapshots.iter().for_each(|snapshot| _ = lists.remove(&snapshot.manifest_list));
     remove(table, files.into_iter().filter(is_own).chain(old.into_keys()).chain(lists).collect()).await;
     Ok(())
 }

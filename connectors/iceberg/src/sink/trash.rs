@@ -2,6 +2,8 @@
 //!
 //! A tag would also hold off the expiry of other engines, but some catalogs stop all maintenance of a table that has one.
 
+use std::collections::HashSet;
+
 use async_trait::async_trait;
 use conveyor_connector_sdk::settings::ConnectorSettings as _;
 use conveyor_connector_sdk::trash::{self, TableRecord, TableTrash};
@@ -10,7 +12,7 @@ use conveyor_model::trash::Trash;
 use serde_json::Value;
 
 use super::config::Config;
-use super::expire;
+use super::{expire, purge};
 use crate::catalog::Catalog;
 use crate::snapshot::{Edit, rows_of};
 use crate::table::Table;
@@ -65,14 +67,16 @@ impl TableTrash for SnapshotTrash {
 
     async fn records(&self) -> Result<Vec<(TableRecord, String)>> {
         let Some(table) = self.table().await? else { return Ok(Vec::new()) };
+        // An entry has two records if a purge has moved one, and a new reference has then kept its snapshot.
+        let mut listed = HashSet::new();
         Ok(expire::trashed(&table.metadata)
+            .filter(|entry| listed.insert(entry.record.removal.id.clone()))
             .map(|entry| (entry.record, query(&table, entry.earlier.snapshot_id)))
             .collect())
     }
 
     async fn purge(&self, id: &str) -> Result<()> {
         let Some(table) = self.table().await? else { return Ok(()) };
-        let entries = expire::trashed(&table.metadata).filter(|entry| entry.record.removal.id == id);
-        expire::remove_snapshots(&self.catalog, &table, entries.map(|entry| entry.earlier).collect()).await
+        purge::run(&self.catalog, table, id).await
     }
 }

@@ -38,7 +38,8 @@ pub(crate) struct Metadata {
     pub(crate) snapshots: Vec<Snapshot>,
     #[serde(default)]
     pub(crate) refs: BTreeMap<String, Reference>,
-    pub(crate) next_row_id: Option<i64>,
+    metadata_log: Option<Vec<EarlierVersion>>,
+    next_row_id: Option<i64>,
     #[serde(default)]
     sort_orders: Vec<SortOrder>,
     #[serde(default)]
@@ -79,6 +80,15 @@ pub(crate) struct Snapshot {
     pub(crate) first_row_id: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) added_rows: Option<i64>,
+}
+
+/// A metadata file that has been replaced.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct EarlierVersion {
+    /// Its `last-updated-ms`.
+    pub(crate) timestamp_ms: i64,
+    pub(crate) metadata_file: String,
 }
 
 /// A branch or a tag.
@@ -169,6 +179,16 @@ impl Metadata {
     pub(crate) fn ancestors<'a>(&'a self, of: Option<&'a Snapshot>) -> impl Iterator<Item = &'a Snapshot> {
         std::iter::successors(of, |snapshot| self.snapshot(snapshot.parent_snapshot_id?))
             .take(self.snapshots.len())
+    }
+
+    /// The oldest first. The table keeps only the last few.
+    pub(crate) fn earlier_versions(&self) -> &[EarlierVersion] {
+        self.metadata_log.as_deref().unwrap_or_default()
+    }
+
+    /// The first row id of the next snapshot; `None` before version 3.
+    pub(crate) fn first_new_row_id(&self) -> Option<i64> {
+        (self.format_version >= 3).then(|| self.next_row_id.unwrap_or(0))
     }
 
     /// Where new files of `data` or `metadata` go.

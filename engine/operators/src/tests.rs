@@ -6,6 +6,7 @@ mod cases;
 mod enrich;
 mod join;
 mod laws;
+mod row_encoding;
 mod stateful;
 mod top;
 

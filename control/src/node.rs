@@ -13,6 +13,7 @@ use conveyor_model::plan::{NodeOutput, Plan};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::runs::Roles;
 use conveyor_model::secret::Secrets;
+use conveyor_model::trash::Retention;
 use conveyor_model::{Clock as _, Error, Kind, PipelineId, Positions, Result, RowRef};
 use conveyor_objects::EnvSecrets;
 use conveyor_raft::{LogView, SharedLog, SingleVoterLog};
@@ -243,11 +244,12 @@ impl Node {
         }
     }
 
-    /// The plan of a pipeline's committed epoch, if its version is not `version`.
+    /// The plan of a pipeline's committed epoch, if its version is not `version`, which is that of `running`.
     ///
     /// # Errors
     /// If the log, the epoch's manifest or the plan cannot be read.
-    pub async fn before(&self, id: &PipelineId, version: u64) -> Result<Option<PreviousPlan>> {
+    pub async fn before(&self, running: &Plan, version: u64) -> Result<Option<PreviousPlan>> {
+        let id = &running.pipeline;
         let Some(committed) = self.log.read(id).await?.and_then(|state| state.committed) else {
             return Ok(None);
         };
@@ -255,6 +257,7 @@ impl Node {
             return Ok(None);
         };
         let dlq = DeadLetterStore::of_plan(&self.place, &plan, Arc::new(SystemClock::new()))?;
+        let dlq = dlq.with_retention(Retention::of(running));
         Ok(Some(PreviousPlan { plan: Arc::new(plan), dlq: Arc::new(dlq) }))
     }
 

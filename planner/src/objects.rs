@@ -11,6 +11,7 @@ use conveyor_model::connector::Registry;
 use conveyor_model::dead_letter::REPLAY;
 use conveyor_model::facts::ConfigFact;
 use conveyor_model::lookup::LookupRequest;
+use conveyor_model::plan::DlqPlan;
 use conveyor_model::source::DiscoverRequest;
 
 use crate::codes;
@@ -119,6 +120,11 @@ impl Objects {
         let sinks = self.graphs.get(pipeline).into_iter().flat_map(|graph| &graph.sinks);
         let connectors = sinks.filter_map(|sink| sink.def.connector.as_ref());
         connectors.map(|connector| (connector.name.clone(), connector.config.clone())).collect()
+    }
+
+    /// The setting `dlq` of a pipeline.
+    pub fn dlq(&self, pipeline: &PipelineId) -> Option<&DlqPlan> {
+        self.graphs.get(pipeline).map(|graph| &graph.dlq)
     }
 
     /// Whether a pipeline has `inferTypes: target`.

@@ -106,7 +106,7 @@ impl Router {
             commits: Default::default(),
             isolation: options.isolation.clone(),
             store: store.clone(),
-            location: location.clone(),
+            place: config.store.clone(),
             registry: registry.clone(),
             clock: components.clock.clone(),
             background: Background { tasks: tasks.clone(), stop: stop.clone() },

@@ -16,7 +16,7 @@ use conveyor_model::connector::Registry;
 use conveyor_model::log::{Command, Log, Outcome, PipelineState};
 use conveyor_model::{Clock, Error, PipelineId, Result};
 use conveyor_net::Journal;
-use conveyor_store::Store;
+use conveyor_store::{Store, StoreLocation};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -62,7 +62,7 @@ pub struct Components {
     /// Its store.
     pub store: Arc<Store>,
     /// Where the store is.
-    pub location: String,
+    pub place: StoreLocation,
     /// Connectors.
     pub registry: Registry,
     /// Subtasks per node, unless the manifest sets it.
@@ -86,7 +86,7 @@ pub(crate) struct Standalone {
 impl Control {
     /// The operations of a process that runs its own pipelines. Its background work ends with `stop`.
     pub fn standalone(components: Components, stop: CancellationToken) -> Self {
-        let Components { pipelines, log, store, location, registry, parallelism, clock, journal, host } =
+        let Components { pipelines, log, store, place, registry, parallelism, clock, journal, host } =
             components;
         let slots = pipelines.into_iter().map(|id| (id, Slot::default())).collect();
         let logs = Logs::new(NAME.to_owned(), &clock.wall_us().to_string(), journal);
@@ -97,7 +97,7 @@ impl Control {
         Self::new(Parts {
             backend,
             store,
-            location,
+            place,
             registry,
             clock,
             background,

@@ -23,6 +23,11 @@ pub fn is_fed(plan: &Plan) -> bool {
     plan.nodes.iter().any(|node| fed(&node.input))
 }
 
+/// Lets `flight` sources open in a start that no client reaches, such as one that only publishes.
+pub fn without_clients(components: &mut EngineComponents) {
+    components.registry.sources.insert(FLIGHT, Arc::new(FlightSource::new(Arc::default())));
+}
+
 /// Serves Flight clients for pipelines that run entirely in this process.
 pub struct Clients {
     serving: Serving,

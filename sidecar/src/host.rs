@@ -9,6 +9,7 @@ use conveyor_engine::{Config as EngineConfig, MemberContext, Metrics, Portion, P
 use conveyor_flight::FlightExchange;
 use conveyor_model::plan::Plan;
 use conveyor_model::progress::Report;
+use conveyor_model::trash::Retention;
 use conveyor_model::{Epoch, Error, Incarnation, Life, PipelineId, Result, TaskId, level};
 use conveyor_proto::{committed_from_wire, object_from_wire, pipeline_from_wire, task_from_wire, v1};
 use conveyor_store::{DeadLetterStore, Store};
@@ -97,8 +98,10 @@ impl Host {
             }
         }
         let clock = self.components.clock.clone();
+        let retention = Retention::of(&plan);
         let dead_letters = |plan: &Plan| -> Result<Arc<DeadLetterStore>> {
-            Ok(Arc::new(DeadLetterStore::of_plan(&self.config.store, plan, clock.clone())?))
+            let dlq = DeadLetterStore::of_plan(&self.config.store, plan, clock.clone())?;
+            Ok(Arc::new(dlq.with_retention(retention)))
         };
         let committed = deploy.committed.map(committed_from_wire).transpose()?;
         let before = match &committed {

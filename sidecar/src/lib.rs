@@ -27,7 +27,7 @@ mod sharing;
 mod status;
 mod sticky;
 
-pub use clients::{Clients, is_fed};
+pub use clients::{Clients, is_fed, without_clients};
 pub use config::{Config, ServicePolicy, SidecarComponents};
 pub use conveyor_flight::Settings as EdgeSettings;
 pub use routers::store_of;

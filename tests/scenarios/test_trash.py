@@ -1,22 +1,28 @@
 """Files that a rebuild, a reset or a rollback removes go to the trash, unless they are superseded."""
 
+import contextlib
+import functools
 import json
 import re
 import shlex
 import shutil
+import socket
 import subprocess
+import urllib.request
 
 import duckdb
 import polars
 import pyarrow.dataset
+import pyarrow.flight
 import pyarrow.fs
 import pyarrow.parquet
 import pytest
 from clusters import is_complete, ticks
-from rigs import PASSWORD, PROGRAM, numbered, until
+from rigs import PASSWORD, PROGRAM, numbered, reserved_port, until
 
 FOLDER = {"file": {"path": "out/", "format": "ndjson"}}
 RESET = "run", "--reset"
+TOKEN = "webhooks" * 4
 DAILY = "COPY (FROM 'in/*.csv' WHERE day = ${{params.day}}) TO {!r} (FORMAT parquet, PARTITION_BY ({}){})"
 
 
@@ -41,6 +47,40 @@ def restore(job, printed):
 def numbers(folder):
     files = [file for file in folder.rglob("*") if file.is_file()]
     return sorted(n for file in files for (n,) in duckdb.sql(f"SELECT n FROM '{file}'").fetchall())
+
+
+def trashed(folder, command):
+    """Restores all entries with the function `command`. Returns the numbers in their output files, and in their dead letters."""
+    shutil.rmtree(back := folder / "back", ignore_errors=True)
+    for entry in json.loads(command("trash", "list", "-o", "json")):
+        command("trash", "restore", entry["id"], "--to", f"back/{entry['id']}")
+    rows = [line for file in back.rglob("*.ndjson") for line in file.open()]
+    letters = [row for file in back.rglob("*.parquet") for row in pyarrow.parquet.ParquetFile(file).read()["row_json"].to_pylist()]
+    return [sorted(json.loads(row)["n"] for row in part) for part in (rows, letters)]
+
+
+def webhooks(port, rule="n >= 0", token=None):
+    """A stream whose input cannot be read again, and whose files stay open. It cannot start without the file `token`."""
+    source = {"name": "in", "http": {"listen": f"127.0.0.1:{port}"}, "schema": {"n": "int64"}}
+    if token:
+        token.write_text(TOKEN)
+        source["http"]["token"] = {"secret": {"file": str(token)}}
+    sink = {"name": "out", "file": FOLDER["file"] | {"rollTime": "1h"}}
+    steps = [{"name": "check", "validate": {"rules": {"rule": rule}}}]
+    return {"edition": 2, "checkpoint": {"interval": "100ms"}, "source": source, "steps": steps, "sink": sink, "dlq": {"maxRatio": 1}}
+
+
+def post(port, *values):
+    """Waits for the listener, and then for the acknowledgement of each row."""
+
+    def listens():
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    until(listens)
+    headers = {"content-type": "application/json", "authorization": f"Bearer {TOKEN}"}
+    for n in values:
+        urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{port}/", json.dumps({"n": n}).encode(), headers))
 
 
 def only_input(job, rows):
@@ -224,6 +264,66 @@ def test_a_rollback_asks_a_source_that_a_later_version_has_added(job):
     more.unlink()
     job.define().fails("source more: ", "run", "--from-savepoint", "before-v2")
     assert job.numbers() == [0, 1]
+
+
+def test_a_rollback_of_a_killed_run_keeps_acknowledged_rows(job):
+    port = reserved_port()
+    token = job.folder / "token"
+    for rule, values in ("n >= 0", [0, 1]), ("n % 2 = 0", [2, 3, 4, 5]):
+        job.spec = webhooks(port, rule, token)
+        job.start()
+        post(port, *values)
+        job.kill()
+    rollback = "rollback", "case", "--savepoint", "before-v2", "--accept-state-loss"
+    token.unlink()
+    assert "not published yet: the open files of the sink out" in ctl(job, *rollback, fails=True)
+    token.write_text(TOKEN)
+    assert "dead letters: the 2 since the savepoint are moved to the trash" in ctl(job, *rollback)
+    ctl(job, *rollback)
+    job.spec = webhooks(port)
+    job.run("run", "--drain-when-idle", "200ms")
+    assert job.numbers() == [0, 1]
+    assert trashed(job.folder, lambda *words: ctl(job, *words)) == [[0, 1, 2, 4], [3, 5]]
+
+
+def test_an_edit_and_a_rollback_publish_the_open_files_of_flight_clients(job):
+    address = f"127.0.0.1:{reserved_port()}"
+
+    def put(rows):
+        batch = pyarrow.RecordBatch.from_pylist(rows)
+        with contextlib.suppress(pyarrow.ArrowException), pyarrow.flight.connect(f"grpc://{address}") as client:
+            writer, reader = client.do_put(pyarrow.flight.FlightDescriptor.for_path("case", "in"), batch.schema)
+            with writer:
+                writer.write_batch(batch)
+                return reader.read()
+
+    source = {"flight": {}, "schema": {"n": "int64"}}
+    sink = {"file": FOLDER["file"] | {"rollTime": "1h"}}
+    for column, rows in ("a", numbered(0, 2)), ("b", numbered(2, 4)):
+        job.define(source, sink, mode="streaming", edition=2, steps=[{"compute": {column: "n"}}]).start("run", "--flight", address)
+        job.until(functools.partial(put, rows))
+        job.kill()
+    assert job.numbers() == [0, 1]
+    job.run("run", "--flight", address, "--from-savepoint", "before-v2", "--accept-state-loss", "--drain-when-idle", "200ms")
+    assert (job.numbers(), trashed(job.folder, lambda *words: ctl(job, *words))) == ([0, 1], [[2, 3], []])
+
+
+@pytest.mark.parametrize("crash", ["epoch-committed-not-published", "engine-publish-sink-before"])
+def test_a_rollback_keeps_an_unpublished_checkpoint_whose_input_is_gone(crash, job, monkeypatch):
+    def define(rule, **more):
+        return job.define(steps=[{"name": "check", "validate": {"rules": {"rule": rule}}}], **more)
+
+    job.add(numbered(0, 2))
+    define("n >= 0", trash={"keep": "0s"}).run()
+    only_input(job, numbered(2, 6))
+    with monkeypatch.context() as patch:
+        patch.setenv("CONVEYOR_CRASH_AT", crash)
+        assert define("n % 2 = 0").start().wait(120)
+    assert job.numbers() == [0, 1]
+    only_input(job, numbered(6, 7))
+    define("n >= 0").run("run", "--from-savepoint", "before-v2", "--accept-state-loss")
+    assert (job.numbers(), job.dead_letters()) == ([0, 1, 6], [])
+    assert trashed(job.folder, lambda *words: ctl(job, *words, "-f", "p.yaml")) == [[2, 4], [3, 5]]
 
 
 def test_a_fork_does_not_take_the_slot_of_its_origin(job, pg):

@@ -1,4 +1,4 @@
-"""A cluster shows removals and the trash, and publishes committed rows before a forced reset or deletion."""
+"""A cluster shows removals and the trash, and publishes committed rows before a rollback, or a forced reset or deletion."""
 
 import json
 import urllib.request
@@ -7,7 +7,7 @@ import uuid
 import pytest
 from clusters import Gateway, is_complete, ticks
 from rigs import reserved_port, until
-from test_trash import numbers, only_input
+from test_trash import numbers, only_input, post, trashed, webhooks
 
 
 def test_the_trash_of_a_pipeline(job, start_cluster):
@@ -41,6 +41,61 @@ def test_a_forced_reset_publishes_acknowledged_webhooks(job, start_cluster):
     assert job.rows() == []
     cluster.apply(spec, "--reset", "--accept-state-loss")
     assert job.numbers() == [0, 1]
+
+
+ROLLBACK = "rollback", "case", "--savepoint", "before-v2", "--accept-state-loss"
+
+
+def deploy_a_bad_rule(cluster, token=None):
+    """Returns the port. The rows 0 and 1 are in an open file at the savepoint. Of the later rows, 3 and 5 fail."""
+    port = reserved_port()
+    cluster.apply(webhooks(port))
+    post(port, 0, 1)
+    cluster.apply(webhooks(port, "n % 2 = 0", token))
+    post(port, 2, 3, 4, 5)
+    return port
+
+
+@pytest.mark.parametrize("store", ["folder", "bucket"])
+def test_a_rollback_keeps_acknowledged_rows(store, job, server, start_cluster, monkeypatch):
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    cluster = start_cluster(**Gateway(server("moto").port, "rollback").settings if store == "bucket" else {})
+    port = deploy_a_bad_rule(cluster)
+    assert "dead letters: the 2 since the savepoint are moved to the trash" in cluster.ctl(*ROLLBACK)
+    post(port, 6)
+    cluster.ctl("pause", "case", "--wait", "2m")
+    assert job.numbers() == [0, 1, 6]
+    rows, letters = trashed(job.folder, cluster.ctl)
+    assert ({*rows} - {0, 1}, letters) == ({2, 4}, [3, 5])
+
+    # The second one finds a checkpoint that the first has left unpublished.
+    for _ in range(2):
+        cluster.ctl(*ROLLBACK)
+        assert cluster.pipeline()["phase"] == "paused"
+    cluster.ctl("resume", "case")
+    post(port, 7)
+    cluster.ctl("pause", "case", "--wait", "2m")
+    assert job.numbers() == [0, 1, 7]
+    rows, letters = trashed(job.folder, cluster.ctl)
+    assert ({*rows} - {0, 1}, letters) == ({2, 4, 6}, [3, 5])
+
+
+def test_a_rollback_waits_for_an_edit_that_lets_a_failed_pipeline_publish(job, start_cluster):
+    cluster = start_cluster()
+    token = job.folder / "token"
+    port = deploy_a_bad_rule(cluster, token)
+    token.unlink()
+    cluster.restart("sidecar-1")
+    until(lambda: cluster.pipeline()["phase"] == "failed", 30)
+    assert "not published yet: the open files of the sink out" in cluster.ctl(*ROLLBACK, fails=True)
+    assert (cluster.pipeline()["phase"], cluster.pipeline()["version"]) == ("failed", 2)
+    cluster.apply(webhooks(port, "n % 2 = 0"))
+    cluster.ctl(*ROLLBACK)
+    post(port, 6)
+    cluster.ctl("pause", "case", "--wait", "2m")
+    assert job.numbers() == [0, 1, 6]
+    rows, letters = trashed(job.folder, cluster.ctl)
+    assert ({*rows} - {0, 1}, letters) == ({2, 4}, [3, 5])
 
 
 @pytest.fixture

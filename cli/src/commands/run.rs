@@ -6,7 +6,7 @@ mod dry;
 pub(super) mod failed_rows;
 pub(super) mod frames;
 mod host;
-mod open_files;
+pub(super) mod open_files;
 mod options;
 mod outcome;
 mod pipeline;

@@ -1,10 +1,13 @@
 //! `savepoint`, `offsets`, `rollback --savepoint` and `--from-savepoint`, in a cluster or in a data directory.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use conveyor_api::client::{ChangeOptions, ManifestOrigin as _};
 use conveyor_api::savepoints::{NewPositions, RewindBody, Rewound, SavepointInfo};
-use conveyor_compile::start::{Caller, Checks, savepoint};
+use conveyor_compile::start::savepoint::{self, Restore};
+use conveyor_compile::start::{Caller, Checks};
 use conveyor_compile::targets::Targets;
 use conveyor_control::node::Node;
 use conveyor_engine::SystemClock;
@@ -12,8 +15,10 @@ use conveyor_model::connector::Registry;
 use conveyor_model::plan::Plan;
 use conveyor_model::{Clock, Error, PipelineId, Result, Watermark};
 use serde_json::json;
+use tokio_util::sync::CancellationToken;
 
 use super::plan_file::{ApplySet, Candidate};
+use super::run::open_files;
 use crate::args::savepoint::{FromSavepoint, OffsetsArgs, RewindArgs, SavepointCommand};
 use crate::args::{ApplyArgs, ClusterArgs, DataDir, Format, Global, PlanArgs, RunArgs};
 use crate::cluster::{Client, context};
@@ -24,6 +29,8 @@ use crate::{codes, manifests, output};
 
 /// The code of a request that the router has not answered in time.
 const TOO_SLOW: &str = "too-slow";
+/// How long a rollback waits for rows to be published that it may also discard.
+const OPTIONAL_DRAIN: Duration = Duration::from_secs(20);
 
 /// Where a pipeline is.
 enum Home {
@@ -271,11 +278,35 @@ async fn restore(
     if let Some(report) = checks.repeated_restore(node.log.as_ref(), id, request).await? {
         return Ok(report);
     }
-    let restore = checks.restore(node.log.as_ref(), id, plan, request).await?;
-    if !validate_only {
-        restore.apply(&checks, node.log.as_ref()).await?;
+    let mut restore = checks.restore(node.log.as_ref(), id, plan.clone(), request).await?;
+    if validate_only {
+        return Ok(restore.report);
     }
+    let drained = match restore.must_drain(&checks).await? {
+        true => drain(node, registry, &checks, &restore).await,
+        false => Ok(()),
+    };
+    restore = restore.after_drain(&checks, node.log.as_ref(), plan, request, drained).await?;
+    restore.apply(&checks, node.log.as_ref()).await?;
     Ok(restore.report)
+}
+
+/// Publishes all that a stopped pipeline has committed.
+async fn drain(node: &Node, registry: &Registry, checks: &Checks<'_>, restore: &Restore) -> Result<()> {
+    let (state, Some(stored)) = node.current(&restore.plan.pipeline).await? else { return Ok(()) };
+    // A start would wait for it without end.
+    if checks.has_dead_target(&state, &stored).await {
+        return Err(Error::unavailable(codes::SAVEPOINT_REFUSED, "a target does not answer"));
+    }
+    let stop = CancellationToken::new();
+    let mut draining = pin!(open_files::drain(node, registry, &stored, state.version, stop.clone()));
+    if !restore.must_keep_rows() {
+        match tokio::time::timeout(OPTIONAL_DRAIN, &mut draining).await {
+            Ok(drained) => return drained,
+            Err(_) => stop.cancel(),
+        }
+    }
+    draining.await
 }
 
 fn request(savepoint: Option<&String>, accept_duplicates: bool, accept_state_loss: bool) -> RewindBody {

@@ -1,10 +1,11 @@
 //! `trash`: lists, restores and purges the output that sinks have removed.
 
 use conveyor_api::removals::TrashEntry;
-use conveyor_compile::trash::{Contents, SinkSettings, sinks_of, unknown_entry};
+use conveyor_compile::trash::{Contents, Places, unknown_entry};
 use conveyor_model::connector::Registry;
 use conveyor_model::trash::has_no_files;
 use conveyor_model::{Error, PipelineId, Result, Watermark};
+use conveyor_store::dlq;
 use serde_json::json;
 
 use crate::args::trash::{TrashCommand, TrashOf};
@@ -12,7 +13,7 @@ use crate::args::{Format, Global, NAMESPACE, pipeline_id};
 use crate::cluster::Client;
 use crate::letters::cluster_of;
 use crate::manifests::{self, Failure};
-use crate::node::Node;
+use crate::node::{DataDirectory as _, Node};
 use crate::output::talk;
 use crate::{codes, output};
 
@@ -69,13 +70,12 @@ impl Selected {
             Self::Cluster(..) if entry.query.is_some() => Err(has_no_files()),
             // A router does not send files, so this machine must reach the folder.
             Self::Cluster(..) => {
-                let sink = Vec::from_iter(folder(&entry.place, registry));
-                Contents::read(&sink, registry).await?.restore(&entry.id, to).await.map_err(|error| {
+                Contents::read(&folder(&entry.place, registry), registry).await?.restore(&entry.id, to).await.map_err(|error| {
                     if error.code() == codes::TARGET_EXISTS {
                         return error;
                     }
                     error.help(format!(
-                        "run this on a machine that can read {}; -f MANIFEST applies the connection settings of its sink",
+                        "run this on a machine that can read {}; -f MANIFEST applies the connection settings of its sinks and dead letters",
                         entry.place
                     ))
                 })
@@ -135,30 +135,38 @@ fn is_selected(of: &TrashOf, id: &PipelineId) -> bool {
     }
 }
 
-/// The sinks that the arguments select.
-async fn select(of: &TrashOf, registry: &Registry) -> Result<Vec<SinkSettings>, Failure> {
+/// The places that the arguments select.
+async fn select(of: &TrashOf, registry: &Registry) -> Result<Places, Failure> {
     if let Some(path) = &of.path {
-        return Ok(Vec::from_iter(folder(path, registry)));
+        return Ok(folder(path, registry));
     }
     if of.manifests.files.is_empty() {
-        return Ok(of_data_directory(of, registry).await?);
+        return Ok(of_data_directory(of).await?);
     }
     // The manifests are not compiled, because their input may be gone.
     let files = of.manifests.files(Vec::new());
     let documents = manifests::read_with_values(&files, registry)?;
     let (checked, _) = manifests::objects_of(&documents, &files, registry)?;
     let objects = conveyor_planner::parse_partial(&documents, registry).objects;
-    Ok(checked.pipelines.keys().flat_map(|id| objects.sink_settings(id)).collect())
+    let store = of.data.store_place()?;
+    let mut places = Places::default();
+    for id in checked.pipelines.keys() {
+        places.sinks.extend(objects.sink_settings(id));
+        places.letters.extend(objects.dlq(id).map(|own| dlq::place_of(&store, own)).transpose()?);
+    }
+    Ok(places)
 }
 
-/// A sink that writes to this folder.
-fn folder(path: &str, registry: &Registry) -> Option<SinkSettings> {
-    let (connector, files) = registry.file_sink()?;
-    Some((connector.to_owned(), files.copy_to(path, &[], &[], &mut Vec::new())))
+/// This folder, as the target of a sink.
+fn folder(path: &str, registry: &Registry) -> Places {
+    let sink = registry
+        .file_sink()
+        .map(|(connector, files)| (connector.to_owned(), files.copy_to(path, &[], &[], &mut Vec::new())));
+    Places { sinks: Vec::from_iter(sink), letters: Vec::new() }
 }
 
-/// The sinks of the stored plans, and the local folders of their dead letters.
-async fn of_data_directory(of: &TrashOf, registry: &Registry) -> Result<Vec<SinkSettings>> {
+/// The places of the stored plans.
+async fn of_data_directory(of: &TrashOf) -> Result<Places> {
     let mut plans = Node::plans(&of.data).await?.ok_or_else(|| {
         Error::bad_input(codes::NO_DATA_DIR, "there is no data directory with a log")
             .in_split(of.data.data_dir.display())
@@ -170,16 +178,12 @@ async fn of_data_directory(of: &TrashOf, registry: &Registry) -> Result<Vec<Sink
             "`conveyorctl get` lists its pipelines; for one of a cluster, give --endpoint or --context",
         ));
     }
-    let mut sinks = Vec::new();
+    let store = of.data.store_place()?;
+    let mut places = Places::default();
     for (.., plan) in plans {
-        let plan = plan?;
-        sinks.extend(sinks_of(&plan));
-        let letters = Node::dlq_place(&of.data, &plan)?.location;
-        if !letters.contains("://") {
-            sinks.extend(folder(&format!("{letters}/"), registry));
-        }
+        places.add(&plan?, &store)?;
     }
-    Ok(sinks)
+    Ok(places)
 }
 
 fn no_folder() -> Error {

@@ -8,6 +8,7 @@ use conveyor_model::connector::Registry;
 use conveyor_model::plan::Plan;
 use conveyor_model::trash::{Entry, Trash};
 use conveyor_model::{Error, PipelineId, Result};
+use conveyor_store::{StoreLocation, dlq};
 use serde_json::Value;
 
 use crate::codes;
@@ -15,9 +16,25 @@ use crate::codes;
 /// The name of a sink's connector, and its settings.
 pub type SinkSettings = (String, Value);
 
-/// Those of the sinks of a plan.
-pub fn sinks_of(plan: &Plan) -> Vec<SinkSettings> {
-    plan.sinks().map(|(_, sink)| (sink.connector.clone(), sink.config.clone())).collect()
+/// The places that may have a trash.
+#[derive(Debug, Default)]
+pub struct Places {
+    /// The sinks whose targets they are.
+    pub sinks: Vec<SinkSettings>,
+    /// Locations of dead letters.
+    pub letters: Vec<StoreLocation>,
+}
+
+impl Places {
+    /// Adds those of a plan that uses this store.
+    ///
+    /// # Errors
+    /// If the settings of its dead letters are invalid.
+    pub fn add(&mut self, plan: &Plan, store: &StoreLocation) -> Result<()> {
+        self.sinks.extend(plan.sinks().map(|(_, sink)| (sink.connector.clone(), sink.config.clone())));
+        self.letters.push(dlq::place(store, plan)?);
+        Ok(())
+    }
 }
 
 /// The entries in the trash of some targets.
@@ -31,13 +48,20 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Lists the trash of each of these sinks that has one.
+    /// Lists the trash of each of these places that has one.
     ///
     /// # Errors
     /// If the settings of a sink are invalid.
-    pub async fn read(sinks: &[SinkSettings], registry: &Registry) -> Result<Self> {
+    pub async fn read(places: &Places, registry: &Registry) -> Result<Self> {
         let mut targets = BTreeMap::new();
-        for (connector, settings) in sinks {
+        let mut failure = None;
+        for place in &places.letters {
+            match dlq::open_trash(place) {
+                Ok(trash) => drop(targets.insert(trash.place(), trash)),
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        for (connector, settings) in &places.sinks {
             let connector = registry.sinks.get(connector.as_str());
             if let Some(open) = connector.and_then(|connector| connector.descriptor().abilities.trash) {
                 let trash = open(settings)?;
@@ -45,7 +69,6 @@ impl Contents {
             }
         }
         let mut entries = Vec::new();
-        let mut failure = None;
         for (place, trash) in &targets {
             match trash.list().await {
                 Ok(listed) => entries.extend(listed.into_iter().map(|entry| (place.clone(), entry))),

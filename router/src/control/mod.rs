@@ -35,7 +35,7 @@ use conveyor_model::log::{Command, Log, Outcome, PipelineState, Refusal};
 use conveyor_model::plan::Plan;
 use conveyor_model::{Clock, Error, PipelineId, Result};
 use conveyor_raft::ReplicatedLog;
-use conveyor_store::Store;
+use conveyor_store::{Store, StoreLocation};
 
 pub use conveyor_api::status as types;
 
@@ -55,7 +55,7 @@ pub(crate) struct Parts {
     pub(crate) commits: activity::Commits,
     pub(crate) store: Arc<Store>,
     /// Where the store is.
-    pub(crate) location: String,
+    pub(crate) place: StoreLocation,
     pub(crate) registry: Registry,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) background: Background,

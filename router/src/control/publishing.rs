@@ -1,4 +1,4 @@
-//! Drains a pipeline so that it publishes its committed rows, before a deletion, a reset or an edit would lose them.
+//! Drains a pipeline so that it publishes its committed rows, before a deletion, a reset, an edit or a rollback would lose them.
 
 use std::time::Duration;
 

@@ -93,7 +93,7 @@ impl Control {
 
     /// Locations of the cluster's store and a plan's dead letters: absolute paths on this router, or URLs.
     pub fn places(&self, plan: &Plan) -> (String, String) {
-        let store = &self.0.location;
+        let store = &self.0.place.location;
         (absolute(store), absolute(&conveyor_store::dlq::location(store, plan)))
     }
 

@@ -1,10 +1,10 @@
-//! What a pipeline may remove, and its entries in the trash of its targets. The router reads the targets itself.
+//! What a pipeline may remove, and its entries in the trash of its targets and dead letters. The router reads those itself.
 
 use std::time::Duration;
 
 use conveyor_api::client::ChangeOptions;
 use conveyor_api::removals::{PipelineRemovals, TrashEntry, TrashSize};
-use conveyor_compile::trash::{Contents, sinks_of};
+use conveyor_compile::trash::{Contents, Places};
 use conveyor_model::plan::Plan;
 use conveyor_model::{PipelineId, Result};
 
@@ -53,6 +53,8 @@ impl Control {
 
     /// A target may be shared with the pipelines of other namespaces, whose entries the caller must not reach.
     async fn trash_contents(&self, plan: &Plan) -> Result<Contents> {
-        Ok(Contents::read(&sinks_of(plan), &self.0.registry).await?.of_pipeline(&plan.pipeline))
+        let mut places = Places::default();
+        places.add(plan, &self.0.place)?;
+        Ok(Contents::read(&places, &self.0.registry).await?.of_pipeline(&plan.pipeline))
     }
 }

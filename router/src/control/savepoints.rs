@@ -4,8 +4,9 @@ use conveyor_api::client::ChangeOptions;
 use conveyor_api::savepoints::{RewindBody, Rewound, SavepointInfo};
 use conveyor_compile::start::savepoint::{self, Restore};
 use conveyor_epoch::open_files;
+use conveyor_model::facts::stop::StopCause;
 use conveyor_model::level::FIFTH;
-use conveyor_model::log::{Outcome, PipelineState, Refusal};
+use conveyor_model::log::{Outcome, Phase, PipelineState, Refusal};
 use conveyor_model::plan::Plan;
 use conveyor_model::{Error, PipelineId, Result};
 use conveyor_planner::Document;
@@ -16,6 +17,7 @@ use super::plans::Accept;
 use super::{Apply, Control, owners, refused, stale, unknown};
 use crate::codes;
 use crate::manifests::{Failure, Selection};
+use crate::standalone::not_a_cluster;
 
 impl Control {
     /// The state of a pipeline that may have been deleted, if it has the expected version.
@@ -182,26 +184,23 @@ impl Control {
         plan: Option<Plan>,
         request: &RewindBody,
     ) -> Result<Rewound> {
-        let (id, checks) = (&restore.plan.pipeline.clone(), self.checks());
+        let id = &restore.plan.pipeline.clone();
+        let checks = self.checks();
+        // It has drained the pipeline if that was running.
         if self.is_standalone() {
+            let idle = not_a_cluster("cannot publish the rows of a stopped pipeline until it is resumed");
+            let restore = restore.after_drain(&checks, self.log(), plan, request, Err(idle)).await?;
             return restore.apply(&checks, self.log()).await.map(|()| restore.report);
         }
         for _ in 0..TRIES {
+            restore = self.drain_for_rollback(restore, plan.clone(), request).await?;
             let stored = self.stored().await?;
-            match self
-                .write_stored(
-                    &stored,
-                    Vec::from_iter(
-                        owners::delete(&stored, record::key(id)).filter(|_| request.positions.is_none()),
-                    ),
-                    restore.begin(&checks).await?,
-                )
-                .await?
-            {
+            let writes = owners::delete(&stored, record::key(id)).filter(|_| request.positions.is_none());
+            match self.write_stored(&stored, Vec::from_iter(writes), restore.begin(&checks).await?).await? {
                 None => {}
-                // It has restarted since the checks.
-                Some(Outcome::Refused(Refusal::Fenced { .. })) => {
-                    restore = checks.restore(self.log(), id, plan.clone(), request).await?
+                // It has restarted or committed since the checks.
+                Some(Outcome::Refused(Refusal::Fenced { .. } | Refusal::NotPending { .. })) => {
+                    restore = restore.checked_again(&checks, self.log(), plan.clone(), request).await?
                 }
                 Some(other @ Outcome::Refused(_)) => return Err(refused(id, "the restore", &other)),
                 Some(_) => return restore.finish(&checks, self.log()).await.map(|()| restore.report),
@@ -210,6 +209,40 @@ impl Control {
         Err(Error::runtime(codes::BUSY_PIPELINE, "the pipeline keeps changing")
             .in_pipeline(id)
             .help("pause it first"))
+    }
+
+    /// Publishes what a rollback would discard, and checks the rollback again. A refusal does not leave a pipeline paused that was not.
+    async fn drain_for_rollback(
+        &self,
+        restore: Restore,
+        plan: Option<Plan>,
+        request: &RewindBody,
+    ) -> Result<Restore> {
+        let id = &restore.plan.pipeline.clone();
+        let checks = self.checks();
+        let before = restore.state().clone();
+        let mut drained = Ok(());
+        if restore.must_drain(&checks).await? {
+            // A repeated command must still find that a user has paused it.
+            let cause = if restore.stays_paused() { StopCause::of(&before) } else { StopCause::ClosingFiles };
+            drained = match self.publish_open_files(id, &cause, Some(before.version)).await {
+                Err(error) if error.code() != codes::NOT_PUBLISHED => return Err(error),
+                drained => drained,
+            };
+        }
+        let checked = restore.after_drain(&checks, self.log(), plan, request, drained).await;
+        if checked.is_err() {
+            let earlier = match before.phase {
+                Phase::Pending | Phase::Running | Phase::Degraded => {
+                    Some((Phase::Pending, StopCause::Restarting))
+                }
+                Phase::Failed => Some((Phase::Failed, StopCause::of(&before))),
+                Phase::Draining | Phase::Paused | Phase::Finished => None,
+            };
+            let decide = |state: &PipelineState| Ok(earlier.clone().filter(|_| state.phase == Phase::Paused));
+            self.change_phase(id, Some(before.version), decide).await?;
+        }
+        checked
     }
 
     /// An earlier release would delete the state of a savepoint, and would not remove any output.

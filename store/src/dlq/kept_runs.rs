@@ -145,14 +145,13 @@ impl DeadLetterReader {
             let replays = self.replayed(pipeline, &Era::new(life, before.since)).await?.replays;
             removed.retain(|file| !before.has(file) && !replays.contains(&file.pipeline.name));
         }
-        self.expire_trash(pipeline, life, run).await?;
         // A run that has failed has taken none of its input, so its dead letters are only a report.
         let mut missed = removed.clone();
         missed.retain(|file| !failed.iter().any(|before| before.has(file)));
         if let Some(record) = run.trash.as_ref().filter(|_| !removed.is_empty())
             && (uses_trash || !self.have_failed_again(pipeline, &eras, &missed, &current).await?)
         {
-            self.copy_to_trash(record, &removed).await?;
+            self.copy_to_trash(record, &removed, "the dead letters of the earlier result").await?;
         }
         for file in &removed {
             self.purge(file).await?;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use arrow::array::RecordBatch;
+use conveyor_model::trash::Record;
 use conveyor_model::{PipelineId, Result};
 
 use super::era::Era;
@@ -139,12 +140,24 @@ impl DeadLetterReader {
         self.withdraw(pipeline, replay).await
     }
 
-    /// Deletes the dead letters that these replays have written, and then their records. Idempotent.
-    pub(super) async fn undo_replays(&self, pipeline: &PipelineId, replays: &[PipelineId]) -> Result<()> {
+    /// Moves the dead letters that these replays have written to the trash, and then deletes the replays' records. Idempotent.
+    /// `record` gives the entry for the life of those dead letters; without one, they are deleted.
+    pub(super) async fn undo_replays(
+        &self,
+        pipeline: &PipelineId,
+        replays: &[PipelineId],
+        record: impl FnOnce(&str) -> Option<Record>,
+    ) -> Result<()> {
+        let mut files = Vec::new();
         for replay in replays {
-            for file in self.files(Some(replay)).await? {
-                self.purge(&file).await?;
-            }
+            files.extend(self.files(Some(replay)).await?);
+        }
+        if let Some(record) = files.first().and_then(|file| record(&file.life)) {
+            self.copy_to_trash(&record, &files, "the dead letters of the replays since the savepoint")
+                .await?;
+        }
+        for file in &files {
+            self.purge(file).await?;
         }
         for folder in [paths::corrected(pipeline, ""), paths::replayed(pipeline, "")] {
             for (key, _) in self.objects.list(&folder).await? {

@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
-use arrow::array::{AsArray as _, BooleanArray, RecordBatch};
-use arrow::compute::filter_record_batch;
-use arrow::datatypes::Int64Type;
 use async_trait::async_trait;
 use conveyor_model::dead_letter::{DeadLetterContext, DeadLetterQueue, DeadLetters};
 use conveyor_model::manifest::StagedRef;
-use conveyor_model::plan::Plan;
+use conveyor_model::plan::{DlqPlan, Plan};
 use conveyor_model::rebuild::{Corrections, EndedRun};
+use conveyor_model::trash::{Cause, Record, Retention};
 use conveyor_model::{Clock, Epoch, Error, Incarnation, Life, PipelineId, Result, RowRef};
 use conveyor_objects::{StoreLocation, StoreOptions};
 use futures::{StreamExt, TryStreamExt};
@@ -18,7 +16,7 @@ use super::compact::{self, Published};
 use super::reader::DeadLetterReader;
 use super::writer::Writer;
 use crate::objects::{self, Created, Objects};
-use crate::{codes, paths};
+use crate::{Store, codes, paths};
 
 /// Returns a row's attempt count, including this attempt, from the step id and the row. The default is 1.
 pub type Attempts = Arc<dyn Fn(&str, &RowRef) -> Result<u32> + Send + Sync>;
@@ -40,12 +38,45 @@ pub fn usual_location(store: &str) -> String {
 /// # Errors
 /// `settings-invalid` if the plan's are invalid.
 pub fn place(store: &StoreLocation, plan: &Plan) -> Result<StoreLocation> {
-    let options = match (&plan.dlq.path, &plan.dlq.store) {
-        (None, _) => store.options.clone(),
-        (Some(_), None) => StoreOptions::default(),
-        (Some(_), Some(said)) => StoreOptions::of(said).map_err(|e| e.in_pipeline(&plan.pipeline))?,
-    };
-    Ok(StoreLocation { location: location(&store.location, plan), options })
+    place_of(store, &plan.dlq).map_err(|e| e.in_pipeline(&plan.pipeline))
+}
+
+/// Like [`place`], from the setting `dlq` alone.
+///
+/// # Errors
+/// As [`place`].
+pub fn place_of(store: &StoreLocation, dlq: &DlqPlan) -> Result<StoreLocation> {
+    let usual =
+        || StoreLocation { location: usual_location(&store.location), options: store.options.clone() };
+    Ok(own_place(dlq)?.unwrap_or_else(usual))
+}
+
+/// The place that the setting `dlq` names, if the dead letters are not in the store.
+fn own_place(dlq: &DlqPlan) -> Result<Option<StoreLocation>> {
+    let Some(path) = &dlq.path else { return Ok(None) };
+    let options = dlq.store.as_ref().map(StoreOptions::of).transpose()?.unwrap_or_default();
+    Ok(Some(StoreLocation { location: path.clone(), options }))
+}
+
+impl Store {
+    /// Whether these files of dead letters, which the newest checkpoint of `plan` has staged, have all been published.
+    ///
+    /// # Errors
+    /// If their location cannot be read.
+    pub async fn has_published_letters(&self, plan: &Plan, staged: &[StagedRef]) -> Result<bool> {
+        let (objects, prefix) = match own_place(&plan.dlq)? {
+            Some(place) => (objects::open_existing(&place)?, String::new()),
+            None => (self.objects.clone(), format!("{USUAL_FOLDER}/")),
+        };
+        for file in staged {
+            if objects.size(&format!("{prefix}{}", file.publish)).await?.is_none()
+                && objects.size(&format!("{prefix}{}", paths::purged(&file.publish))).await?.is_none()
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
 }
 
 /// Dead letters in a directory or an object store. Cheap to clone.
@@ -57,6 +88,7 @@ pub struct DeadLetterStore {
     /// Overrides the life id of the writing pipeline.
     life: Option<String>,
     published: Arc<Published>,
+    retention: Retention,
 }
 
 impl DeadLetterStore {
@@ -75,11 +107,25 @@ impl DeadLetterStore {
             Some(_) => objects::open(&place)?,
             None => objects::open_in_store(store, USUAL_FOLDER, &place)?,
         };
-        Ok(Self::with_objects(objects, clock))
+        Ok(Self::with_objects(objects, clock).with_retention(Retention::of(plan)))
     }
 
     pub(crate) fn with_objects(objects: Arc<dyn Objects>, clock: Arc<dyn Clock>) -> Self {
-        Self { objects, clock, attempts: None, life: None, published: Arc::default() }
+        Self {
+            objects,
+            clock,
+            attempts: None,
+            life: None,
+            published: Arc::default(),
+            retention: Retention::default(),
+        }
+    }
+
+    /// Sets how long the trash keeps what is removed. The location of an earlier plan gets the retention of the running one.
+    #[must_use]
+    pub fn with_retention(mut self, retention: Retention) -> Self {
+        self.retention = retention;
+        self
     }
 
     /// Sets how a replay counts its rows' attempts.
@@ -99,6 +145,12 @@ impl DeadLetterStore {
     /// The reading side of the same location.
     pub fn reader(&self) -> DeadLetterReader {
         DeadLetterReader::with_objects(self.objects.clone())
+    }
+
+    /// The record for what a rollback removes; `None` if the pipeline keeps no trash. A retry has the same `removal`.
+    fn rollback_record(&self, owner: (&PipelineId, &str), removal: &str) -> Option<Record> {
+        let removal = format!("dead letters {removal}");
+        Record::new(owner, Cause::Rollback, &removal, self.retention, self.clock.wall_us())
     }
 }
 
@@ -131,7 +183,11 @@ impl DeadLetterQueue for DeadLetterStore {
             }
         }
         fail::fail_point!("store-after-dlq-sweep");
-        Ok(())
+        // The plan of a replay lacks its pipeline's retention.
+        if pipeline.is_replay() {
+            return Ok(());
+        }
+        self.reader().expire_trash((pipeline, &life.id), self.retention, self.clock.wall_us()).await
     }
 
     async fn count_open(&self, pipeline: &PipelineId, life: &Life, since: Epoch) -> Result<u64> {
@@ -161,7 +217,9 @@ impl DeadLetterQueue for DeadLetterStore {
     }
 
     async fn undo_replays(&self, pipeline: &PipelineId, replays: &[PipelineId]) -> Result<()> {
-        self.reader().undo_replays(pipeline, replays).await
+        let removal = String::from_iter(replays.iter().map(|replay| replay.name.as_str()));
+        let record = |life: &str| self.rollback_record((pipeline, life), &removal);
+        self.reader().undo_replays(pipeline, replays, record).await
     }
 
     async fn remove_between(
@@ -171,22 +229,9 @@ impl DeadLetterQueue for DeadLetterStore {
         after: Epoch,
         before: Epoch,
     ) -> Result<()> {
-        let reader = self.reader();
-        let earlier = |letters: &RecordBatch| {
-            let epochs = letters[super::schema::EPOCH].as_primitive::<Int64Type>();
-            filter_record_batch(letters, &BooleanArray::from_unary(epochs, |epoch| epoch as u64 <= after.0))
-                .expect("there is a flag for each row")
-        };
-        for file in reader.files(Some(pipeline)).await? {
-            if file.life != life.id || file.epoch <= after || file.epoch >= before {
-                continue;
-            }
-            // A compacted file is named after its newest epoch.
-            let letters =
-                if paths::parts_of(&file.key).is_some() { reader.read(&file).await? } else { Vec::new() };
-            reader.purge_except(&file, &Vec::from_iter(letters.iter().map(earlier))).await?;
-        }
-        Ok(())
+        let owner = (pipeline, life.id.as_str());
+        let record = self.rollback_record(owner, &format!("{after} {before}"));
+        self.reader().roll_back(owner, after, before, record.as_ref()).await
     }
 
     async fn join(&self, pipeline: &PipelineId, since: Epoch, newest: Epoch, of: &[StagedRef]) -> Result<()> {

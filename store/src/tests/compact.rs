@@ -13,9 +13,9 @@ use super::faults::Crashing;
 use super::*;
 use crate::dlq::{DeadLetterReader, DeadLetterStore, schema};
 
-const ONE: &str = "0123456789abcdef0123456789abcdef";
+pub(super) const ONE: &str = "0123456789abcdef0123456789abcdef";
 
-fn context(incarnation: u64) -> DeadLetterContext {
+pub(super) fn context(incarnation: u64) -> DeadLetterContext {
     DeadLetterContext {
         pipeline: pipeline(),
         plan_version: 1,
@@ -26,7 +26,10 @@ fn context(incarnation: u64) -> DeadLetterContext {
 }
 
 /// Each epoch fails the row whose position is its number.
-async fn publish(store: &DeadLetterStore, epochs: std::ops::RangeInclusive<u64>) -> Vec<Vec<StagedRef>> {
+pub(super) async fn publish(
+    store: &DeadLetterStore,
+    epochs: std::ops::RangeInclusive<u64>,
+) -> Vec<Vec<StagedRef>> {
     let mut writer = store.writer(context(1));
     let mut all = Vec::new();
     for epoch in epochs {
@@ -50,12 +53,12 @@ fn numbers(batches: &[RecordBatch]) -> Vec<(i64, i64)> {
     all
 }
 
-async fn letters(reader: &DeadLetterReader) -> Vec<(i64, i64)> {
+pub(super) async fn letters(reader: &DeadLetterReader) -> Vec<(i64, i64)> {
     let files = reader.files(None).await.expect("listed");
     numbers(&reader.stream(files).try_collect::<Vec<_>>().await.expect("read"))
 }
 
-fn expected(epochs: std::ops::RangeInclusive<i64>) -> Vec<(i64, i64)> {
+pub(super) fn expected(epochs: std::ops::RangeInclusive<i64>) -> Vec<(i64, i64)> {
     epochs.map(|n| (n, n)).collect()
 }
 

@@ -7,6 +7,7 @@ mod failpoints;
 mod faults;
 mod integrity;
 mod lives;
+mod rollback;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

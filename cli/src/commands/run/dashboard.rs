@@ -80,7 +80,7 @@ impl Port {
             pipelines: pipelines.iter().map(|one| one.id.clone()).collect(),
             log: resources.node.log.clone(),
             store: resources.node.store.clone(),
-            location: args.data.store_place()?.location,
+            place: args.data.store_place()?,
             registry: resources.registry.clone(),
             parallelism: args.files.parallelism.unwrap_or_else(|| Machine::here().parallelism()),
             clock: Arc::new(SystemClock::new()),

@@ -107,7 +107,7 @@ impl PipelineRun {
         let mut components = node.components(&plan, resources.registry.clone())?;
         let targets = Targets { registry: resources.registry, clock: &components.clock };
         rebuild::prepare_start(node.log.as_ref(), &node.store, targets, &plan, version).await?;
-        components.before = node.before(&self.id, version).await?;
+        components.before = node.before(&plan, version).await?;
         if let Some(clients) = resources.clients {
             clients.connect(&mut components);
         }

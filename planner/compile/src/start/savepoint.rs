@@ -1,6 +1,7 @@
 //! Creates savepoints, and lets a pipeline continue from one (ADR 49).
 //!
-//! A restore stops and fences the pipeline, and commits a copy of the savepoint as its next checkpoint. An ordinary start follows.
+//! A rollback first drains the pipeline, so that all that it removes can go to the trash.
+//! A restore then stops and fences the pipeline, and commits a copy of the savepoint as its next checkpoint. An ordinary start follows.
 
 mod copy;
 mod correction;
@@ -9,6 +10,7 @@ mod positions;
 mod readers;
 mod repeats;
 mod replays;
+mod unpublished;
 
 use conveyor_api::savepoints::{RewindBody, Rewound, SavepointInfo};
 use conveyor_epoch::open_files;
@@ -19,12 +21,13 @@ use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{Forget, NodeOutput, Plan};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::relational::is_keyed_result;
+use conveyor_model::trash::Retention;
 use conveyor_model::{Epoch, Error, Incarnation, PipelineId, Result, results};
 use conveyor_store::{LastRestore, Savepoint, Store};
 use futures::future::try_join_all;
 
 use self::replays::Replays;
-use super::{Checks, input};
+use super::{Caller, Checks, input};
 use crate::codes;
 use crate::migration::{self, Accept};
 
@@ -184,6 +187,22 @@ pub struct Restore {
     record: Option<LastRestore>,
     /// The checkpoint in `savepoint` has other positions than the stored one.
     moves_positions: bool,
+    /// A user had paused the pipeline before the restore was requested.
+    stays_paused: bool,
+}
+
+/// Whether a pipeline may commit before it is fenced.
+fn is_running(checks: &Checks<'_>, state: &PipelineState) -> bool {
+    checks.caller == Caller::Server
+        && state.plan.is_some()
+        && !matches!(state.phase, Phase::Paused | Phase::Failed | Phase::Finished)
+}
+
+/// Whether a pipeline is paused by a user, and not by itself or by a command that was interrupted.
+fn is_paused_by_user(state: &PipelineState) -> bool {
+    state.phase == Phase::Paused
+        && !state.by_engine
+        && !matches!(StopCause::of(state), StopCause::Restoring { .. } | StopCause::ClosingFiles)
 }
 
 impl Checks<'_> {
@@ -237,7 +256,12 @@ impl Checks<'_> {
                     .await?;
                 let affected = open_files::affected(&base, &plan, self.targets.registry);
                 match affected.into_iter().any(|node| saved.has_held_rows(node)) {
-                    true => (base.clone(), Some(requested)),
+                    true => {
+                        // The plan of the savepoint then removes the later output, and the report has promised the requested retention.
+                        let mut first = base.clone();
+                        first.update_facts(|facts| facts.trash_keep = plan.facts().trash_keep);
+                        (first, Some(requested))
+                    }
                     false => (plan, None),
                 }
             }
@@ -252,7 +276,19 @@ impl Checks<'_> {
             "the files that were open at the savepoint are published as they were; the new manifest follows as the next version".to_owned()
         }));
         let (base, record) = (Plan { pipeline: id.clone(), ..base }, repeats::record(request, &report));
-        Ok(Restore { savepoint, base, plan, edit, report, replays, state, record, moves_positions: false })
+        let stays_paused = is_paused_by_user(&state);
+        Ok(Restore {
+            savepoint,
+            base,
+            plan,
+            edit,
+            report,
+            replays,
+            state,
+            record,
+            moves_positions: false,
+            stays_paused,
+        })
     }
 
     /// Checks `plan` as an edit of a pipeline that has stopped at the savepoint.
@@ -303,6 +339,114 @@ impl Restore {
         (&self.savepoint.manifest.pipeline, self.savepoint.manifest.plan_version)
     }
 
+    /// The state of the pipeline that the checks have seen.
+    pub fn state(&self) -> &PipelineState {
+        &self.state
+    }
+
+    /// Whether the pipeline is to be paused after the restore, as it was before.
+    pub fn stays_paused(&self) -> bool {
+        self.stays_paused
+    }
+
+    /// Whether the caller has to drain the pipeline, for which it starts a stopped one. [`Self::after_drain`] follows in any case.
+    ///
+    /// # Errors
+    /// The store's errors.
+    pub async fn must_drain(&self, checks: &Checks<'_>) -> Result<bool> {
+        Ok(self.can_drain()
+            && (is_running(checks, &self.state) || !self.unpublished(checks).await?.is_empty()))
+    }
+
+    /// Checks a rollback again with the arguments of [`Checks::restore`]. `drained` says why a drain has failed or was not possible.
+    ///
+    /// # Errors
+    /// As for [`Checks::restore`], and if rows are still unpublished that no source can deliver again. No flag accepts that:
+    /// `accept_state_loss` is needed for such a source anyway, and its user expects the rows in the trash.
+    pub async fn after_drain(
+        self,
+        checks: &Checks<'_>,
+        log: &dyn Log,
+        plan: Option<Plan>,
+        request: &RewindBody,
+        drained: Result<()>,
+    ) -> Result<Self> {
+        let has_changed = log.read(&self.plan.pipeline).await?.unwrap_or_default() != self.state;
+        let mut restore =
+            if has_changed { self.checked_again(checks, log, plan, request).await? } else { self };
+        let unpublished = restore.unpublished(checks).await?.join(", ");
+        if unpublished.is_empty() {
+            return Ok(restore);
+        }
+        if restore.must_keep_rows() && restore.can_drain() {
+            let why = format!("the rollback would lose rows that are not published yet: {unpublished}");
+            let help = "nothing was rolled back. If the pipeline is still publishing, repeat this command; otherwise fix \
+                        the cause first. If that takes an edit, apply or run the corrected manifest without the savepoint";
+            let error = refusal(why, help).in_pipeline(&restore.plan.pipeline);
+            return Err(match drained {
+                Ok(()) => error,
+                Err(cause) => error.because(cause.description()),
+            });
+        }
+        let effect =
+            format!("rows that could not be published are discarded without the trash: {unpublished}");
+        restore.report.effects.push(effect);
+        Ok(restore)
+    }
+
+    /// Repeats [`Checks::restore`] with the same arguments, after the pipeline has changed.
+    ///
+    /// # Errors
+    /// As for [`Checks::restore`].
+    pub async fn checked_again(
+        self,
+        checks: &Checks<'_>,
+        log: &dyn Log,
+        plan: Option<Plan>,
+        request: &RewindBody,
+    ) -> Result<Self> {
+        let again = checks.restore(log, &self.plan.pipeline, plan, request).await?;
+        Ok(Self { stays_paused: self.stays_paused, ..again })
+    }
+
+    /// Whether it takes back what the pipeline has done since the savepoint.
+    fn is_rollback(&self) -> bool {
+        !self.moves_positions && self.savepoint.manifest.pipeline == self.plan.pipeline
+    }
+
+    /// An interrupted restore has left the pipeline with a plan that does not fit its checkpoint.
+    fn can_drain(&self) -> bool {
+        self.is_rollback() && check_complete(&self.plan.pipeline, &self.state).is_ok()
+    }
+
+    /// Whether the trash is promised rows of which it may get the only copy.
+    pub fn must_keep_rows(&self) -> bool {
+        self.is_rollback() && !self.report.missing_input.is_empty() && !Retention::of(&self.plan).is_off()
+    }
+
+    async fn unpublished(&self, checks: &Checks<'_>) -> Result<Vec<String>> {
+        match self.is_rollback() {
+            true => unpublished::find(checks, &self.state, &self.savepoint.manifest).await,
+            false => Ok(Vec::new()),
+        }
+    }
+
+    /// A command that changes nothing, and that the log refuses once the pipeline has committed again: its last commit, repeated.
+    fn unless_committed(&self, at_us: i64) -> Option<Command> {
+        let Committed { epoch, incarnation, manifest } = self.state.committed.clone()?;
+        Some(Command::CommitEpoch {
+            pipeline: self.plan.pipeline.clone(),
+            version: self.state.version,
+            incarnation,
+            epoch,
+            parent: None,
+            manifest,
+            watermark: None,
+            last: false,
+            at_us,
+        })
+    }
+
     /// The commands that stop and fence the pipeline, and give it its plan. A cluster has to apply them as one entry.
     ///
     /// # Errors
@@ -339,7 +483,13 @@ impl Restore {
             life: uuid::Uuid::new_v4().simple().to_string(),
             at_us,
         };
-        Ok(if state.plan.is_some() { vec![pause, fence, put] } else { vec![put, pause, fence] })
+        let mut commands =
+            if state.plan.is_some() { vec![pause, fence, put] } else { vec![put, pause, fence] };
+        // A later checkpoint may have acknowledged rows that are not published.
+        if let Some(guard) = self.unless_committed(at_us).filter(|_| self.must_keep_rows()) {
+            commands.insert(0, guard);
+        }
+        Ok(commands)
     }
 
     /// After those commands: commits the savepoint as the next checkpoint, and lets the pipeline start.
@@ -403,13 +553,10 @@ impl Restore {
         if let Some(record) = &self.record {
             store.record_restore(id, record).await?;
         }
-        let stays_paused = self.state.phase == Phase::Paused
-            && !self.state.by_engine
-            && check_complete(id, &self.state).is_ok();
         let restored = StopCause::Restored { savepoint: self.full_name() };
         let (phase, cause) = if self.moves_positions {
             (Phase::Paused, StopCause::from_reason("its positions were set"))
-        } else if stays_paused {
+        } else if self.stays_paused {
             (Phase::Paused, restored)
         } else if self.edit.is_some() {
             // Its sources must not read under the plan of the savepoint.

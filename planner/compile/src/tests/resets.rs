@@ -156,7 +156,7 @@ async fn a_reset_leaves_the_pipeline_able_to_start() {
     check(admit, &[reset], &rows).await;
 }
 
-fn holds_messages(case: &mut Case) {
+pub(super) fn holds_messages(case: &mut Case) {
     case.edit_task = |task| {
         let split = json!({"position": {"holdsMessages": true}});
         task.positions.insert("queue".to_owned(), serde_json::from_value(split).unwrap());

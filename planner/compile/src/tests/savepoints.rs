@@ -2,7 +2,7 @@
 
 use conveyor_api::savepoints::RewindBody;
 use conveyor_model::log::PlanVersion;
-use conveyor_model::manifest::{Manifest, Manifests as _};
+use conveyor_model::manifest::{Manifest, Manifests as _, StagedRef};
 use conveyor_model::plan::Plan;
 use conveyor_model::state::StateStore as _;
 use conveyor_model::{Epoch, Incarnation, Kind, PipelineId, Result};
@@ -10,7 +10,8 @@ use serde_json::json;
 
 use super::case::*;
 use super::connectors::{DOWN, Health};
-use super::world::Expected::{self, Refused};
+use super::resets::holds_messages;
+use super::world::Expected::{self, Allowed, Refused};
 use super::world::{STARTS, World, check, row};
 use crate::codes;
 use crate::start::savepoint;
@@ -83,7 +84,7 @@ async fn a_restore_neither_loses_nor_doubles_rows_without_consent() {
         row(&[down], Refused(DOWN, "connection refused")),
         row(&[renamed_source], Refused(codes::STATE_WOULD_BE_LOST, "ran here before")),
         row(&[renamed_source, accept_loss], STARTS),
-        row(&[open_files, new_column], Expected::Allowed("edits afterwards")),
+        row(&[open_files, new_column], Allowed("edits afterwards")),
         row(&[renamed], Refused(codes::ROWS_AGAIN, "default/orders writes the same rows")),
         row(&[renamed, other_target], STARTS),
         row(&[renamed, other_target, consumes_position, accept_loss], refused("would take input")),
@@ -91,6 +92,66 @@ async fn a_restore_neither_loses_nor_doubles_rows_without_consent() {
         row(&[renamed, other_target, renamed_source], refused("cannot use the state of the savepoint")),
     ];
     check(restore, &[], &rows).await;
+}
+
+/// A rollback whose drain, if it needs one, publishes nothing.
+async fn roll_back_without_publishing(world: &World) -> Result<String> {
+    let mut request = RewindBody::default();
+    request.savepoint = "orders/good".to_owned();
+    request.accept_state_loss = true;
+    let checks = world.checks();
+    let plan = Some(world.new.clone());
+    let restore = checks.restore(world, &world.new.pipeline, plan.clone(), &request).await?;
+    let drains = restore.must_drain(&checks).await?;
+    let restore = restore.after_drain(&checks, world, plan, &request, Ok(())).await?;
+    let says = |phrase: &str| restore.report.effects.iter().any(|effect| effect.contains(phrase));
+    let effects = [
+        drains.then_some("drains"),
+        says("could not be published").then_some("discards"),
+        says("held back").then_some("loses state"),
+    ];
+    Ok(Vec::from_iter(effects.into_iter().flatten()).join(", "))
+}
+
+fn stages_dead_letters(case: &mut Case) {
+    case.edit_task = |task| {
+        let file = StagedRef { staged: "staged".to_owned(), publish: "part".to_owned(), rows: 1, bytes: 1 };
+        task.dead_letters.push(file);
+    };
+}
+
+fn keeps_no_trash(case: &mut Case) {
+    case.new["trash"] = json!({"keep": "0s"});
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_discards_unpublished_rows_only_if_they_are_read_again() {
+    let rows = [
+        row(&[input_gone], STARTS),
+        row(&[running, input_gone], Allowed("drains")),
+        row(&[unpublished, input_gone], STARTS),
+        row(&[unpublished, older_copy], Allowed("drains, discards")),
+        row(&[unpublished, older_copy, input_gone], refused("the last checkpoint of the sink out")),
+        row(&[unpublished, upserts, down, input_gone], refused("the last checkpoint of the sink out")),
+        row(&[open_files], Allowed("drains, discards")),
+        row(&[open_files, input_gone], refused("the open files of the sink out")),
+        row(&[open_files, input_gone, keeps_no_trash], Allowed("drains, discards")),
+        row(&[open_files, input_gone, restoring], Allowed("discards")),
+        row(&[open_files, input_gone, renamed, other_target], STARTS),
+        row(&[unpublished, stages_dead_letters, input_gone], refused("the dead letters of the last")),
+        row(&[unpublished, holds_messages, input_gone], refused("messages that wait in the source in")),
+        row(&[holds_state], STARTS),
+        row(&[holds_state, input_gone], Allowed("loses state")),
+    ];
+    let command = async |world: &World| {
+        save(world, earlier(world)).await;
+        roll_back_without_publishing(world).await
+    };
+    check(command, &[], &rows).await;
+
+    let world = World::new(&[open_files, input_gone]).await;
+    save(&world, world.checkpoint(LAST, 10)).await;
+    assert_eq!(roll_back_without_publishing(&world).await.unwrap(), "", "the savepoint has those rows");
 }
 
 #[tokio::test(start_paused = true)]

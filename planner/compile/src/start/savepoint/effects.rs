@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use conveyor_api::savepoints::{RewindBody, Rewound, SavepointInfo};
 use conveyor_epoch::reset::upstream;
 use conveyor_model::connector::Registry;
-use conveyor_model::log::{Phase, PipelineState};
+use conveyor_model::log::PipelineState;
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{Node, Plan, SinkPlan};
 use conveyor_model::rebuild::Support;
@@ -17,11 +17,14 @@ use conveyor_model::trash::Retention;
 use conveyor_model::{Error, Result, RowCounters};
 use conveyor_store::Savepoint;
 
-use super::refusal;
 use super::replays::Replays;
+use super::{is_running, refusal};
 use crate::answer::{Answer, NoAnswer, ask};
 use crate::codes;
-use crate::start::{Caller, Checks, input};
+use crate::start::{Checks, input};
+
+/// Ends the effect on output whose input is missing.
+const ONLY_COPY: &str = "; they may be the only copy of rows that the sources no longer have";
 
 /// What the savepoint's pipeline has done since.
 struct Since<'a> {
@@ -64,10 +67,7 @@ pub(super) async fn report(
         }
     }
     let is_deleted = state.plan.is_none();
-    let is_running = checks.caller == Caller::Server
-        && !is_deleted
-        && !matches!(state.phase, Phase::Paused | Phase::Failed | Phase::Finished);
-    let since = Since { saved, last, plans, is_running, is_deleted };
+    let since = Since { saved, last, plans, is_running: is_running(checks, state), is_deleted };
     let mut report = Rewound::default();
     report.savepoint = SavepointInfo::of(&savepoint.name, saved);
     report.missing_input = missing_input(checks, &since, plan).await;
@@ -105,12 +105,22 @@ pub(super) async fn report(
         .effects
         .extend(left.map(|(_, old)| format!("sink {}: its target is left, and keeps its rows", old.name)));
     report.effects.extend(replays.effect());
+    if !report.missing_input.is_empty() {
+        report.effects.extend(lost_state(&since));
+    }
     let failed: u64 =
         since.last.rejected.keys().map(|node| since.count(node, |rows| rows.dead_letters)).sum();
     if failed > 0 {
+        let disposal = if Retention::of(plan).is_off() { "deleted" } else { "moved to the trash" };
+        let then =
+            if report.missing_input.is_empty() { ", and their rows are read again" } else { ONLY_COPY };
         report.effects.push(format!(
-            "dead letters: the {failed} since the savepoint are removed, and their rows are read again"
+            "dead letters: the {failed} since the savepoint are {disposal} when it starts{then}"
         ));
+        if since.plans.iter().any(|later| later.dlq.path != base.dlq.path) {
+            let elsewhere = "dead letters: those that a later version has written to another path stay there";
+            report.effects.push(elsewhere.to_owned());
+        }
         if replays.undone().is_empty() && store.has_replayed_since(id, saved.written_us).await? {
             report.duplicates.push(
                 "dead letters: rows that were replayed since the savepoint are written a second time, \
@@ -131,6 +141,21 @@ pub(super) async fn report(
         .effects
         .extend((!later.is_empty()).then(|| format!("later savepoints are deleted: {}", later.join(", "))));
     Ok(report)
+}
+
+/// A line for each step that may hold rows from after the savepoint, as in an open window. No trash has them.
+fn lost_state(since: &Since<'_>) -> BTreeSet<String> {
+    let holding =
+        since.last.tasks.iter().filter(|task| task.ack.status.is_some_and(|held| held.rows_held > 0));
+    holding
+        .filter(|task| since.is_running || since.count(&task.node, |rows| rows.rows_in) > 0)
+        .map(|task| {
+            format!(
+                "step {}: the rows that it has held back since the savepoint are discarded without the trash",
+                task.node
+            )
+        })
+        .collect()
 }
 
 async fn missing_input(checks: &Checks<'_>, since: &Since<'_>, plan: &Plan) -> Vec<String> {
@@ -259,7 +284,7 @@ fn add_sink(
         let disposal = disposal(plan, sink, registry);
         let then = match report.missing_input.is_empty() {
             true => ", and written again",
-            false => "; they may be the only copy of rows that the sources no longer have",
+            false => ONLY_COPY,
         };
         (&mut report.effects, format!("the files with {written} are {disposal} when it starts{then}"))
     } else if rows == 0 && !since.is_running {

@@ -73,6 +73,7 @@ impl Checks<'_> {
             state,
             record: None,
             moves_positions: true,
+            stays_paused: true,
         })
     }
 

@@ -1,12 +1,13 @@
 //! Finds the pipelines that have read the files which a rollback removes and writes again.
 
 use conveyor_model::Result;
-use conveyor_model::log::{Log, Phase, PipelineState};
+use conveyor_model::log::{Log, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::Plan;
 use conveyor_model::rebuild::is_rebuild;
 
-use crate::start::{Caller, Checks};
+use super::is_running;
+use crate::start::Checks;
 
 /// One line for each pipeline that reads a target which `plan` rolls back to `saved`.
 pub(super) async fn find(
@@ -19,8 +20,7 @@ pub(super) async fn find(
     let (registry, id) = (checks.targets.registry, &plan.pipeline);
     let Some(last) = &state.committed else { return Ok(Vec::new()) };
     let last = checks.store.read(id, &last.manifest).await?;
-    let may_write = checks.caller == Caller::Server
-        && !matches!(state.phase, Phase::Paused | Phase::Failed | Phase::Finished);
+    let may_write = is_running(checks, state);
     let mut products = Vec::new();
     for (node, sink) in plan.sinks() {
         let written = |at: &Manifest| at.totals.get(&node.name).map_or(0, |rows| rows.rows_out);

@@ -75,7 +75,7 @@ def test_airflow_loads_once_and_retries_only_if_a_system_is_unreachable(tmp_path
 
 
 def test_dbt_builds_its_models_from_the_fresh_load(tmp_path, monkeypatch):
-    # dbt-core requires an optional parser that downloads itself from GitHub. requirements.txt has all its other dependencies.
+    # dbt-core requires an optional parser that downloads itself from GitHub. airflow-and-dbt.txt has all its other dependencies.
     installed = python("-m", "pip", "install", "--no-deps", "--target", "packages", "dbt-core==1.12.8", "dbt-duckdb==1.12.0")
     assert installed.returncode == 0, installed.stdout
     monkeypatch.setenv("PYTHONPATH", str(Path("packages").resolve()), prepend=os.pathsep)

@@ -6,10 +6,10 @@ use std::process::Command;
 use anyhow::Result;
 use conveyor_tests::{binary, python, workspace};
 
-/// The other tools that the package works with. Some of them have no build for the newest Python.
-const TOOLS: &str = include_str!("../../package/tools.txt");
+// These files need other tools, which have no build for the newest Python.
 const WITH_DLT: [&str; 2] = ["test_dlt.py", "test_dlt_rows.py"];
-const WITH_ORCHESTRATORS: [&str; 2] = ["test_dagster.py", "test_orchestrators.py"];
+const WITH_DAGSTER: &str = "test_dagster.py";
+const WITH_AIRFLOW_AND_DBT: &str = "test_orchestrators.py";
 
 fn pytest(interpreter: PathBuf, arguments: &[&str]) -> Result<()> {
     let mut command = Command::new(interpreter);
@@ -23,7 +23,7 @@ fn pytest(interpreter: PathBuf, arguments: &[&str]) -> Result<()> {
 
 /// Runs every file that needs none of the other tools.
 fn without_other_tools(interpreter: PathBuf) -> Result<()> {
-    let others = WITH_DLT.into_iter().chain(WITH_ORCHESTRATORS);
+    let others = WITH_DLT.into_iter().chain([WITH_DAGSTER, WITH_AIRFLOW_AND_DBT]);
     let arguments: Vec<&str> = others.flat_map(|file| ["--ignore", file]).collect();
     pytest(interpreter, &arguments)
 }
@@ -40,10 +40,15 @@ fn on_the_python_of_the_checkout() -> Result<()> {
 
 #[test]
 fn with_dlt() -> Result<()> {
-    pytest(python::with(TOOLS)?, &WITH_DLT)
+    pytest(python::with(include_str!("../../scenarios/requirements.txt"))?, &WITH_DLT)
 }
 
 #[test]
-fn with_orchestrators() -> Result<()> {
-    pytest(python::with(TOOLS)?, &WITH_ORCHESTRATORS)
+fn with_dagster() -> Result<()> {
+    pytest(python::with("dagster==1.13.35 pyarrow==27.0.0 pytest==9.2.0")?, &[WITH_DAGSTER])
+}
+
+#[test]
+fn with_airflow_and_dbt() -> Result<()> {
+    pytest(python::with(include_str!("../../package/airflow-and-dbt.txt"))?, &[WITH_AIRFLOW_AND_DBT])
 }

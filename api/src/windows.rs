@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use conveyor_model::Watermark;
-use conveyor_model::facts::{MissingRows, RecordsSplit, StateKey};
+use conveyor_model::facts::RecordsSplit;
 use conveyor_model::manifest::{Manifest, NamedAck, TaskAck};
 use conveyor_model::plan::{Node, NodeInput, Plan};
 use conveyor_model::step::{Op, Step};
@@ -71,8 +71,7 @@ impl StepWindows {
     fn of(plan: &Plan, node: &Node, epoch: &Manifest) -> Option<Self> {
         let step = node.steps.first().filter(|step| step.folds_rows())?;
         // An edit may have renamed the node of an unnamed step.
-        let has_state =
-            |task: &&NamedAck| task.ack.state.keys().any(|key| StateKey::parse(key).step() == Some(&step.id));
+        let has_state = |task: &&NamedAck| task.ack.state.keys().any(|key| key.step_id() == Some(&step.id));
         let (subtasks, sessions) = (epoch.tasks.iter().filter(has_state), step.has_sessions());
         let status = subtasks.filter_map(|task| task.ack.status).reduce(|a, b| a.plus(b, sessions))?;
         let time = |at: Option<Watermark>| {
@@ -100,7 +99,7 @@ impl StepWindows {
             watermark_us: time(status.watermark),
             state_bytes: status.bytes,
             rows_held: status.rows_held,
-            missing_rows: MissingRows::of(&epoch.totals).steps.remove(&step.id),
+            missing_rows: epoch.missing_rows.get(&step.id).copied(),
             waits_for,
             help: is_open.then(|| help.to_owned()),
         })

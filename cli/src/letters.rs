@@ -176,7 +176,7 @@ async fn of_cluster(
             ));
             reader
         });
-        plans.extend(serde_json::from_value(storage.plan.clone()));
+        plans.extend(conveyor_store::plan_from_json(storage.plan.clone()));
         let (namespace, lives, own) = (args.namespace.clone(), lives.clone(), Some(storage.own()));
         places.push(LetterLocation { pipeline: Some(id), namespace, lives, reader, own });
     }
@@ -189,7 +189,7 @@ async fn with_history(
     data: &DataDir,
     registry: &Registry,
 ) -> Result<DeadLetterReader> {
-    let plan: Plan = serde_json::from_value(storage.plan.clone())
+    let plan: Plan = conveyor_store::plan_from_json(storage.plan.clone())
         .map_err(|e| Error::runtime(codes::ANSWER_STRANGE, "the cluster's plan cannot be read").because(e))?;
     let place = DataDir { store: Some(storage.store.clone()), ..data.clone() }.store_place()?;
     let store = Store::open_existing(&place)?;

@@ -281,7 +281,7 @@ impl Node {
         let Some(reference) = &state.plan else { return Ok((state, None)) };
         let old = match self.store.get_plan(reference).await {
             Err(lost) if lost.kind() == Kind::Corrupt => {
-                let same = *reference == Store::reference_of(new)?;
+                let same = self.store.is_same_plan(Some(reference), new).await?;
                 if !same && !reset {
                     return Err(lost.in_pipeline(&new.pipeline));
                 }
@@ -310,7 +310,8 @@ impl Node {
     }
 
     async fn propose_plan(&self, plan: &Plan, expect_version: u64, reset: bool) -> Result<u64> {
-        let reference = self.store.put_plan(plan).await?;
+        let current = self.log.read(&plan.pipeline).await?.and_then(|state| state.plan);
+        let reference = self.store.replace_plan(current.as_ref(), plan).await?;
         let at_us = SystemClock::new().wall_us();
         let pipeline = plan.pipeline.clone();
         let command =

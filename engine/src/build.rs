@@ -209,7 +209,7 @@ impl Builder<'_> {
         };
         if opened.as_ref().is_some_and(|(_, source)| source.keeps_records()) {
             let continued = self.restored.record_runs(&node.name, id.subtask);
-            runs.extend(continued.map(|runs| (StateKey::SourceRecords.to_string(), runs)));
+            runs.extend(continued.map(|runs| (StateKey::SourceRecords, runs)));
         }
         let worker = self.worker(node, id, output, self.copies(node, id, outlets)?, chain, runs);
         match opened {
@@ -312,7 +312,7 @@ impl Builder<'_> {
         output: Output,
         copies: Option<(FanOut, SchemaRef)>,
         chain: Chain,
-        runs: BTreeMap<String, Vec<Run>>,
+        runs: BTreeMap<StateKey, Vec<Run>>,
     ) -> Worker {
         let metrics = self.metrics.node(node.id);
         metrics.begin(id);

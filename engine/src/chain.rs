@@ -318,7 +318,7 @@ impl Chain {
     }
 
     /// Snapshots the stateful steps, by step id. `in_parts` allows incremental snapshots where supported.
-    pub(crate) fn snapshot(&mut self, in_parts: bool) -> Vec<(String, State)> {
+    pub(crate) fn snapshot(&mut self, in_parts: bool) -> Vec<(StateKey, State)> {
         let state = |link: &mut Link| {
             let _busy = link.meter.busy();
             let changes = if in_parts { link.operator.changes() } else { None };
@@ -326,11 +326,11 @@ impl Chain {
                 .map(Box::new)
                 .map(State::Changes)
                 .or_else(|| link.operator.snapshot().map(State::Whole))?;
-            Some((link.info.id.to_string(), state))
+            Some((link.operator.state_key(&link.info.id), state))
         };
         let facts = self.facts.iter().map(|&(fact, is_stored)| {
-            let key = StateKey::Fact(fact).to_string();
-            let bytes = Bytes::from(key.clone());
+            let key = StateKey::Fact(fact);
+            let bytes = Bytes::from(key.to_string());
             let copy = StateCopy::new(move || Ok(bytes));
             (key, if is_stored { State::Whole(copy) } else { State::Unchanged })
         });

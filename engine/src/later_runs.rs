@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::connector::Registry;
 use conveyor_model::facts::NodeFact;
+use conveyor_model::facts::StateKey;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Mode, Node, NodeOutput, Plan, Port, SinkPlan};
 use conveyor_model::rebuild::is_rebuild;
@@ -36,7 +37,7 @@ fn kept_fact(port: Port) -> NodeFact {
 
 /// Whether a step had kept all of this input at a commit.
 pub fn has_kept(manifest: &Manifest, node: &str, port: Port) -> bool {
-    manifest.facts().has(node, kept_fact(port))
+    manifest.has_fact(node, kept_fact(port))
 }
 
 /// Whether a node of a stream continues from the windows that a job has kept at a commit. It does if it only upserts them.
@@ -154,7 +155,10 @@ impl Continuation {
             all.roles = Roles::under(Some(LaterRuns::Combined), plan, registry);
         }
         all.is_later = manifest.finished
-            || manifest.facts().nodes.values().any(|facts| facts.contains(&NodeFact::LaterRun));
+            || manifest
+                .tasks
+                .iter()
+                .any(|task| task.ack.state.contains_key(&StateKey::Fact(NodeFact::LaterRun)));
         match all.past.iter().find(|(node, past)| past.lacks_input(all.roles.get(**node))) {
             // A run that has begun to close windows by the watermark ends as it began.
             Some((_, past)) if past.released == Released::ByWatermark && !all.is_later => {

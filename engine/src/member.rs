@@ -356,7 +356,6 @@ impl Member {
         self.metrics.count_failed_by(&ratio);
         Shared {
             plan: plan.clone(),
-            facts: plan.facts(),
             incarnation: self.part.incarnation,
             level: self.part.level,
             config: self.config.clone(),

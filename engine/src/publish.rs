@@ -91,9 +91,8 @@ impl Target {
         let staged = manifest.staged(&self.node);
         let mut backoff = self.backoff();
         let _busy: Vec<_> = self.meters.iter().map(StageMeter::busy).collect();
-        let facts = manifest.facts();
-        let restored = facts.restored;
-        let is_report = facts.has(&self.node, NodeFact::FullResult);
+        let restored = manifest.restored;
+        let is_report = manifest.has_fact(&self.node, NodeFact::FullResult);
         // The next run replaces a report.
         let rolls_back = self.is_continued && !is_report;
         let replays = undone_replays(manifest);
@@ -125,7 +124,7 @@ impl Target {
 
 /// The replays of dead letters that the rollback with this checkpoint undoes.
 fn undone_replays(manifest: &Manifest) -> Vec<PipelineId> {
-    let names = manifest.facts().undone_replays.into_iter();
+    let names = manifest.undone_replays.iter();
     names.map(|name| PipelineId::new(&manifest.pipeline.namespace, name)).collect()
 }
 
@@ -373,7 +372,7 @@ impl Publisher {
     /// `Fenced` at once, others after retries; the commit stands, and the next start publishes again.
     pub(crate) async fn publish(&mut self, manifest: &Manifest) -> Result<()> {
         let epoch = manifest.epoch;
-        if let Some((dlq, after)) = self.dlq.as_ref().zip(manifest.restored_epoch()) {
+        if let Some((dlq, after)) = self.dlq.as_ref().zip(manifest.restored) {
             dlq.remove_between(&manifest.pipeline, &self.life, after, epoch).await?;
             dlq.undo_replays(&manifest.pipeline, &undone_replays(manifest)).await?;
         }

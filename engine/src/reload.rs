@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use conveyor_model::connector::Registry;
 use conveyor_model::facts::NodeFact;
+use conveyor_model::facts::StateKey;
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Node, Plan, SourcePlan};
 use conveyor_model::relational::{CONSOLIDATE, Incremental, TABLE, is_keyed_result};
@@ -28,7 +29,8 @@ impl EmptySteps {
         let has_state = |id: &String| {
             last.is_some_and(|last| {
                 let is_discarded = last.plan_version < plan_version && plan.forget.steps.contains(id);
-                !is_discarded && last.tasks.iter().any(|task| task.ack.state.contains_key(id))
+                !is_discarded
+                    && last.tasks.iter().any(|task| task.ack.state.contains_key(&StateKey::step(id)))
             })
         };
         let steps = plan
@@ -39,7 +41,7 @@ impl EmptySteps {
         Self {
             ids: steps.map(|step| step.id.clone()).filter(|id| !has_state(id)).collect(),
             after: last.map(|last| last.epoch),
-            is_restored: last.is_some_and(|last| last.restored_epoch().is_some()),
+            is_restored: last.is_some_and(|last| last.restored.is_some()),
         }
     }
 
@@ -89,11 +91,10 @@ pub(crate) fn add_stored_calls(before: &Plan, plan: &mut Arc<Plan>) -> Result<()
 /// What a checkpoint says of the result of the sink in the node with this name.
 pub(crate) fn result_epoch(plan: &Plan, node: &str, checkpoint: &Manifest) -> Option<ResultEpoch> {
     let sink = plan.nodes.iter().find(|one| one.name == node && is_keyed_result(&one.schema))?;
-    let facts = checkpoint.facts();
     let parent = checkpoint.parent.as_ref().map_or(Epoch(0), |(epoch, _)| *epoch);
     let mut epoch = ResultEpoch::default();
     epoch.rows = results::rows(plan, sink, checkpoint);
-    epoch.is_whole = facts.restored.is_none() && facts.has(node, NodeFact::WholeAfter(parent));
+    epoch.is_whole = checkpoint.restored.is_none() && checkpoint.has_fact(node, NodeFact::WholeAfter(parent));
     epoch.is_reloadable = epoch.is_whole && results::can_reload(plan);
     Some(epoch)
 }

@@ -1,5 +1,6 @@
 //! Gives `dedupe` the keys that replays of dead letters have let through.
 
+use conveyor_model::facts::StateKey;
 use conveyor_model::state::StateStore;
 use conveyor_model::{PipelineId, Result};
 
@@ -18,7 +19,8 @@ pub(crate) async fn merge(
         let Some(mut next) = operator.merged_replays().copied() else { continue };
         let id: &str = step.id.as_ref();
         while let Some(mut state) = store.replay_state(pipeline, next).await? {
-            for object in state.remove(id).filter(|_| !starts_empty(id)).unwrap_or_default() {
+            for object in state.remove(&StateKey::step(id)).filter(|_| !starts_empty(id)).unwrap_or_default()
+            {
                 let part = store.get(&object).await.map_err(|e| e.at(&step.name))?;
                 operator.merge_replay(&part)?;
             }

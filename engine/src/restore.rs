@@ -50,12 +50,12 @@ impl Saved {
     async fn read(
         state: &dyn StateStore,
         (subtask, of): (u32, u32),
-        states: &BTreeMap<String, StateRef>,
-        step: &str,
+        states: &BTreeMap<StateKey, StateRef>,
+        key: &StateKey,
     ) -> Result<Option<Self>> {
-        let Some(head) = states.get(step) else { return Ok(None) };
-        let bytes = state.get(head).await.map_err(|e| e.at(step))?;
-        Ok(Some(Self { subtask, of, head: (head.clone(), bytes), runs: runs(states, step) }))
+        let Some(head) = states.get(key) else { return Ok(None) };
+        let bytes = state.get(head).await.map_err(|e| e.at(key.to_string()))?;
+        Ok(Some(Self { subtask, of, head: (head.clone(), bytes), runs: runs(states, key) }))
     }
 
     /// All objects but the head, those of the newest run first.
@@ -66,25 +66,25 @@ impl Saved {
 }
 
 /// The runs of a step among the state of an ack, the oldest first.
-fn runs(states: &BTreeMap<String, StateRef>, step: &str) -> Vec<Run> {
+fn runs(states: &BTreeMap<StateKey, StateRef>, key: &StateKey) -> Vec<Run> {
     // Compression roughly halves their size.
     let run =
         |objects: Vec<StateRef>| Run { size: 2 * objects.iter().map(|o| o.bytes).sum::<u64>(), objects };
-    state_parts::runs(states, step).into_iter().map(run).collect()
+    state_parts::runs(states, key).into_iter().map(run).collect()
 }
 
 /// The steps of a task, and the stored runs that each resumes from.
 pub(crate) struct TaskChain {
     pub(crate) task: TaskId,
     pub(crate) chain: Chain,
-    pub(crate) runs: BTreeMap<String, Vec<Run>>,
+    pub(crate) runs: BTreeMap<StateKey, Vec<Run>>,
 }
 
 /// The state to restore.
 #[derive(Debug, Default)]
 pub(crate) struct StartState {
     positions: BTreeMap<String, Positions>,
-    states: BTreeMap<String, Vec<Saved>>,
+    states: BTreeMap<StateKey, Vec<Saved>>,
     /// By node: a source's records, and the runs that each subtask continues.
     records: BTreeMap<String, (SavedRecords, BTreeMap<u32, Vec<Run>>)>,
     /// One list for all subtasks of sources that have none.
@@ -168,28 +168,26 @@ impl StartState {
         for task in manifest.tasks.iter().filter(|t| !forget.sources.contains(&t.node)) {
             let positions = all.positions.entry(task.node.clone()).or_default();
             positions.extend(task.ack.positions.iter().map(|(id, state)| (id.clone(), state.clone())));
-            for step in task.ack.state.keys() {
-                let is_of_sink = match StateKey::parse(step) {
-                    StateKey::Step(_) => false,
-                    StateKey::Written(_) => true,
-                    _ => continue,
-                };
-                if forget.steps.contains(step) || all.continuation.discarded.contains(step) {
-                    continue;
-                }
-                if !is_of_sink && !plan.nodes.iter().flat_map(|n| &n.steps).any(|s| s.id == *step) {
-                    if task.ack.status.is_none_or(|status| status.rows_held > 0) {
-                        tracing::warn!(%step, "the plan no longer has this step; its state is not restored");
+            for key in task.ack.state.keys() {
+                match key {
+                    StateKey::Step(step) if forget.steps.contains(step) => continue,
+                    StateKey::Step(step) if all.continuation.discarded.contains(step) => continue,
+                    StateKey::Step(step)
+                        if !plan.nodes.iter().flat_map(|n| &n.steps).any(|s| s.id == *step) =>
+                    {
+                        if task.ack.status.is_none_or(|status| status.rows_held > 0) {
+                            tracing::warn!(%step, "the plan no longer has this step; its state is not restored");
+                        }
+                        continue;
                     }
-                    continue;
-                }
-                if !is_of_sink && !steps_here(part).any(|s| s.id == *step) {
-                    continue;
+                    StateKey::Step(step) if steps_here(part).any(|s| s.id == *step) => {}
+                    StateKey::Written(_) => {}
+                    _ => continue,
                 }
                 let of = manifest.tasks.iter().filter(|t| t.node == task.node).count() as u32;
                 let place = (task.ack.task.subtask, of);
-                let saved = Saved::read(components.state.as_ref(), place, &task.ack.state, step).await?;
-                all.states.entry(step.clone()).or_default().extend(saved);
+                let saved = Saved::read(components.state.as_ref(), place, &task.ack.state, key).await?;
+                all.states.entry(key.clone()).or_default().extend(saved);
             }
         }
         for node in plan.nodes.iter().filter(|node| !forget.sources.contains(&node.name)) {
@@ -208,7 +206,7 @@ impl StartState {
         let (mut entries, mut continued) = (Vec::new(), BTreeMap::new());
         for task in tasks {
             entries.extend(source_records::read(state, &task.ack.state).await?);
-            let runs = runs(&task.ack.state, &StateKey::SourceRecords.to_string());
+            let runs = runs(&task.ack.state, &StateKey::SourceRecords);
             if kept && !runs.is_empty() {
                 continued.insert(task.ack.task.subtask, runs);
             }
@@ -234,8 +232,9 @@ impl StartState {
         let steps = steps_here(part).filter(|s| s.op.properties().seeds_replay);
         for step in steps {
             for task in &seed.tasks {
-                let saved = Saved::read(components.state.as_ref(), (0, 0), &task.ack.state, &step.id);
-                self.states.entry(step.id.clone()).or_default().extend(saved.await?);
+                let key = StateKey::step(&step.id);
+                let saved = Saved::read(components.state.as_ref(), (0, 0), &task.ack.state, &key).await?;
+                self.states.entry(key).or_default().extend(saved);
             }
         }
         Ok(())
@@ -243,7 +242,7 @@ impl StartState {
 
     /// Whether there is state for a step.
     pub(crate) fn has(&self, step: &str) -> bool {
-        self.states.get(step).is_some_and(|saved| !saved.is_empty())
+        self.states.get(&StateKey::step(step)).is_some_and(|saved| !saved.is_empty())
     }
 
     /// Progress of all splits of a source node.
@@ -268,7 +267,8 @@ impl StartState {
         let mut steps = BTreeMap::<_, Vec<_>>::new();
         for TaskChain { task, chain, runs } in tasks {
             for (step, operator) in chain.operators() {
-                let Some(all) = self.states.get(step.id.as_ref()) else { continue };
+                let key = operator.state_key(&step.id);
+                let Some(all) = self.states.get(&key) else { continue };
                 let all = if planted("edit-drops-state") && all[0].of != parallelism {
                     &all[..1]
                 } else {
@@ -282,16 +282,16 @@ impl StartState {
                     None => all.iter().map(|s| s.head.1.clone()).collect(),
                 };
                 operator.restore(&heads).map_err(|e| e.at(&step.name))?;
-                runs.extend(own.map(|own| (step.id.to_string(), own.runs.clone())));
-                steps.entry((step.id.clone(), step.name.clone())).or_default().push(Taker {
+                runs.extend(own.map(|own| (key.clone(), own.runs.clone())));
+                steps.entry((key, step.name.clone())).or_default().push(Taker {
                     own: own.map(|own| own.subtask),
                     place: (task.subtask, parallelism),
                     operator,
                 });
             }
         }
-        for ((id, name), operators) in steps {
-            self.give_parts(&id, operators, state).await.map_err(|e| e.at(&name))?;
+        for ((key, name), operators) in steps {
+            self.give_parts(&key, operators, state).await.map_err(|e| e.at(&name))?;
         }
         Ok(())
     }
@@ -299,11 +299,12 @@ impl StartState {
     /// An operator that continues no runs takes the parts of all former subtasks that may have its keys.
     async fn give_parts(
         &self,
-        step: &str,
+        key: &StateKey,
         mut operators: Vec<Taker<'_>>,
         state: &dyn StateStore,
     ) -> Result<()> {
-        let all = &self.states[step];
+        let all = &self.states[key];
+        let step = key.step_id().unwrap_or_default();
         for saved in all {
             let has_range = self.partitioned.contains(step) && saved.of > 0;
             let mut takers = Vec::from_iter(operators.iter_mut().filter(|taker| match taker.own {
@@ -343,7 +344,7 @@ impl StartState {
                     .ack
                     .state
                     .iter()
-                    .filter(|(key, _)| matches!(StateKey::parse(key), StateKey::HeldRows(_)))
+                    .filter(|(key, _)| matches!(key, StateKey::HeldRows(_)))
                     .map(|(_, object)| object.clone());
                 self.held
                     .entry(TaskId { node: node.id, subtask: task.ack.task.subtask % node.parallelism })
@@ -356,7 +357,7 @@ impl StartState {
                     .get(sink.connector.as_str())
                     .is_some_and(|of| of.write_mode(&sink.config, sink.delivery) == WriteMode::Upsert)
             };
-            if manifest.restored_epoch().is_some() && upserts() {
+            if manifest.restored.is_some() && upserts() {
                 self.repeated.extend(
                     conveyor_epoch::reset::upstream(plan, node)
                         .iter()

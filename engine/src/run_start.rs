@@ -11,7 +11,7 @@ use crate::{EngineComponents, codes};
 
 /// The plan with the start of the run in its expressions. Replays, tests and dry runs record none, and run in one process.
 pub(crate) async fn filled(plan: &Arc<Plan>, components: &EngineComponents) -> Result<Arc<Plan>> {
-    if !plan.facts().uses_run_start && !plan.pipeline.is_replay() {
+    if !plan.facts.uses_run_start && !plan.pipeline.is_replay() {
         return Ok(plan.clone());
     }
     let time_us =

@@ -41,10 +41,9 @@ pub(crate) fn state(changes: &[RecordChange], budget: &MemoryBudget) -> Result<S
 
 #[cfg(test)]
 mod tests {
-    use conveyor_epoch::source_records::STEP;
     use conveyor_epoch::source_records::read;
-    use conveyor_epoch::state_parts::part_key;
     use conveyor_epoch::testing::MemoryStore;
+    use conveyor_model::facts::StateKey;
     use conveyor_model::state::StateStore as _;
     use conveyor_model::{Incarnation, NodeId, PipelineId, TaskId};
 
@@ -63,10 +62,11 @@ mod tests {
             let State::Changes(mut changes) = state(&changes, &budget).unwrap() else { panic!("no changes") };
             let (bytes, last) = changes.next_object().unwrap();
             assert!(last);
-            let object = store.put(&pipeline, Incarnation(1), task, STEP, bytes).await.unwrap();
+            let object = store.put(&pipeline, Incarnation(1), task, "records", bytes).await.unwrap();
             runs.push(object);
         }
-        let saved = [part_key(STEP, 1, 0), STEP.to_owned()].into_iter().zip(runs).collect();
+        let saved =
+            [StateKey::SourceRecords.part(1, 0), StateKey::SourceRecords].into_iter().zip(runs).collect();
         let mut entries = read(&store, &saved).await.unwrap();
         entries.sort();
         assert_eq!(entries, [(Arc::from("a"), vec![2]), (Arc::from("c"), vec![3])]);

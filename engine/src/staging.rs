@@ -30,9 +30,9 @@ pub(crate) struct Rows {
 }
 
 /// The objects that hold staged rows, keyed for the manifest's state map.
-pub(crate) fn objects(staged: &[StagedRef]) -> BTreeMap<String, StateRef> {
+pub(crate) fn objects(staged: &[StagedRef]) -> BTreeMap<StateKey, StateRef> {
     let all = staged.iter().filter_map(StagedRef::store_object);
-    all.map(|object| (StateKey::StagedRows(&object.key).to_string(), object)).collect()
+    all.map(|object| (StateKey::StagedRows(object.key.clone()), object)).collect()
 }
 
 #[async_trait]
@@ -40,8 +40,7 @@ impl Staging for Rows {
     async fn put(&self, rows: &[RecordBatch]) -> Result<StagedRef> {
         let bytes = written(rows)
             .map_err(|e| Error::runtime(codes::STAGED_ROWS, "rows cannot be staged").because(e))?;
-        // The objects are named after the common start of their keys.
-        let series = StateKey::StagedRows("").to_string();
+        let series = StateKey::StagedRows(String::new()).to_string();
         let object =
             self.store.put_rows(&self.pipeline, self.incarnation, self.task, &series, bytes.into()).await?;
         let count = rows.iter().map(|batch| batch.num_rows() as u64).sum();

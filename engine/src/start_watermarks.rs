@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conveyor_model::facts::StateKey;
 use conveyor_model::manifest::{Manifest, NamedAck, TaskAck};
 use conveyor_model::plan::{Mode, Node, NodeInput, Plan};
 use conveyor_model::windows::Join;
@@ -120,7 +121,7 @@ impl StartWatermarks {
 
 /// The greatest watermark of the tasks that had a node's name or the state of its first step.
 fn greatest(manifest: &Manifest, node: &Node) -> Option<Watermark> {
-    let step = &node.steps.first()?.id;
+    let step = &StateKey::step(&node.steps.first()?.id);
     let tasks = manifest.tasks.iter().filter(|t| t.node == node.name || t.ack.state.contains_key(step));
     let all =
         tasks.flat_map(|task| [task.ack.watermark, task.ack.status.and_then(|status| status.watermark)]);
@@ -238,6 +239,10 @@ mod tests {
             totals: BTreeMap::new(),
             rejected: BTreeMap::new(),
             forgotten: None,
+            restored: None,
+            undone_replays: Default::default(),
+            run: None,
+            missing_rows: Default::default(),
             written_us: 0,
         }
     }

@@ -22,7 +22,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use conveyor_model::facts::PlanFacts;
 use conveyor_model::plan::Plan;
 use conveyor_model::progress::{Progress, Report};
 use conveyor_model::state::StateStore;
@@ -38,8 +37,6 @@ use crate::source_order::SourceOrder;
 
 pub(crate) struct Shared {
     pub(crate) plan: Arc<Plan>,
-    /// The facts of the plan, decoded once.
-    pub(crate) facts: PlanFacts,
     pub(crate) incarnation: Incarnation,
     /// See [`crate::Portion::level`].
     pub(crate) level: u32,

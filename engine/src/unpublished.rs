@@ -74,7 +74,7 @@ pub(crate) async fn publish(
         publisher.publish(manifest).await
     };
     for (node, sink) in before.plan.sinks() {
-        if part.plan.facts().abandoned_sinks.contains(&sink.name) && share.remove(&node.name) {
+        if part.plan.forget.abandoned_sinks.contains(&sink.name) && share.remove(&node.name) {
             let alone = [node.name.clone()].into();
             if !matches!(
                 tokio::time::timeout(ABANDON_AFTER, publish_to(&before.plan, &alone, false)).await,

@@ -8,7 +8,6 @@ use arrow::datatypes::Schema;
 use conveyor_model::dead_letter::RowError;
 use conveyor_model::dropped::Required;
 use conveyor_model::facts::SchemaFact;
-pub use conveyor_model::markers::ELSEWHERE;
 use parking_lot::Mutex;
 
 /// Maximum names reported per schema. If keys are data, each record has new ones.

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::connector::Registry;
-pub use crate::markers::COMPLETE;
 use crate::plan::{Mode, SourcePlan};
 
 /// Counts the values that a read left out because the source's full schema lacks them.
@@ -51,6 +50,9 @@ pub struct Omitted {
     pub columns: bool,
     /// Further members of these columns: their types are declared, or only named members are used.
     pub members_of: BTreeSet<String>,
+    /// The planner has listed all that no sink needs. Otherwise a stream only counts the values that it drops.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_complete: bool,
 }
 
 impl Omitted {
@@ -74,7 +76,7 @@ impl Required {
     /// `None` if a source may drop them all.
     pub fn of(source: &SourcePlan, mode: Mode, registry: &Registry) -> Option<Self> {
         let connector = registry.sources.get(source.connector.as_str())?;
-        let is_known = mode == Mode::Job || source.omitted.is_complete();
+        let is_known = mode == Mode::Job || source.omitted.is_complete;
         // A change that is replayed later has lost its place in the order.
         let has_changes = connector.replica().is_some_and(|replica| replica.reads_changes(&source.config));
         (is_known && connector.must_keep_unplanned(&source.config)).then(|| Self {

@@ -1,7 +1,4 @@
-//! What is known about a plan, a checkpoint or a stop beyond the fields of its released struct (ADR 53).
-//!
-//! Users' code builds those structs, so they cannot get new fields. The types of this module can. The private module `codec`
-//! stores them as *markers*, which are reserved strings in the released fields. No other code reads or writes a marker.
+//! The facts that the planner, the engine and the connectors record about plans, checkpoints, schemas and stops (ADR 53).
 
 mod checkpoint;
 pub(crate) mod codec;
@@ -12,13 +9,11 @@ pub mod message;
 mod plan;
 pub mod stop;
 
-pub use self::checkpoint::{
-    CheckpointFacts, Failures, MissingRows, NodeFact, RecordsSplit, RunCounts, Stage, StateKey, TaskCount,
-};
+pub use self::checkpoint::{Failures, NodeFact, RecordsSplit, RunCounts, Stage, StateKey, TaskCounts};
 pub use self::codec::config::ConfigFact;
 pub use self::codec::schema::{SchemaFact, alterable, is_alterable, with_dialect};
 pub use self::connector::{DatabaseCatalog, Rebuild, Receipt, ResultKind, SourceTable, TextOf, Upserts};
 pub use self::edge::{EdgeName, EdgeRole, FailedAt};
 pub use self::lineage::{Conversion, KeptColumn, OtherBranch, RecordEdits, RowLineage};
-pub use self::plan::{PlanFacts, PlanKind, Refill, SqlDialect};
+pub use self::plan::{PlanFacts, PlanKind, SqlDialect};
 pub use self::stop::StopCause;

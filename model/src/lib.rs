@@ -96,9 +96,6 @@ pub use clock::Clock;
 pub use columns::Columns;
 pub use counters::RowCounters;
 pub use error::{Error, Kind, Place, Result};
-#[doc(hidden)]
-pub use facts::codec::markers;
-pub use facts::codec::plan_options;
 pub use frame::{Frame, Watermark};
 pub use ids::{Epoch, Incarnation, NodeId, PipelineId, TaskId};
 pub use life::Life;

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
+use crate::facts::{NodeFact, RunCounts, StateKey};
 use crate::life::Holder;
-pub use crate::markers::{HELD_ROWS, RESTORED, STAGED_ROWS};
 use crate::state::StateRef;
 use crate::step_status::StepStatus;
 use crate::{Epoch, Incarnation, PipelineId, Positions, Result, RowCounters, TaskId, Watermark};
@@ -31,38 +31,29 @@ pub struct StagedRef {
 }
 
 /// What one task reports for an epoch: cumulative since the last committed epoch.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Clone, PartialEq)]
 pub struct TaskAck {
     /// The task.
     pub task: TaskId,
     /// Positions at the barrier; sources only.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub positions: Positions,
     /// The positions cover all of the task's splits; see [`crate::source::Source::positions_are_whole`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub whole: bool,
-    /// Uploaded state, by [`StateKey`](crate::facts::StateKey).
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub state: BTreeMap<String, StateRef>,
+    /// Uploaded state.
+    pub state: BTreeMap<StateKey, StateRef>,
     /// Output staged since the last committed epoch; sinks only. The manifest of a rebuild lists that of the whole run.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub staged: Vec<StagedRef>,
     /// Dead letters staged since the last committed epoch.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dead_letters: Vec<StagedRef>,
     /// Rows since the last committed epoch.
     pub counters: RowCounters,
     /// The task's watermark at the barrier or, if it has ended, the last one before the end.
     pub watermark: Option<Watermark>,
     /// What was idle at the barrier. `None` in manifests that predate this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle: Option<Idle>,
     /// The state of the `aggregate`, `top` or `join` with which the task begins.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<StepStatus>,
     /// The task's input has ended and all of it is in this epoch.
-    #[serde(default)]
     pub finished: bool,
 }
 
@@ -89,8 +80,7 @@ pub struct ManifestRef {
 }
 
 /// Everything needed to resume from an epoch.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Manifest {
     /// [`FORMAT`].
     pub format: u32,
@@ -99,7 +89,6 @@ pub struct Manifest {
     /// Plan version that ran.
     pub plan_version: u64,
     /// The plan under which this epoch is published. `None` in manifests that predate this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<ManifestRef>,
     /// Incarnation that wrote it.
     pub incarnation: Incarnation,
@@ -108,8 +97,11 @@ pub struct Manifest {
     /// The committed epoch before it.
     pub parent: Option<(Epoch, ManifestRef)>,
     /// The last epoch before a reset. `None` if there was none, and in manifests that predate this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forgotten: Option<Epoch>,
+    /// If the checkpoint is a copy of a savepoint: the last epoch whose output stays.
+    pub restored: Option<Epoch>,
+    /// If it is such a copy: the names of the replays of dead letters that the rollback undoes.
+    pub undone_replays: BTreeSet<String>,
     /// One entry per task, with node names so that they can be matched after a plan edit.
     pub tasks: Vec<NamedAck>,
     /// The watermark over all sinks; never decreases from one manifest to the next.
@@ -118,8 +110,12 @@ pub struct Manifest {
     pub finished: bool,
     /// Rows since the pipeline's first epoch, by node name.
     pub totals: BTreeMap<String, RowCounters>,
-    /// Dead letters since then, by node name and code. Excludes epochs that predate this field.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    /// The counts of the current run of a job with `dlq.ratioOf: step`.
+    pub run: Option<RunCounts>,
+    /// The rows that are left out of results, because they have failed and their source still has them. The key is the id of the
+    /// last step that follows changes and that they have reached.
+    pub missing_rows: BTreeMap<String, u64>,
+    /// Dead letters since the first epoch, by node name and code. Excludes epochs that predate this field.
     pub rejected: BTreeMap<String, BTreeMap<String, u64>>,
     /// Wall time of writing, microseconds since 1970.
     pub written_us: i64,
@@ -131,6 +127,17 @@ impl Manifest {
         self.tasks.iter().filter(|task| task.node == node).flat_map(|task| task.ack.staged.clone()).collect()
     }
 
+    /// Whether the node with this name has recorded a fact.
+    pub fn has_fact(&self, node: &str, fact: NodeFact) -> bool {
+        self.tasks.iter().any(|task| task.node == node && task.ack.state.contains_key(&StateKey::Fact(fact)))
+    }
+
+    /// Whether a sink's node has rows in files that are still open.
+    pub fn has_held_rows(&self, node: &str) -> bool {
+        let tasks = self.tasks.iter().filter(|task| task.node == node);
+        tasks.flat_map(|task| task.ack.state.keys()).any(|key| matches!(key, StateKey::HeldRows(_)))
+    }
+
     /// Where all sources resume after this epoch.
     pub fn positions(&self) -> Positions {
         self.tasks.iter().flat_map(|task| task.ack.positions.clone()).collect()
@@ -138,13 +145,11 @@ impl Manifest {
 }
 
 /// An ack with its node's name, which is stable across plan changes.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Clone, PartialEq)]
 pub struct NamedAck {
     /// Name of the node in the plan.
     pub node: String,
     /// What it reported.
-    #[serde(flatten)]
     pub ack: TaskAck,
 }
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 use arrow_schema::{FieldRef, SchemaRef};
 use serde::{Deserialize, Serialize};
 
-use crate::credit::{MAX_DRAIN_TIME, MIN_DRAIN_TIME};
+use crate::credit::{Capacity, MAX_DRAIN_TIME, MIN_DRAIN_TIME};
 use crate::dropped::Omitted;
-pub use crate::markers::{BRANCH, DEAD_LETTERS, PARTIAL, RIGHT};
+use crate::facts::{EdgeRole, FailedAt, PlanFacts};
 use crate::predicate::Predicate;
 use crate::step::Step;
-use crate::{NodeId, PipelineId};
+use crate::{Epoch, NodeId, PipelineId};
 
 /// The first plan format. A plan uses the oldest format that can express it; readers reject unknown ones.
 pub const FORMAT: u32 = 1;
@@ -76,9 +76,15 @@ pub struct Plan {
     #[serde(default, skip_serializing_if = "Wishes::are_none")]
     pub placement: Wishes,
     /// The versions of named schemas that it was checked against. Only a record: their columns are in the nodes.
-    /// The map also stores [`Plan::facts`]; [`Plan::named_schemas`] leaves those out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub schemas: BTreeMap<String, BTreeSet<u64>>,
+    /// The settings and properties that belong to no node.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub facts: PlanFacts,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// A pipeline's placement constraints.
@@ -106,18 +112,35 @@ pub struct Forget {
     pub sources: BTreeSet<String>,
     /// Ids of steps that restart with empty state.
     pub steps: BTreeSet<String>,
+    /// The targets that are filled again.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub refills: BTreeSet<Refill>,
+    /// The removed sinks whose last checkpoint may stay unpublished.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub abandoned_sinks: BTreeSet<String>,
+}
+
+/// The order to write a sink's whole result again.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Refill {
+    /// The name of the sink.
+    pub sink: String,
+    /// The last epoch before the order. It makes the plan differ from an earlier one that has refilled the same sink.
+    pub after: Epoch,
 }
 
 impl Forget {
     /// Whether everything is kept.
     pub fn is_empty(&self) -> bool {
-        self.sources.is_empty() && self.steps.is_empty()
+        is_default(self)
     }
 
     /// Adds everything that `other` discards.
     pub fn extend(&mut self, other: Forget) {
         self.sources.extend(other.sources);
         self.steps.extend(other.steps);
+        self.refills.extend(other.refills);
+        self.abandoned_sinks.extend(other.abandoned_sinks);
     }
 }
 
@@ -344,7 +367,7 @@ pub enum Partition {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Edge {
-    /// Stable name, `from->to`.
+    /// Stable name, such as `from->to`: see [`EdgeName`](crate::facts::EdgeName).
     pub name: String,
     /// Sending node.
     pub from: NodeId,
@@ -360,6 +383,34 @@ pub struct Edge {
     pub schema: SchemaRef,
     /// Maximum bytes in flight on one channel.
     pub window_bytes: u64,
+    /// What it carries.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub role: EdgeRole,
+    /// The limit of each channel that follows from its receiver's `capacity`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<Capacity>,
+}
+
+impl Edge {
+    /// Whether it leads to the pipeline's `dlq.sink`.
+    pub fn carries_dead_letters(&self) -> bool {
+        self.role == EdgeRole::DeadLetters
+    }
+
+    /// The input that it leads to.
+    pub fn port(&self) -> Port {
+        match self.role {
+            EdgeRole::Right => Port::Right,
+            EdgeRole::Partial => Port::Partial,
+            EdgeRole::Main | EdgeRole::DeadLetters => Port::Main,
+        }
+    }
+
+    /// The dead-letter name for rows whose edge condition raised an error; they still take all other matching
+    /// edges. Older dead letters use the plain edge name, and their rows took no edge at all.
+    pub fn branch(&self) -> String {
+        FailedAt::Condition(&self.name).to_string()
+    }
 }
 
 /// Which input of the first step of a node an edge leads to.

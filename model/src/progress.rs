@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::facts::TaskCounts;
 use crate::manifest::{ManifestRef, TaskAck};
 use crate::{Epoch, Error, NodeId, TaskId, Watermark};
 
@@ -64,6 +65,8 @@ pub enum Report {
         sent: Vec<(usize, u64)>,
         /// Dead letters by code.
         codes: BTreeMap<String, u64>,
+        /// What else the task has counted.
+        counts: TaskCounts,
     },
     /// A task could not make its part durable; its rows carry over to the next epoch.
     Refused {

@@ -24,7 +24,7 @@ use crate::{Epoch, PipelineId, Result, RowRef};
 
 /// Whether a plan is a rebuild.
 pub fn is_rebuild(plan: &Plan) -> bool {
-    plan.facts().kind == PlanKind::Rebuild
+    plan.facts.kind == PlanKind::Rebuild
 }
 
 /// How a sink with given settings takes part in a rebuild.
@@ -166,7 +166,7 @@ pub fn sink_config(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder
             selection: selection(plan, registry),
             sources: fnv1a(json!(source_identities(plan, registry)).to_string()),
             is_script: is_script(plan),
-            reads_frames: plan.facts().reads_frames,
+            reads_frames: plan.facts.reads_frames,
             has_relative_input: any_source(plan, registry, has_relative_path),
             reads_deliveries: any_source(plan, registry, |connector, of| connector.may_repeat_rows(of)),
             has_lost_files: false,
@@ -174,7 +174,7 @@ pub fn sink_config(plan: &Plan, sink: &SinkPlan, registry: &Registry, by: Holder
             receipt: None,
         };
         ConfigFact::REBUILD.set(&mut config, &rebuild);
-    } else if can_replace && plan.facts().reset_replaces {
+    } else if can_replace && plan.facts.reset_replaces {
         ConfigFact::RESET_REPLACES.set(&mut config, &true);
     }
     config
@@ -206,7 +206,7 @@ pub fn run_identity(plan: &Plan, registry: &Registry) -> u64 {
 
 /// See [`Rebuild::selection`].
 fn selection(plan: &Plan, registry: &Registry) -> u64 {
-    fnv1a(json!([source_identities(plan, registry), plan.facts().parameters]).to_string())
+    fnv1a(json!([source_identities(plan, registry), plan.facts.parameters]).to_string())
 }
 
 /// The names and the order of the sources do not count.
@@ -214,7 +214,7 @@ fn source_identities(plan: &Plan, registry: &Registry) -> BTreeSet<String> {
     let mut identities = BTreeSet::new();
     for (_, source) in plan.sources() {
         let place = match registry.sources.get(source.connector.as_str()) {
-            Some(connector) if plan.facts().reads_frames && is_frame(connector.as_ref(), &source.config) => {
+            Some(connector) if plan.facts.reads_frames && is_frame(connector.as_ref(), &source.config) => {
                 json!(source.name)
             }
             Some(connector) => connector.place(&source.config),

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::facts::ResultKind;
 pub use crate::facts::TextOf;
-pub use crate::markers::{AS_TEXT, BY_KEY, KEYS, MARKS_REJECTED, ONLY_TABLES, RESULT, SCRIPT, TIME_ZONE};
 use crate::plan::{Plan, Port};
 use crate::step::{FIRST, NamedExpr, Op};
 use crate::windows::Grouping;
@@ -43,7 +42,7 @@ pub fn is_keyed_result(schema: &Schema) -> bool {
 
 /// Whether a plan was made from an SQL script.
 pub fn is_script(plan: &Plan) -> bool {
-    plan.facts().is_script
+    plan.facts.is_script
 }
 
 /// The settings of `sort` and `over`.

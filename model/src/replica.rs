@@ -37,12 +37,12 @@ pub trait ReplicaSource: Send + Sync {
         false
     }
 
-    /// Whether it honors [`MARKS_REJECTED`](crate::relational::MARKS_REJECTED).
+    /// Whether it honors [`SchemaFact::KEEPS_REJECTED`](crate::facts::SchemaFact::KEEPS_REJECTED).
     fn marks_rejected(&self, _config: &Value) -> bool {
         false
     }
 
-    /// Whether a query can name its tables: see [`QUERIED`](crate::results::QUERIED).
+    /// Whether a query can name its tables.
     fn offers_tables(&self, _config: &Value) -> bool {
         false
     }

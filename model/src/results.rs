@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::codes;
 use crate::error::Error;
-use crate::facts::Refill;
 pub use crate::facts::SourceTable;
 use crate::ids::{Epoch, NodeId};
 use crate::manifest::Manifest;
-pub use crate::markers::QUERIED;
+use crate::plan::Refill;
 use crate::plan::{Node, Plan};
 use crate::relational::{CONSOLIDATE, TABLE};
 use crate::step::Step;
@@ -114,12 +113,12 @@ pub fn refill(plan: &mut Plan, sink: NodeId, after: Epoch) {
     let step = consolidation(plan, node).map(|step| step.id.clone());
     let refill = node.sink().map(|sink| Refill { sink: sink.name.clone(), after });
     plan.forget.steps.extend(step);
-    plan.update_facts(|facts| facts.refills.extend(refill));
+    plan.forget.refills.extend(refill);
 }
 
 /// The names of the sinks for which [`refill`] was called.
 pub fn refilled(plan: &Plan) -> BTreeSet<&str> {
-    plan.refills().map(|(sink, _)| sink).collect()
+    plan.forget.refills.iter().map(|refill| refill.sink.as_str()).collect()
 }
 
 /// What a committer has to know about the next epoch of a result.

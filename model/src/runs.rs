@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use crate::NodeId;
 use crate::connector::Registry;
 use crate::facts::{PlanKind, Upserts};
-pub use crate::markers::{CODE, FULL_RESULT};
 use crate::plan::{Edge, Mode, Node, NodeInput, NodeOutput, Plan, Port};
 use crate::step::{Op, Step};
 use crate::windows::{Aggregate, Emit, Join, JoinType, TimeCondition, WINDOW_END, WINDOW_START};
@@ -72,7 +71,7 @@ impl Queries {
             connector
                 .is_some_and(|connector| (connector.descriptor().abilities.is_plain_query)(&source.config))
         });
-        if plan.mode != Mode::Job || plan.facts().kind != PlanKind::Incremental || !has_only_queries {
+        if plan.mode != Mode::Job || plan.facts.kind != PlanKind::Incremental || !has_only_queries {
             return None;
         }
         Some(if Upserts::of(plan, registry).is_some() { Self::AskedAgain } else { Self::AskedOnce })
@@ -84,7 +83,7 @@ impl Upserts {
     pub fn of(plan: &Plan, registry: &Registry) -> Option<Self> {
         let modes = Vec::from_iter(plan.nodes.iter().filter_map(|node| write_mode(plan, node, registry)));
         let upserts = !modes.is_empty() && modes.iter().all(|mode| *mode == WriteMode::Upsert);
-        if !upserts || !is_stateless(plan) || plan.facts().kind != PlanKind::Incremental {
+        if !upserts || !is_stateless(plan) || plan.facts.kind != PlanKind::Incremental {
             return None;
         }
         Some(if plan.sources().count() == 1 { Self::FromOneSource } else { Self::FromSeveralSources })

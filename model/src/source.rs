@@ -29,7 +29,6 @@ use crate::connector::Probe;
 use crate::dead_letter::Rejected;
 use crate::facts::{ConfigFact, SchemaFact};
 pub use crate::input_files::{InputFiles, Sampling};
-pub use crate::markers::RECORDS_POSITION;
 use crate::plan::Mode;
 use crate::predicate::Predicate;
 use crate::waits::Waiting;

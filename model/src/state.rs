@@ -6,13 +6,14 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::facts::StateKey;
 use crate::input_files::InputFiles;
 use crate::rebuild::Receipt;
 use crate::reset::{ResetTargets, Superseded};
 use crate::{Epoch, Incarnation, PipelineId, Result, TaskId};
 
-/// The objects with the state that a replay of dead letters has added, by step id.
-pub type ReplayState = BTreeMap<String, Vec<StateRef>>;
+/// The objects with the state that a replay of dead letters has added, for steps and inboxes.
+pub type ReplayState = BTreeMap<StateKey, Vec<StateRef>>;
 
 /// Reference to an uploaded snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +59,7 @@ pub trait StateStore: Send + Sync {
         self.put(pipeline, incarnation, task, step, rows).await
     }
 
-    /// A reference that contains a small object itself, if that saves this store requests. From [`FIFTH`](crate::level::FIFTH) on.
+    /// A reference that contains a small object itself, if that saves this store requests.
     fn inline(&self, _bytes: &[u8]) -> Option<StateRef> {
         None
     }

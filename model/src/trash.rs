@@ -33,7 +33,7 @@ pub struct Retention(Option<Duration>);
 impl Retention {
     /// That of a plan.
     pub fn of(plan: &Plan) -> Self {
-        Self(plan.facts().trash_keep)
+        Self(plan.facts.trash_keep_ms.map(Duration::from_millis))
     }
 
     /// How long entries are kept.

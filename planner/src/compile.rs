@@ -165,7 +165,7 @@ fn passes(
     match emit::emit(flow, omitted, known, options, &mut notes) {
         Ok(mut plan) => {
             if is_rebuild(&plan) {
-                plan.update_facts(|facts| facts.parameters = objects.hash_of_values(pipeline));
+                plan.facts.parameters = objects.hash_of_values(pipeline);
             }
             let mut warnings = diags.finish();
             warnings.extend(crate::later_runs::explain(&plan, objects, &catalog.registry, &mut notes));

@@ -227,8 +227,8 @@ pub fn diff(old: Option<&Plan>, new: &Plan, registry: &Registry) -> PlanDiff {
 /// Earlier releases stored PostgreSQL's dialect as DuckDB's, so that difference is no edit. A real one shows in the steps.
 fn with_known_dialect(old: &Plan, new: &Plan) -> Plan {
     let mut old = old.clone();
-    if old.facts().dialect == SqlDialect::DuckDb && new.facts().dialect == SqlDialect::Postgres {
-        old.update_facts(|facts| facts.dialect = SqlDialect::Postgres);
+    if old.facts.dialect == SqlDialect::DuckDb && new.facts.dialect == SqlDialect::Postgres {
+        old.facts.dialect = SqlDialect::Postgres;
     }
     old
 }
@@ -244,10 +244,10 @@ fn own_fields(plan: &Plan) -> Json {
     if !plan.placement.are_none() {
         own["placement"] = json!(plan.placement);
     }
-    for (setting, value) in plan.facts().setting_values() {
+    for (setting, value) in plan.facts.settings() {
         own[setting] = value.into();
     }
-    for (name, versions) in plan.named_schemas() {
+    for (name, versions) in &plan.schemas {
         own["schemas"][name] = json!(versions);
     }
     own
@@ -295,7 +295,7 @@ fn objects(plan: &Plan) -> BTreeMap<(ObjectKind, String), Json> {
             let mut shown = step_fields(step);
             shown["parallelism"] = node.parallelism.into();
             if let Some(capacity) =
-                plan.inputs(node.id).find_map(|edge| edge.capacity()).filter(|_| step.id == node.name)
+                plan.inputs(node.id).find_map(|edge| edge.capacity).filter(|_| step.id == node.name)
             {
                 shown["channelCapacity"] = capacity.to_string().into();
             }
@@ -316,7 +316,7 @@ fn objects(plan: &Plan) -> BTreeMap<(ObjectKind, String), Json> {
                 "retry": sink.retry,
                 "input": from,
             });
-            if let Some(capacity) = plan.inputs(node.id).find_map(|edge| edge.capacity()) {
+            if let Some(capacity) = plan.inputs(node.id).find_map(|edge| edge.capacity) {
                 shown["channelCapacity"] = capacity.to_string().into();
             }
             all.insert((ObjectKind::Sink, sink.name.clone()), shown);

@@ -65,7 +65,7 @@ fn write_plan(out: &mut String, plan: &Plan, schemas: Schemas) -> std::fmt::Resu
         delivery(plan.delivery),
         show_duration(plan.checkpoint_interval_ms)
     )?;
-    for (name, versions) in plan.named_schemas() {
+    for (name, versions) in &plan.schemas {
         writeln!(out, "  schema {name}: version {}", list(versions.iter().map(u64::to_string)))?;
     }
     for node in &plan.nodes {
@@ -103,7 +103,7 @@ fn write_plan(out: &mut String, plan: &Plan, schemas: Schemas) -> std::fmt::Resu
         }
         let mut how = format!(
             "{channels} channel(s) of {}, {}",
-            edge.capacity().map_or_else(|| show_size(edge.window_bytes), |capacity| capacity.to_string()),
+            edge.capacity.map_or_else(|| show_size(edge.window_bytes), |capacity| capacity.to_string()),
             partition(&edge.partition)
         );
         if let Some(when) = &edge.when {
@@ -231,7 +231,7 @@ fn dead_letters(plan: &Plan) -> String {
     let sink = plan.edges.iter().find(|edge| edge.carries_dead_letters());
     let also = sink.map_or_else(String::new, |edge| format!(", and to the sink {}", plan.node(edge.to).name));
     let percent = plan.dlq.max_ratio * 100.0;
-    if plan.facts().kind == PlanKind::Rebuild {
+    if plan.facts.kind == PlanKind::Rebuild {
         return format!(
             "dead letters: {place}{also}; nothing is replaced if more than {percent} % of the rows fail"
         );

@@ -143,7 +143,7 @@ fn of_source(source: &SourcePlan, output: &Schema, registry: &Registry) -> Added
 fn of_inputs(plan: &Plan, node: &Node) -> Added {
     let mut added = Added::default();
     for edge in plan.inputs(node.id) {
-        if edge.capacity().is_some() {
+        if edge.capacity.is_some() {
             added.push(level::FOURTH, "capacity");
         }
         if edge.when.as_deref().is_some_and(has_added_function) {
@@ -195,7 +195,7 @@ fn of_pipeline(plan: &Plan) -> Added {
     if LaterRuns::of(plan).is_some() {
         added.push(level::FOURTH, runs::SETTING);
     }
-    for setting in plan.facts().settings() {
+    for setting in plan.facts.settings() {
         added.push(level::FIFTH, setting);
     }
     let mut tables = plan.sources().flat_map(|(_, source)| SourceTable::all(&source.full_schema));

@@ -133,14 +133,12 @@ pub(crate) fn check(graph: &Graph, at: &At, registry: &Registry, diags: &mut Dia
 /// Stores the facts that say how a job runs again. Returns the value of `laterRuns` for its steps, if they need one.
 pub(crate) fn store<'g>(plan: &mut Plan, graph: &'g Graph, registry: &Registry) -> Option<&'g str> {
     if graph.settings.ratio_of_step && plan.mode == Mode::Job && plan.dlq.max_ratio < 1.0 {
-        plan.update_facts(|facts| facts.ratio_of_step = true);
+        plan.facts.ratio_of_step = true;
     }
     if !is_wanted(graph, graph.settings, registry) {
         let options = incremental_options(plan, graph, graph.settings, registry);
-        plan.update_facts(|facts| {
-            facts.reset_replaces = options.reset_replaces;
-            facts.refuses_redelivery = options.refuses_redelivery;
-        });
+        plan.facts.reset_replaces = options.reset_replaces;
+        plan.facts.refuses_redelivery = options.refuses_redelivery;
         return Some(graph.later_runs.as_str()).filter(|word| !["", INCREMENTAL].contains(word));
     }
     let strict_sources = plan
@@ -148,11 +146,9 @@ pub(crate) fn store<'g>(plan: &mut Plan, graph: &'g Graph, registry: &Registry) 
         .filter(|(_, source)| graph.strict_sources.iter().any(|name| name.value == source.name))
         .map(|(node, _)| node.id)
         .collect();
-    plan.update_facts(|facts| {
-        facts.kind = PlanKind::Rebuild;
-        facts.strict_sources = strict_sources;
-        facts.reads_frames = graph.reads_frames;
-    });
+    plan.facts.kind = PlanKind::Rebuild;
+    plan.facts.strict_sources = strict_sources;
+    plan.facts.reads_frames = graph.reads_frames;
     for node in &mut plan.nodes {
         if let NodeOutput::Sink(sink) = &mut node.output
             && Support::of(sink, registry).can_replace()
@@ -241,7 +237,7 @@ pub(crate) fn newest_edition(plan: &Plan, graph: &Graph, registry: &Registry) ->
     }
     if !would_rebuild {
         let options = incremental_options(plan, graph, newest, registry);
-        let facts = plan.facts();
+        let facts = &plan.facts;
         if options.reset_replaces && !facts.reset_replaces {
             notes.push("`--reset` would replace the earlier output");
         }

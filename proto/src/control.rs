@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use conveyor_model::log::Committed;
-use conveyor_model::manifest::{ManifestRef, TaskAck};
+use conveyor_model::manifest::ManifestRef;
 use conveyor_model::progress::{Progress, Report};
 use conveyor_model::{
     Epoch, Error, Incarnation, Kind, NodeId, PipelineId, Result, RowCounters, TaskId, Watermark,
@@ -194,16 +194,16 @@ impl v1::TaskReport {
         let report = match report {
             Report::Recovered { member } => R::Recovered(v1::MemberId { member: *member }),
             Report::Running { member } => R::Running(v1::MemberId { member: *member }),
-            Report::Ack { epoch, ack, sent, codes } => R::Ack(v1::Ack {
+            Report::Ack { epoch, ack, sent, codes, counts } => R::Ack(v1::Ack {
                 epoch: epoch.0,
-                ack: serde_json::to_vec(ack).map_err(|e| {
+                ack: conveyor_stored::checkpoint::ack_to_bytes(ack).map_err(|e| {
                     Error::runtime(codes::NOT_JSON, "an ack cannot be written as JSON").because(e)
                 })?,
                 sent: sent
                     .iter()
                     .map(|&(edge, rows)| v1::SentRows { edge: u32::try_from(edge).unwrap_or(u32::MAX), rows })
                     .collect(),
-                codes: codes.iter().map(|(code, n)| (code.clone(), *n)).collect(),
+                codes: conveyor_stored::counts::join(codes, counts).into_iter().collect(),
             }),
             Report::Refused { epoch, task, why } => {
                 R::Refused(v1::Refused { epoch: epoch.0, task: Some((*task).into()), why: why.clone() })
@@ -256,19 +256,24 @@ impl v1::TaskReport {
 }
 
 fn read_ack(ack: v1::Ack) -> Result<Report> {
-    let of: TaskAck = serde_json::from_slice(&ack.ack)
+    let of = conveyor_stored::checkpoint::ack_from_bytes(&ack.ack)
         .map_err(|e| broken("report", "has an ack that cannot be read").because(e))?;
+    let (codes, counts) = conveyor_stored::counts::split(ack.codes);
     Ok(Report::Ack {
         epoch: Epoch(ack.epoch),
         ack: Box::new(of),
         sent: ack.sent.into_iter().map(|s| (s.edge as usize, s.rows)).collect(),
-        codes: ack.codes.into_iter().collect(),
+        codes,
+        counts,
     })
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
+
+    use conveyor_model::facts::TaskCounts;
+    use conveyor_model::manifest::TaskAck;
 
     use super::*;
 
@@ -295,6 +300,7 @@ mod tests {
                 ack: Box::new(ack),
                 sent: vec![(0, 5)],
                 codes: BTreeMap::from([("late".to_owned(), 2)]),
+                counts: TaskCounts { left_out: 1, ..TaskCounts::default() },
             },
             Report::SourceEnded { task, whole: true },
             Report::Published { member: 0, epoch: Epoch(9) },

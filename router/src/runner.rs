@@ -209,7 +209,7 @@ impl Job {
                 } else {
                     too_many_failed(&self.plan, driver.counters())
                 };
-                match failure.or_else(|| conveyor_epoch::step_ratio::failure(&self.plan, driver.totals())) {
+                match failure.or_else(|| driver.step_ratio_failure()) {
                     Some(error) => driver.set_failed_at_end(&error).await,
                     None => driver.record_phase(Phase::Finished, &StopCause::Finished).await,
                 }

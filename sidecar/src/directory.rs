@@ -192,6 +192,7 @@ mod tests {
             forget: Forget::default(),
             placement: Wishes::default(),
             schemas: Default::default(),
+            facts: Default::default(),
         };
         let (first, second) =
             (store.put_plan(&plan(1)).await.unwrap(), store.put_plan(&plan(2)).await.unwrap());

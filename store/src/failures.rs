@@ -1,9 +1,12 @@
 //! What a pipeline's store knows about its dead letters: the plans under which rows failed, and the state of replays.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use conveyor_model::manifest::{Manifest, ManifestRef};
 use conveyor_model::state::{ReplayState, StateRef};
 use conveyor_model::{Epoch, Kind, PipelineId, Result};
+use conveyor_stored::state_key;
 use serde::{Deserialize, Serialize};
 
 use crate::objects::{self, Created};
@@ -29,7 +32,7 @@ pub struct FailedUnder {
 #[derive(Serialize, Deserialize)]
 struct Replayed {
     format: u32,
-    state: ReplayState,
+    state: BTreeMap<String, Vec<StateRef>>,
 }
 
 impl Store {
@@ -51,6 +54,7 @@ impl Store {
     /// # Errors
     /// If the store is unavailable. An equal record is added only once.
     pub async fn add_replay_state(&self, id: &PipelineId, state: ReplayState) -> Result<()> {
+        let state = state.into_iter().map(|(key, objects)| (state_key::text(&key), objects)).collect();
         let bytes = store::to_json("state of a replay", &Replayed { format: FORMAT, state })?;
         let mut number = 0;
         loop {
@@ -80,7 +84,8 @@ impl Store {
     ) -> Result<Option<ReplayState>> {
         let key = paths::replay_state(&id.original(), number);
         let Some(bytes) = self.objects.get(&key).await? else { return Ok(None) };
-        Ok(Some(self.parse::<Replayed>("state of a replay", &key, &bytes, FORMAT)?.state))
+        let Replayed { state, .. } = self.parse("state of a replay", &key, &bytes, FORMAT)?;
+        Ok(Some(state.into_iter().map(|(text, objects)| (state_key::parse(&text), objects)).collect()))
     }
 
     /// Marks the plan of an epoch that has dead letters, before it commits.

@@ -19,7 +19,7 @@ mod missing_input;
 mod newest;
 mod objects;
 mod paths;
-mod plan_bytes;
+mod plans;
 mod receipts;
 mod repairs;
 mod reset_targets;
@@ -41,6 +41,8 @@ pub use backups::Backups;
 #[doc(hidden)]
 pub use conveyor_objects::StoreLocation as Place;
 pub use conveyor_objects::{EnvSecrets, StoreLocation, StoreOptions, set_temporary_folders};
+pub use conveyor_stored::plan::{from_json as plan_from_json, to_json as plan_to_json};
+pub use conveyor_stored::{edge_name as stored_edge_name, state_key as stored_state_key};
 pub use dlq::{DeadLetterReader, DeadLetterStore};
 pub use ended_replays::EndedReplay;
 pub use failures::FailedUnder;

@@ -21,7 +21,7 @@ impl Store {
         let newest = listed.map(|(key, _)| key).filter(|key| paths::manifest_epoch(key).is_some()).max();
         let Some(key) = newest else { return Ok(None) };
         let Some(bytes) = self.objects.get(&key).await? else { return Ok(None) };
-        let manifest = self.parse_manifest(&key, &bytes)?;
+        let manifest = self.parse_manifest("manifest", &key, &bytes)?;
         Ok(Some((ManifestRef { key, sha256: sha256(&bytes) }, manifest)))
     }
 }

@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use conveyor_model::cold_sort::ColdSort as _;
-use conveyor_model::facts::RunCounts;
-use conveyor_model::manifest::{FORMAT, Manifest, ManifestRef, Manifests as _};
+use conveyor_model::manifest::{Manifest, ManifestRef, Manifests as _};
 use conveyor_model::{Error, PipelineId, Result, Watermark};
 use serde::{Deserialize, Serialize};
 
@@ -68,8 +67,8 @@ impl Store {
         for (key, _) in self.objects.list(&folder).await? {
             let Some(name) = key[folder.len()..].strip_suffix(".json").map(paths::decode) else { continue };
             let Some(bytes) = self.objects.get(&key).await? else { continue };
-            let manifest: Manifest =
-                self.parse("savepoint", &key, &bytes, FORMAT).map_err(|e| e.help("delete this object"))?;
+            let manifest =
+                self.parse_manifest("savepoint", &key, &bytes).map_err(|e| e.help("delete this object"))?;
             all.push(Savepoint { name, reference: ManifestRef { key, sha256: sha256(&bytes) }, manifest });
         }
         all.cold_sort_by_key(|one| one.manifest.epoch);
@@ -114,8 +113,8 @@ impl Store {
             Err(error) if error.code() == codes::OBJECT_MISSING => return Ok(false),
             manifest => manifest?,
         };
-        let created =
-            self.objects.create(&paths::savepoint(id, name), to_json("savepoint", &manifest)?).await?;
+        let bytes = conveyor_stored::checkpoint::to_bytes(&manifest)?;
+        let created = self.objects.create(&paths::savepoint(id, name), bytes.into()).await?;
         // Garbage collection deletes a manifest, then lists the savepoints, then deletes state. If the manifest is still here, it sees this one.
         if created == Created::New && self.objects.size(&checkpoint.key).await?.is_none() {
             return self.delete_savepoint(id, name).await.map(|()| false);
@@ -145,11 +144,7 @@ impl Store {
         checkpoint: &ManifestRef,
         last: &Manifest,
     ) -> Result<()> {
-        let rows = |of: &Manifest| {
-            let mut totals = of.totals.clone();
-            RunCounts::remove(&mut totals);
-            (of.forgotten, totals.values().map(|rows| rows.rows_in).sum::<u64>())
-        };
+        let rows = |of: &Manifest| (of.forgotten, of.totals.values().map(|rows| rows.rows_in).sum::<u64>());
         let all = self.savepoints(id).await?;
         let newest = all.iter().rfind(|one| is_automatic(&one.name) && one.name.starts_with(RUN_END.0));
         let precedes_edit =

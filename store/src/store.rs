@@ -13,13 +13,14 @@ use conveyor_model::rebuild::Receipt;
 use conveyor_model::reset::{ResetTargets, Superseded};
 use conveyor_model::source::InputFiles;
 use conveyor_model::state::{ReplayState, StateRef, StateStore};
-use conveyor_model::{Epoch, Error, Incarnation, Kind, PipelineId, Result, TaskId, nested};
+use conveyor_model::{Epoch, Error, Incarnation, PipelineId, Result, TaskId, nested};
 use conveyor_objects::StoreLocation;
+use conveyor_stored::checkpoint;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
 use crate::objects::{self, Objects};
-use crate::{clean, codes, holder, paths, plan_bytes};
+use crate::{clean, codes, holder, paths};
 
 /// Prefix of a checksum that is a CRC-32 rather than SHA-256.
 const CRC32: &str = "crc32:";
@@ -90,56 +91,8 @@ impl Store {
         Ok(self.id().await?.unwrap_or_default())
     }
 
-    /// Writes a plan under its content hash, so the same plan always gets the same reference.
-    pub async fn put_plan(&self, plan: &Plan) -> Result<ManifestRef> {
-        let bytes = plan_bytes::of(plan)?;
-        let reference = Self::reference_to(plan, &bytes);
-        let create = || objects::create_same(self.objects.as_ref(), &reference.key, bytes.clone());
-        let mut created = create().await;
-        if created.as_ref().is_err_and(|e| e.code() == codes::OBJECT_EXISTS) {
-            // The key is a content hash, so the existing object must be damaged.
-            self.objects.delete(&reference.key).await?;
-            created = create().await;
-        }
-        created.map_err(|e| e.in_pipeline(&plan.pipeline))?;
-        Ok(reference)
-    }
-
-    /// The reference that a plan has once it is written.
-    ///
-    /// # Errors
-    /// If the plan cannot be written as JSON.
-    pub fn reference_of(plan: &Plan) -> Result<ManifestRef> {
-        Ok(Self::reference_to(plan, &plan_bytes::of(plan)?))
-    }
-
-    fn reference_to(plan: &Plan, bytes: &[u8]) -> ManifestRef {
-        let sha256 = sha256(bytes);
-        ManifestRef { key: paths::plan(&plan.pipeline, &sha256), sha256 }
-    }
-
-    /// Reads a plan and checks its hash.
-    ///
-    /// # Errors
-    /// `Corrupt` if the hash differs or the object is gone; `format-unknown` if a newer version wrote it.
-    pub async fn get_plan(&self, reference: &ManifestRef) -> Result<Plan> {
-        let bytes = self.verified("plan", &reference.key, &reference.sha256, None).await.map_err(|e| match e.kind() {
-            Kind::Corrupt => e.help(
-                "apply the pipeline's manifest again, which rewrites the plan; if the manifest has changed since, \
-                 only a reset (`apply --reset`) can continue without it",
-            ),
-            _ => e,
-        })?;
-        self.parse_plan(&reference.key, &bytes)
-    }
-
-    /// Generic code in an `async fn` is compiled in each crate that awaits it. So the two large parsers have plain functions.
-    fn parse_plan(&self, key: &str, bytes: &[u8]) -> Result<Plan> {
-        self.parse("plan", key, bytes, conveyor_model::plan::NEWEST)
-    }
-
-    pub(crate) fn parse_manifest(&self, key: &str, bytes: &[u8]) -> Result<Manifest> {
-        self.parse("manifest", key, bytes, conveyor_model::manifest::FORMAT)
+    pub(crate) fn parse_manifest(&self, what: &str, key: &str, bytes: &[u8]) -> Result<Manifest> {
+        self.parse_with(what, key, bytes, conveyor_model::manifest::FORMAT, checkpoint::from_bytes)
     }
 
     /// The plan under which a committed epoch of a pipeline was made, if that was another version than `version`.
@@ -189,7 +142,13 @@ impl Store {
     }
 
     /// Reads an object and checks it against what its reference says.
-    async fn verified(&self, what: &str, key: &str, hash: &str, length: Option<u64>) -> Result<Bytes> {
+    pub(crate) async fn verified(
+        &self,
+        what: &str,
+        key: &str,
+        hash: &str,
+        length: Option<u64>,
+    ) -> Result<Bytes> {
         let found = match key.strip_prefix(INLINE) {
             Some(text) => BASE64_URL_SAFE.decode(text).ok().map(Bytes::from),
             None => self.objects.get(key).await?,
@@ -219,6 +178,18 @@ impl Store {
         bytes: &[u8],
         known: u32,
     ) -> Result<T> {
+        self.parse_with(what, key, bytes, known, nested::from_json)
+    }
+
+    /// Checks that an object has a format up to `known`, and reads it.
+    pub(crate) fn parse_with<T>(
+        &self,
+        what: &str,
+        key: &str,
+        bytes: &[u8],
+        known: u32,
+        read: fn(&[u8]) -> serde_json::Result<T>,
+    ) -> Result<T> {
         #[derive(serde::Deserialize)]
         struct Format {
             format: u32,
@@ -232,7 +203,7 @@ impl Store {
                 .in_split(format!("{}/{key}", self.objects.location()))
                 .help("it was written by another version of conveyor: run that version or a later one"));
         }
-        nested::from_json(bytes).map_err(bad)
+        read(bytes).map_err(bad)
     }
 
     fn corrupt(&self, code: &'static str, key: &str, why: String) -> Error {
@@ -247,7 +218,7 @@ impl Manifests for Store {
     async fn write(&self, manifest: &Manifest) -> Result<ManifestRef> {
         self.mark_failures(manifest).await.map_err(|e| e.in_pipeline(&manifest.pipeline))?;
         self.mark_replay(manifest).await?;
-        let bytes = to_json("manifest", manifest)?;
+        let bytes = Bytes::from(checkpoint::to_bytes(manifest)?);
         let sha256 = sha256(&bytes);
         let key = paths::manifest(&manifest.pipeline, manifest.epoch, manifest.incarnation);
         let written = objects::create_same(self.objects.as_ref(), &key, bytes).await;
@@ -258,7 +229,7 @@ impl Manifests for Store {
     async fn read(&self, pipeline: &PipelineId, reference: &ManifestRef) -> Result<Manifest> {
         let read = async {
             let bytes = self.verified("manifest", &reference.key, &reference.sha256, None).await?;
-            let manifest: Manifest = self.parse_manifest(&reference.key, &bytes)?;
+            let manifest = self.parse_manifest("manifest", &reference.key, &bytes)?;
             if manifest.pipeline != *pipeline {
                 let why = format!("a manifest belongs to the pipeline {}", manifest.pipeline);
                 return Err(self.corrupt(codes::MANIFEST_FOREIGN, &reference.key, why));

@@ -74,7 +74,7 @@ async fn of_cluster(args: &Subject<'_>, name: &str) -> Result<Plan, Failure> {
     }
     let id = pipeline_id(name, args.files.namespace.as_deref().unwrap_or(NAMESPACE));
     let document = super::client(args.cluster)?.plan(&id).await?.value;
-    serde_json::from_value(document.plan).map_err(|e| {
+    conveyor_store::plan_from_json(document.plan).map_err(|e| {
         let error =
             Error::runtime(codes::PLAN_UNREADABLE, "the cluster's plan cannot be understood").because(e);
         error.help("is the cluster newer than this program?").into()

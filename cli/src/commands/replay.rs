@@ -111,7 +111,7 @@ async fn in_cluster(
     let storage = ClusterStorage::of(client, &plan.pipeline).await?;
     storage.check_store()?;
     check_folder(&storage, plan, registry)?;
-    let stored = serde_json::from_value(client.plan(&plan.pipeline).await?.value.plan).ok();
+    let stored = conveyor_store::plan_from_json(client.plan(&plan.pipeline).await?.value.plan).ok();
     let plan = &aligned(stored.as_ref(), plan.clone());
     let name = client.cluster().await?.value.cluster;
     let folder: String = name.chars().map(|c| if c.is_alphanumeric() { c } else { '_' }).collect();

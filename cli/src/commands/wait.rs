@@ -39,8 +39,9 @@ pub(super) async fn run(
     version: u64,
     within: Duration,
 ) -> Result<(), Failure> {
-    let values =
-        |plan: &PlanDocument| Plan::deserialize(&plan.plan).ok().and_then(|plan| plan.facts().parameters);
+    let values = |plan: &PlanDocument| {
+        conveyor_store::plan_from_json(plan.plan.clone()).ok().and_then(|plan| plan.facts.parameters)
+    };
     let first = client.plan(id).await.ok().filter(|plan| version > 0 && values(plan).is_some());
     let Some(first) = first else { return applied(client, id, within).await };
     let own = values(&first).filter(|_| first.version == version);

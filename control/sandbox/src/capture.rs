@@ -68,11 +68,7 @@ impl Capture {
     pub fn replace_sinks(&self, plan: &mut Plan, registry: &mut Registry) {
         registry.add_sink(self.clone());
         // There is no earlier output to replace or protect, so rows are shown even if others fail.
-        plan.update_facts(|facts| {
-            let is_script = facts.is_script;
-            *facts = PlanFacts::default();
-            facts.is_script = is_script;
-        });
+        plan.facts = PlanFacts { is_script: plan.facts.is_script, ..PlanFacts::default() };
         for node in &mut plan.nodes {
             if let NodeOutput::Sink(sink) = &mut node.output {
                 (sink.connector, sink.delivery) = (SPEC.name.to_owned(), Delivery::ExactlyOnce);

@@ -152,7 +152,8 @@ impl Committer for Writer {
             sha256: rows.staged.clone(),
             bytes: rows.bytes,
         };
-        let record = [(self.input.key.clone(), staged.iter().map(object).collect())];
+        let record =
+            [(conveyor_store::stored_state_key::parse(&self.input.key), staged.iter().map(object).collect())];
         self.store.add_replay_state(&self.input.pipeline, record.into()).await
     }
 }

@@ -147,7 +147,7 @@ impl Held<'_> {
         let name = input_name(&node.name, port);
         let input = Input {
             pipeline: self.plan.pipeline.clone(),
-            key: inbox_key(&name, checkpoint.forgotten),
+            key: conveyor_store::stored_state_key::text(&inbox_key(&name, checkpoint.forgotten)),
             step: step.clone(),
             is_right: port == Port::Right,
             watermark: self.acks(node).filter_map(|ack| ack.status?.watermark).max(),

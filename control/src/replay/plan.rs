@@ -137,8 +137,9 @@ impl Entry {
     /// The entry point for a row that failed in an edge's condition. It already took the other edges, unless
     /// it was recorded under the edge's own name, in which case it took none.
     fn branch(plan: &Plan, operator: &str) -> Option<Self> {
-        let exact = plan.edges.iter().position(|edge| edge.branch() == operator || edge.name == operator);
-        let index = exact.or_else(|| similar(plan, operator))?;
+        let name = conveyor_store::stored_edge_name::current(edge_name(operator));
+        let exact = plan.edges.iter().position(|edge| edge.name == name);
+        let index = exact.or_else(|| similar(plan, &name))?;
         let entry = Self::after(plan.node(plan.edges[index].from));
         Some(match FailedAt::parse(operator) {
             FailedAt::Condition(_) => {
@@ -165,8 +166,8 @@ fn edge_name(operator: &str) -> &str {
 }
 
 /// Finds the same branch after an upstream edit: the only edge to it, or the only one from the same step.
-fn similar(plan: &Plan, operator: &str) -> Option<usize> {
-    let name = EdgeName::parse(edge_name(operator));
+fn similar(plan: &Plan, edge: &str) -> Option<usize> {
+    let name = EdgeName::parse(edge);
     let (from, to) = name.ends()?;
     let leads_there = |edge: &Edge| plan.node(edge.to).name == to && edge.port() != Port::Partial;
     let there: Vec<usize> = (0..plan.edges.len()).filter(|&e| leads_there(&plan.edges[e])).collect();
@@ -251,6 +252,7 @@ pub fn derive(plan: &Plan, entry: &Entry, id: PipelineId, file: String, registry
     let steps = derived.nodes.iter_mut().flat_map(|node| &mut node.steps);
     steps.filter(|step| step.folds_rows()).for_each(|step| step.name.push_str(suffix));
     derived.pipeline = id;
+    derived.facts = plan.facts.of_replay();
     derived.mode = Mode::Job;
     for node in &mut derived.nodes {
         if let NodeOutput::Sink(sink) = &mut node.output
@@ -280,10 +282,11 @@ fn detach_source(plan: &mut Plan, schema: &SchemaRef, port: Port) {
         output: NodeOutput::Edges,
         schema: schema.clone(),
     };
+    let role = if port == Port::Right { EdgeRole::Right } else { EdgeRole::Main };
     let edge = Edge {
-        name: EdgeName::new(&source.name, &first.name)
-            .with_role(if port == Port::Right { EdgeRole::Right } else { EdgeRole::Main })
-            .to_string(),
+        name: EdgeName::new(&source.name, &first.name).with_role(role).to_string(),
+        role,
+        capacity: None,
         from: source.id,
         to: first.id,
         partition: Partition::Forward,

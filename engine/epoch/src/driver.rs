@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use conveyor_model::epoch::{Action, Coordinator, Event};
 use conveyor_model::facts::stop::StopCause;
+use conveyor_model::facts::{RunCounts, TaskCounts};
 use conveyor_model::log::{Command, Committed, Outcome, Phase, Refusal};
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::plan::Plan;
@@ -63,8 +64,12 @@ pub struct Driver {
     pending: Option<Epoch>,
     /// Rows since the first epoch, by node.
     totals: BTreeMap<String, RowCounters>,
-    /// `totals` are still those of the previous run of a job.
+    /// See [`Manifest::run`](conveyor_model::manifest::Manifest::run).
+    run: Option<RunCounts>,
+    /// `run` is still the previous run of a job.
     follows_a_run: bool,
+    /// See [`Manifest::missing_rows`](conveyor_model::manifest::Manifest::missing_rows).
+    missing_rows: BTreeMap<String, u64>,
     /// An earlier control loop has started the tasks.
     is_adopted: bool,
     /// Dead letters since the first epoch, by node and code.
@@ -98,6 +103,8 @@ struct State {
     sent: BTreeMap<TaskId, Vec<(usize, u64)>>,
     /// Dead letters by code, from the same acks.
     codes: BTreeMap<TaskId, BTreeMap<String, u64>>,
+    /// What else the tasks have counted in that epoch.
+    counts: BTreeMap<TaskId, TaskCounts>,
     begun_us: u64,
     deadline: Option<Instant>,
     /// How long the last epoch has collected acks.
@@ -149,6 +156,8 @@ impl Driver {
             epoch_size: EpochSize::new(Duration::from_millis(plan.checkpoint_interval_ms)),
             follows_a_run: start.manifest.as_ref().is_some_and(|m| m.finished),
             totals: start.manifest.as_ref().map(|m| m.totals.clone()).unwrap_or_default(),
+            run: start.manifest.as_ref().and_then(|m| m.run.clone()),
+            missing_rows: start.manifest.as_ref().map(|m| m.missing_rows.clone()).unwrap_or_default(),
             rejected: start.manifest.as_ref().map(|m| m.rejected.clone()).unwrap_or_default(),
             watermark: start.manifest.as_ref().and_then(|m| m.watermark),
             incarnation: start.incarnation,
@@ -290,10 +299,11 @@ impl Driver {
 
     async fn on_report(&mut self, report: Report) -> Result<()> {
         match report {
-            Report::Ack { epoch, ack, sent, codes } => {
+            Report::Ack { epoch, ack, sent, codes, counts } => {
                 if self.coordinator.collecting() == Some(epoch) {
                     self.state.sent.insert(ack.task, sent);
                     self.state.codes.insert(ack.task, codes);
+                    self.state.counts.insert(ack.task, counts);
                 }
                 self.feed(Event::Ack(epoch, ack)).await
             }
@@ -384,6 +394,7 @@ impl Driver {
             Action::Inject(epoch) => {
                 self.state.sent.clear();
                 self.state.codes.clear();
+                self.state.counts.clear();
                 self.state.begun_us = self.components.clock.monotonic_us();
                 self.state.deadline = Some(Instant::now() + self.timeout());
                 self.progress.send_modify(|p| p.inject = epoch);

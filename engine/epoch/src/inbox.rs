@@ -4,7 +4,6 @@
 
 use conveyor_model::facts::{FailedAt, StateKey};
 use conveyor_model::manifest::Manifest;
-pub use conveyor_model::markers::INBOX as PREFIX;
 use conveyor_model::plan::Port;
 use conveyor_model::state::{StateRef, StateStore};
 use conveyor_model::{Epoch, Error, PipelineId, Result};
@@ -21,15 +20,15 @@ pub fn input_name(step: &str, port: Port) -> String {
 }
 
 /// The key of an input's inbox. A reset, which forgets an epoch, starts new ones.
-pub fn key(input: &str, forgotten: Option<Epoch>) -> String {
-    StateKey::Inbox { reset: forgotten.unwrap_or_default(), input }.to_string()
+pub fn key(input: &str, forgotten: Option<Epoch>) -> StateKey {
+    StateKey::Inbox { reset: forgotten.unwrap_or_default(), input: input.to_owned() }
 }
 
 /// A position in an inbox.
 #[derive(Debug, Clone)]
 pub struct Cursor {
     /// See [`key`].
-    pub key: String,
+    pub key: StateKey,
     /// The number of the next record.
     pub next: u64,
 }

@@ -3,7 +3,6 @@
 use conveyor_model::Result;
 use conveyor_model::connector::{Purpose, Registry};
 use conveyor_model::manifest::{Manifest, Manifests};
-pub use conveyor_model::markers::abandoned;
 use conveyor_model::plan::{Node, Plan, SinkPlan};
 use conveyor_model::sink::Committer;
 

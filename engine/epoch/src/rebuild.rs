@@ -34,7 +34,7 @@ pub fn failure(plan: &Plan, totals: impl Fn(&str) -> RowCounters) -> Option<Erro
 /// The [`failure`] that a checkpoint of this plan records.
 pub fn failure_at(plan: &Plan, checkpoint: &Manifest) -> Option<Error> {
     let totals = |node: &str| checkpoint.totals.get(node).copied().unwrap_or_default();
-    let of_step = || crate::step_ratio::failure(plan, &checkpoint.totals);
+    let of_step = || crate::step_ratio::failure(plan, checkpoint.run.as_ref()?);
     (checkpoint.finished && is_rebuild(plan)).then(|| failure(plan, totals).or_else(of_step))?
 }
 
@@ -57,7 +57,7 @@ fn too_many(plan: &Plan, sink: &Node, totals: impl Fn(&str) -> RowCounters) -> O
 
 /// Finds rows of strict sources that are missing from the input of a step whose results depend on many rows.
 fn incomplete(plan: &Plan, totals: impl Fn(&str) -> RowCounters) -> Option<Error> {
-    let strict = plan.facts().strict_sources;
+    let strict = &plan.facts.strict_sources;
     let is_strict = |node: &&Node| upstream(plan, node).iter().any(|one| strict.contains(&one.id));
     plan.nodes.iter().find_map(|folding| {
         folding.steps.first().filter(|step| step.folds_rows() && step.op.keyword() != SORT)?;
@@ -83,7 +83,7 @@ pub(crate) fn unpublished(plan: &Plan, checkpoint: Option<&Manifest>) -> Vec<Nam
 pub(crate) fn carry(unpublished: &[NamedAck], next: &mut TaskAck) {
     if let Some(NamedAck { ack, .. }) = unpublished.iter().find(|earlier| earlier.ack.task == next.task) {
         next.staged.splice(..0, ack.staged.iter().cloned());
-        let is_staged = |key: &str| matches!(StateKey::parse(key), StateKey::StagedRows(_));
-        next.state.extend(ack.state.clone().into_iter().filter(|(key, _)| is_staged(key)));
+        next.state
+            .extend(ack.state.clone().into_iter().filter(|(key, _)| matches!(key, StateKey::StagedRows(_))));
     }
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use arrow::array::AsArray as _;
 use arrow::ipc::reader::StreamReader;
 use conveyor_model::facts::StateKey;
-pub use conveyor_model::markers::SOURCE_RECORDS as STEP;
 use conveyor_model::state::{StateRef, StateStore};
 use conveyor_model::{Error, Result};
 
@@ -22,11 +21,11 @@ pub const FORM: &str = "source-records/1";
 /// `Corrupt` if an object is damaged.
 pub async fn read(
     store: &dyn StateStore,
-    states: &BTreeMap<String, StateRef>,
+    states: &BTreeMap<StateKey, StateRef>,
 ) -> Result<Vec<(Arc<str>, Vec<u8>)>> {
     let (mut seen, mut entries) = (HashSet::<Arc<str>>::new(), Vec::new());
     let newest_first: Vec<_> =
-        state_parts::runs(states, &StateKey::SourceRecords.to_string()).into_iter().rev().flatten().collect();
+        state_parts::runs(states, &StateKey::SourceRecords).into_iter().rev().flatten().collect();
     for object in newest_first {
         let bytes = store.get(&object).await?;
         let batches = StreamReader::try_new(&bytes[..], None).map_err(damaged)?;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use arrow::array::BooleanArray;
 use bytes::Bytes;
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::facts::StateKey;
 use conveyor_model::plan::{Mode, Port};
 use conveyor_model::relational::RETRACTION;
 use conveyor_model::runs::{LaterRuns, Role};
@@ -48,6 +49,11 @@ pub type KeyNumbers = Vec<arrow::buffer::ScalarBuffer<i64>>;
 /// Over the operator's lifetime, `rows in + expanded + produced = rows emitted + rows failed + filtered + folded`
 /// must hold. Buffered rows that were not counted as folded must be emitted in [`Operator::on_end`] at the latest.
 pub trait Operator: Send {
+    /// The key of its state in checkpoints, if it runs as the step with this id.
+    fn state_key(&self, step: &str) -> StateKey {
+        StateKey::step(step)
+    }
+
     /// Returns a fetch that must complete before this batch is processed; an operator has no other way to
     /// wait. Called again after each fetch until it returns `None`.
     fn fetch(&mut self, _batch: &Batch) -> Result<Option<Fetch>> {

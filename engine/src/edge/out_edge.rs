@@ -101,8 +101,8 @@ impl OutEdge {
             overhead: overhead(edge.schema.fields().len()).min(edge.window_bytes / 16),
             least_rows,
             least_bytes: half(edge.window_bytes) / 2,
-            most_bytes: edge.capacity().map_or(u64::MAX, |_| half(edge.window_bytes)),
-            row_credit: match edge.capacity() {
+            most_bytes: edge.capacity.map_or(u64::MAX, |_| half(edge.window_bytes)),
+            row_credit: match edge.capacity {
                 Some(Capacity::Rows(rows)) => edge.window_bytes.div_ceil(rows),
                 _ => 0,
             },
@@ -253,13 +253,13 @@ mod tests {
     use super::*;
 
     /// The most rows that a channel holds, if its sender always fills it.
-    fn most_queued(name: &str, window_bytes: u64) -> usize {
+    fn most_queued(capacity: Option<Capacity>, window_bytes: u64) -> usize {
         let rows =
             RecordBatch::try_from_iter([("n", Arc::new(Int64Array::from_iter_values(0..8000)) as ArrayRef)])
                 .unwrap();
         let (schema, id) = (rows.schema(), NodeId(0));
         let edge = Edge {
-            name: name.into(),
+            name: "a->b".into(),
             from: id,
             to: id,
             partition: Partition::Forward,
@@ -267,6 +267,8 @@ mod tests {
             projection: None,
             schema: schema.clone(),
             window_bytes,
+            role: Default::default(),
+            capacity,
         };
         let node = Node {
             id,
@@ -313,9 +315,9 @@ mod tests {
 
     #[test]
     fn a_channel_holds_no_more_than_its_capacity() {
-        assert!(most_queued("a->b", 8 << 20) > 1000);
-        assert!((50..=100).contains(&most_queued("a->b#100-rows", 8 << 20)));
-        assert!((1..=2).contains(&most_queued("a->b#2-rows", 8 << 20)));
-        assert!((100..=4096 / 8).contains(&most_queued("a->b#4096-bytes", 4096)));
+        assert!(most_queued(None, 8 << 20) > 1000);
+        assert!((50..=100).contains(&most_queued(Some(Capacity::Rows(100)), 8 << 20)));
+        assert!((1..=2).contains(&most_queued(Some(Capacity::Rows(2)), 8 << 20)));
+        assert!((100..=4096 / 8).contains(&most_queued(Some(Capacity::Bytes(4096)), 4096)));
     }
 }

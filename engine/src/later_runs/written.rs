@@ -31,6 +31,7 @@ const KEYS: usize = 0;
 const ROWS: usize = 1;
 
 struct Written {
+    state_key: StateKey,
     key_columns: Vec<usize>,
     keys: KeyEncoder,
     /// `None` if rows cannot be compared.
@@ -65,13 +66,15 @@ pub(super) fn build(
     let schema = Arc::new(node.schema.project(&key_columns).map_err(kernel)?);
     let types: Vec<_> = schema.fields().iter().map(|field| type_name(field.data_type())).collect();
     let identity = serde_json::json!([sink.name, connector.target(&sink.config), key, types]);
-    let id = StateKey::Written(fnv1a(identity.to_string())).to_string();
+    let state_key = StateKey::Written(fnv1a(identity.to_string()));
+    let id = state_key.to_string();
     let kinds = [("keys", schema), ("rows", Arc::new(Schema::empty()))].map(|(name, schema)| StateKind {
         name: name.to_owned(),
         schema,
         key: key.clone(),
     });
     let written = Written {
+        state_key,
         key_columns,
         keys,
         rows: KeyEncoder::new(&node.schema, &all).ok(),
@@ -112,6 +115,10 @@ fn name_after(name: String, step: &Step) -> Option<String> {
 }
 
 impl Operator for Written {
+    fn state_key(&self, _: &str) -> StateKey {
+        self.state_key.clone()
+    }
+
     fn on_batch(&mut self, batch: Batch, out: &mut Emitter) -> Result<()> {
         let rows = self.rows.as_ref().map(|encoder| encoder.encode(batch.rows())).transpose()?;
         let (mut is_new, mut has_changed) = (Vec::new(), Vec::new());

@@ -117,11 +117,9 @@ impl HeldRows {
     }
 
     /// The log, for the state of an ack.
-    pub(super) fn objects(&self) -> BTreeMap<String, StateRef> {
+    pub(super) fn objects(&self) -> BTreeMap<StateKey, StateRef> {
         let all = self.log.iter().flat_map(|log| log.objects.iter().chain(&log.tail));
-        all.enumerate()
-            .map(|(number, object)| (StateKey::HeldRows(number).to_string(), object.clone()))
-            .collect()
+        all.enumerate().map(|(number, object)| (StateKey::HeldRows(number), object.clone())).collect()
     }
 
     async fn upload(&mut self) -> Result<()> {

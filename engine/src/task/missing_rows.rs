@@ -1,8 +1,6 @@
 //! Counts the rows that a task leaves out of results that follow changes, and those that are repaired (ADR 44).
 
-use std::collections::BTreeMap;
-
-use conveyor_model::facts::TaskCount;
+use conveyor_model::facts::TaskCounts;
 use conveyor_model::plan::Plan;
 use conveyor_model::relational::{CONSOLIDATE, RETRACTION, TABLE};
 use conveyor_model::results::{can_recompute, changing, first, starts_with};
@@ -28,26 +26,20 @@ impl MissingRowCounter {
     }
 
     /// Adds the rows that have failed in a step or in the condition of an edge.
-    pub(super) fn add_failed(&self, failed: &[(StepInfo, Failed)], counts: &mut BTreeMap<String, u64>) {
+    pub(super) fn add_failed(&self, failed: &[(StepInfo, Failed)], counts: &mut TaskCounts) {
         for (_, failed) in failed.iter().filter(|(step, _)| self.table.as_deref() != Some(&*step.id)) {
             let marks = failed.rows.origin().marks();
             let retracted = marks.map_or(0, |all| all.iter().filter(|mark| **mark == RETRACTION).count());
-            add(TaskCount::LeftOut, failed.count() - retracted as u64, counts);
-            add(TaskCount::Repaired, retracted as u64, counts);
+            counts.left_out += failed.count() - retracted as u64;
+            counts.repaired += retracted as u64;
         }
     }
 
-    pub(super) fn add_gaps(all: &[Gaps], counts: &mut BTreeMap<String, u64>) {
+    pub(super) fn add_gaps(all: &[Gaps], counts: &mut TaskCounts) {
         for gaps in all {
-            add(TaskCount::LeftOut, gaps.left_out, counts);
-            add(TaskCount::Repaired, gaps.repaired, counts);
-            add(TaskCount::Recomputed, gaps.is_recomputed.into(), counts);
+            counts.left_out += gaps.left_out;
+            counts.repaired += gaps.repaired;
+            counts.is_recomputed |= gaps.is_recomputed;
         }
-    }
-}
-
-fn add(count: TaskCount<'_>, rows: u64, counts: &mut BTreeMap<String, u64>) {
-    if rows > 0 {
-        *counts.entry(count.to_string()).or_default() += rows;
     }
 }

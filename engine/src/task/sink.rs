@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::array::UInt32Array;
+use conveyor_model::facts::StateKey;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::plan::Retry;
 use conveyor_model::progress::Progress;
@@ -102,7 +103,7 @@ impl Output {
     }
 
     /// The objects with the rows that [`Self::prepare`] has saved instead of staging them.
-    pub(crate) fn held_rows(&self) -> BTreeMap<String, StateRef> {
+    pub(crate) fn held_rows(&self) -> BTreeMap<StateKey, StateRef> {
         if let Output::Sink(sink) = self { sink.held.objects() } else { BTreeMap::new() }
     }
 

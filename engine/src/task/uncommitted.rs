@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use conveyor_model::facts::TaskCounts;
 use conveyor_model::manifest::StagedRef;
 use conveyor_model::{Epoch, RowCounters};
 
@@ -21,6 +22,7 @@ pub(crate) struct EpochTotals {
     pub(crate) uncommitted: u64,
     /// Dead letters by code.
     pub(crate) codes: BTreeMap<String, u64>,
+    pub(crate) counts: TaskCounts,
 }
 
 impl EpochTotals {
@@ -30,6 +32,7 @@ impl EpochTotals {
         self.dead_letters.extend(other.dead_letters.iter().cloned());
         self.uncommitted += other.uncommitted;
         add_codes(&mut self.codes, &other.codes);
+        self.counts.add(&other.counts);
         for &(edge, rows) in &other.sent {
             match self.sent.iter_mut().find(|(e, _)| *e == edge) {
                 Some((_, sum)) => *sum += rows,

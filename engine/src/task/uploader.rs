@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use conveyor_epoch::state_parts::part_key;
 use conveyor_epoch::{Backoff, store_wait};
+use conveyor_model::facts::{StateKey, TaskCounts};
 use conveyor_model::manifest::TaskAck;
 use conveyor_model::plan::Retry;
 use conveyor_model::progress::Report;
@@ -49,7 +49,7 @@ pub(crate) enum State {
 }
 
 /// The queue of a task's epochs, each with the states of its steps.
-pub(super) type UploadQueue = mpsc::UnboundedSender<(PendingAck, Vec<(String, State)>)>;
+pub(super) type UploadQueue = mpsc::UnboundedSender<(PendingAck, Vec<(StateKey, State)>)>;
 
 /// A task's ack for an epoch, before its state is uploaded.
 pub(crate) struct PendingAck {
@@ -57,6 +57,7 @@ pub(crate) struct PendingAck {
     pub(crate) ack: TaskAck,
     pub(crate) sent: Vec<(usize, u64)>,
     pub(crate) codes: BTreeMap<String, u64>,
+    pub(crate) counts: TaskCounts,
 }
 
 impl PendingAck {
@@ -66,8 +67,8 @@ impl PendingAck {
     /// None but those of an armed crash point.
     pub(crate) fn acknowledge(self, shared: &Shared) -> Result<()> {
         pass(failpoints::ACK_BEFORE)?;
-        let Self { epoch, ack, sent, codes } = self;
-        shared.report(Report::Ack { epoch, ack: Box::new(ack), sent, codes });
+        let Self { epoch, ack, sent, codes, counts } = self;
+        shared.report(Report::Ack { epoch, ack: Box::new(ack), sent, codes, counts });
         Ok(())
     }
 }
@@ -75,13 +76,13 @@ impl PendingAck {
 /// Uploads the state of one task.
 pub(crate) struct StateUploader {
     store: Store,
-    steps: BTreeMap<String, StepRuns>,
+    steps: BTreeMap<StateKey, StepRuns>,
     compactions: JoinSet<Compacted>,
 }
 
 /// A finished compaction: the step, the runs that it replaces, and the resulting run.
 struct Compacted {
-    step: String,
+    step: StateKey,
     first: u64,
     runs: usize,
     made: Result<Run>,
@@ -124,7 +125,7 @@ impl StateUploader {
         task: TaskId,
         name: Arc<str>,
         waiting: Waiting,
-        runs: BTreeMap<String, Vec<Run>>,
+        runs: BTreeMap<StateKey, Vec<Run>>,
     ) -> UploadQueue {
         let (sender, queue) = mpsc::unbounded_channel();
         let store = Store {
@@ -140,7 +141,7 @@ impl StateUploader {
         sender
     }
 
-    async fn run(mut self, mut queue: mpsc::UnboundedReceiver<(PendingAck, Vec<(String, State)>)>) {
+    async fn run(mut self, mut queue: mpsc::UnboundedReceiver<(PendingAck, Vec<(StateKey, State)>)>) {
         while let Some((mut pending, states)) = queue.recv().await {
             let (mut whole, shared) = (self.enqueue(states), self.store.shared.clone());
             // Only one epoch is pending at a time, so any with a newer one queued after it was aborted.
@@ -163,7 +164,7 @@ impl StateUploader {
     }
 
     /// Queues incremental changes for upload and returns the full snapshots.
-    fn enqueue(&mut self, states: Vec<(String, State)>) -> Vec<(String, StateCopy)> {
+    fn enqueue(&mut self, states: Vec<(StateKey, State)>) -> Vec<(StateKey, StateCopy)> {
         let mut whole = Vec::new();
         for (step, state) in states {
             match state {
@@ -176,19 +177,19 @@ impl StateUploader {
     }
 
     /// Uploads all pending state and lists it in the ack.
-    async fn upload(&mut self, ack: &mut TaskAck, whole: Vec<(String, StateCopy)>) -> Result<()> {
+    async fn upload(&mut self, ack: &mut TaskAck, whole: Vec<(StateKey, StateCopy)>) -> Result<()> {
         pass(failpoints::STATE_BEFORE)?;
         self.apply_compactions()?;
         for (step, state) in whole {
             let bytes = self.store.compute(move || state.write()).await?;
-            ack.state.insert(step.clone(), self.store.put(&step, bytes).await?);
+            ack.state.insert(step.clone(), self.store.put(&step.to_string(), bytes).await?);
         }
         for (step, parts) in &mut self.steps {
             parts.store(step, &self.store).await?;
             for (age, run) in parts.runs.iter().rev().enumerate() {
                 for (number, object) in run.run.objects.iter().enumerate() {
                     let is_head = age == 0 && number + 1 == run.run.objects.len();
-                    let key = if is_head { step.clone() } else { part_key(step, age, number) };
+                    let key = if is_head { step.clone() } else { step.part(age, number) };
                     ack.state.insert(key, object.clone());
                 }
             }
@@ -281,7 +282,7 @@ impl StepRuns {
     }
 
     /// Uploads the queued changes. Those that fail stay queued.
-    async fn store(&mut self, step: &str, store: &Store) -> Result<()> {
+    async fn store(&mut self, step: &StateKey, store: &Store) -> Result<()> {
         while let Some(upload) = self.waiting.front_mut() {
             let series = series(step, if upload.replaces { 'j' } else { 'n' }, upload.run.size);
             while !upload.store(&series, store).await? {}
@@ -322,7 +323,7 @@ impl PendingUpload {
 /// The name series for runs of about this size. The objects of one `kind` are first referenced in the order of
 /// their creation, which lets clean-up distinguish those that are no longer referenced from those not yet
 /// referenced (`store/src/clean.rs`). Earlier releases rely on runs of one size being compacted in that order.
-fn series(step: &str, kind: char, size: u64) -> String {
+fn series(step: &StateKey, kind: char, size: u64) -> String {
     format!("{step}#{kind}{}", size.max(1).ilog2())
 }
 

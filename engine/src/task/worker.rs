@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use conveyor_model::facts::PlanKind;
+use conveyor_model::facts::StateKey;
 use conveyor_model::plan::Port;
 use conveyor_model::progress::Progress;
 use conveyor_model::source::RecordChange;
@@ -81,7 +82,7 @@ pub(crate) struct Worker {
     refusals: Refusals,
     inboxes: Inboxes,
     /// Restored state runs, until the uploader takes them.
-    runs: BTreeMap<String, Vec<Run>>,
+    runs: BTreeMap<StateKey, Vec<Run>>,
     /// Changes of its source's records that the uploader has not taken; `None` if it keeps none.
     records: Option<Vec<RecordChange>>,
     /// The queue of the state uploader.
@@ -96,7 +97,7 @@ pub(crate) struct Parts {
     pub(crate) dead: DeadLetterOutput,
     pub(crate) chain: Chain,
     /// The state runs that its steps resume from.
-    pub(crate) runs: BTreeMap<String, Vec<Run>>,
+    pub(crate) runs: BTreeMap<StateKey, Vec<Run>>,
     pub(crate) time_order: Option<TimeOrder>,
     pub(crate) output: Output,
     pub(crate) inboxes: Vec<Inbox>,
@@ -391,7 +392,7 @@ impl Worker {
     /// Tells the join of a rebuild that one of its inputs is complete.
     pub(crate) fn end_input(&mut self, port: Port) -> Result<()> {
         let Some((info, join)) =
-            self.chain.operators().next().filter(|_| self.shared.facts.kind == PlanKind::Rebuild)
+            self.chain.operators().next().filter(|_| self.shared.plan.facts.kind == PlanKind::Rebuild)
         else {
             return Ok(());
         };

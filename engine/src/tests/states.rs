@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use conveyor_model::facts::StateKey;
 use conveyor_model::plan::{Mode, Partition, Plan};
 use conveyor_model::step::{Dedupe, Op};
 
@@ -31,7 +32,7 @@ fn unique(parallelism: u32) -> Plan {
 }
 
 /// State objects that the committed epoch names, by their key in the acks.
-fn named(world: &World) -> BTreeMap<(u32, String), String> {
+fn named(world: &World) -> BTreeMap<(u32, StateKey), String> {
     let committed = world.log.0.lock().committed.clone().expect("an epoch is committed");
     let manifest = world.store.manifests.lock()[&committed.manifest.key].clone();
     let states = manifest.tasks.into_iter().flat_map(|task| {

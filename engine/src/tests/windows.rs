@@ -6,7 +6,8 @@ use std::time::Duration;
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use conveyor_epoch::End;
 use conveyor_expr::Aggregates;
-use conveyor_model::plan::{EventTime, Mode, NodeInput, PARTIAL, Partition, Plan, RIGHT};
+use conveyor_model::facts::EdgeRole;
+use conveyor_model::plan::{EventTime, Mode, NodeInput, Partition, Plan};
 use conveyor_model::step::{LookupResult, NamedExpr, Op, Properties, Step};
 use conveyor_model::windows::{
     Aggregate, Emit, Grouping, Join, JoinTimes, JoinType, OnLate, Retention, TimeColumn, TimeCondition,
@@ -75,7 +76,8 @@ fn sums(sources: &[&str], times: EventTime) -> Plan {
     for source in (0..step.0).map(NodeId) {
         plan.edge(source, step, Partition::RoundRobin);
         let partial = plan.edge(source, step, Partition::RoundRobin);
-        partial.name.push_str(PARTIAL);
+        partial.name.push_str("#partial");
+        partial.role = EdgeRole::Partial;
         partial.schema = compiled.partial_schema(&[]);
     }
     plan.0
@@ -102,7 +104,8 @@ fn pairs(times: EventTime) -> Plan {
     (plan.0.nodes[1].steps, plan.0.nodes[1].schema) = (vec![cast], right.clone());
     plan.edge(NodeId(0), step, Partition::Hash(vec!["id".into()]));
     let edge = plan.edge(NodeId(1), step, Partition::Hash(vec!["id".into()]));
-    edge.name.push_str(RIGHT);
+    edge.name.push_str("#right");
+    edge.role = EdgeRole::Right;
     edge.schema = right;
     plan.0
 }
@@ -128,7 +131,7 @@ fn partial_rows(running: &TestRun) -> u64 {
         .snapshot()
         .edges
         .iter()
-        .filter(|edge| edge.name.ends_with(PARTIAL))
+        .filter(|edge| edge.name.ends_with("#partial"))
         .map(|edge| edge.rows)
         .sum()
 }

@@ -1,35 +1,12 @@
 //! The facts of a checkpoint, and of the acks that it is made from.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::fmt;
 
 use crate::Epoch;
 
-/// What [`Manifest::facts`](crate::manifest::Manifest::facts) reads.
-///
-/// No one writer knows them all: tasks add [`StateKey`]s to their acks, and the control loop adds [`RunCounts`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct CheckpointFacts {
-    /// If the checkpoint is a copy of a savepoint: the last epoch whose output stays.
-    pub restored: Option<Epoch>,
-    /// If it is such a copy: the names of the replays of dead letters that the rollback undoes.
-    pub undone_replays: BTreeSet<String>,
-    /// What the nodes have recorded, by their names.
-    pub nodes: BTreeMap<String, BTreeSet<NodeFact>>,
-    /// The counts of a job with `dlq.ratioOf: step`.
-    pub run: Option<RunCounts>,
-}
-
-impl CheckpointFacts {
-    /// Whether the node with this name has recorded a fact.
-    pub fn has(&self, node: &str, fact: NodeFact) -> bool {
-        self.nodes.get(node).is_some_and(|facts| facts.contains(&fact))
-    }
-}
-
 /// What a node records in each of its acks, so that nothing is inferred from an earlier plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum NodeFact {
     /// The step holds all that its main or left input has had since its state began.
     KeptLeft,
@@ -43,12 +20,11 @@ pub enum NodeFact {
     WholeAfter(Epoch),
 }
 
-/// What an entry of [`TaskAck::state`](crate::manifest::TaskAck::state) holds. `Display` gives its key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum StateKey<'a> {
+/// What an entry of [`TaskAck::state`](crate::manifest::TaskAck::state) holds. `Display` gives the name of its objects in the store.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StateKey {
     /// The newest object of the state of the step with this id.
-    Step(&'a str),
+    Step(String),
     /// The newest object of a source's records.
     SourceRecords,
     /// The newest object of the keys that a sink has upserted. The number is a hash of its target and its key columns.
@@ -56,14 +32,14 @@ pub enum StateKey<'a> {
     /// A further object of a state.
     Part {
         /// The key of the state's newest object.
-        head: &'a str,
+        head: Box<StateKey>,
         /// The object's run, counted from the newest.
         age: usize,
         /// The object's index in its run.
         number: usize,
     },
     /// A sink's staged rows, in the object with this name.
-    StagedRows(&'a str),
+    StagedRows(String),
     /// One of the numbered objects with the rows of a sink's open files.
     HeldRows(usize),
     /// The position in the inbox of a step's input.
@@ -71,23 +47,49 @@ pub enum StateKey<'a> {
         /// The last epoch before the latest reset, which starts new inboxes.
         reset: Epoch,
         /// The name of the input.
-        input: &'a str,
+        input: String,
     },
-    /// [`CheckpointFacts::restored`]. The object is not read.
-    Restored(Epoch),
-    /// One of [`CheckpointFacts::undone_replays`]. The object is not read.
-    UndoneReplay(&'a str),
+    /// Nothing. It makes an otherwise empty [record of a replay](crate::state::ReplayState) differ from those with other numbers.
+    Placeholder(u64),
     /// A fact of the task's node. The object is not read.
     Fact(NodeFact),
 }
 
-impl<'a> StateKey<'a> {
+impl StateKey {
+    /// The key of the state of the step with this id.
+    pub fn step(id: &str) -> Self {
+        Self::Step(id.to_owned())
+    }
+
+    /// The key of a further object of this state.
+    #[must_use]
+    pub fn part(&self, age: usize, number: usize) -> Self {
+        Self::Part { head: Box::new(self.clone()), age, number }
+    }
+
     /// The id of the step whose state the object belongs to.
-    pub fn step(self) -> Option<&'a str> {
+    pub fn step_id(&self) -> Option<&str> {
         match self {
             Self::Step(id) => Some(id),
-            Self::Part { head, .. } => Self::parse(head).step(),
+            Self::Part { head, .. } => head.step_id(),
             _ => None,
+        }
+    }
+}
+
+impl fmt::Display for StateKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Step(id) => f.write_str(id),
+            Self::SourceRecords => f.write_str("source-records:"),
+            Self::Written(hash) => write!(f, "written:{hash:016x}"),
+            Self::Part { head, .. } => head.fmt(f),
+            Self::StagedRows(_) => f.write_str("staged-rows:"),
+            Self::HeldRows(_) => f.write_str("held-rows:"),
+            Self::Inbox { reset, input } => write!(f, "inbox:{reset}:{input}"),
+            Self::Placeholder(number) => write!(f, "placeholder:{number}"),
+            Self::Fact(NodeFact::WholeAfter(epoch)) => write!(f, "fact:WholeAfter-{epoch}"),
+            Self::Fact(fact) => write!(f, "fact:{fact:?}"),
         }
     }
 }
@@ -97,7 +99,6 @@ impl<'a> StateKey<'a> {
 /// Its position is `done`, and the engine keeps the subtask's greatest event time in it. Releases that know no
 /// records take it for a split that has disappeared, and stop instead of reading everything again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RecordsSplit {
     /// The number of the subtask.
     pub subtask: u32,
@@ -112,7 +113,6 @@ impl RecordsSplit {
 
 /// How many rows have failed at each stage in one run of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RunCounts {
     /// The last epoch before the run.
     pub after: Epoch,
@@ -136,7 +136,6 @@ impl RunCounts {
 
 /// A part of a plan whose failures are counted separately.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Stage {
     /// The connector, the service and the edge conditions of the node with this name.
     Node(String),
@@ -155,7 +154,6 @@ impl Stage {
 
 /// The counts of one [`Stage`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Failures {
     /// The rows that have reached the stage.
     pub reached: u64,
@@ -163,28 +161,31 @@ pub struct Failures {
     pub failed: u64,
 }
 
-/// What a number among the error codes of a task's report counts. `Display` gives its key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum TaskCount<'a> {
-    /// The dead letters with this error code.
-    Code(&'a str),
-    /// The rows that have reached the step with this id.
-    Reached(&'a str),
-    /// The rows that have failed in the step with this id.
-    Failed(&'a str),
+/// What a task counts in an epoch beside its rows and its dead letters.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TaskCounts {
+    /// In a job with `dlq.ratioOf: step`: the rows that have reached each step of the task's chain, by its id.
+    pub reached: BTreeMap<String, u64>,
+    /// In such a job: the rows that have failed, by the id of their step.
+    pub failed: BTreeMap<String, u64>,
     /// The rows that have failed, and are therefore left out of a result that follows changes.
-    LeftOut,
+    pub left_out: u64,
     /// The rows that were left out of such a result, and have been changed or deleted since.
-    Repaired,
-    /// The steps that have computed such a result from the start, which counts its failed rows again.
-    Recomputed,
+    pub repaired: u64,
+    /// A step has computed such a result from the start, which counts its failed rows again.
+    pub is_recomputed: bool,
 }
 
-/// The rows that are left out of results at a checkpoint, because they have failed and their source still has them.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct MissingRows {
-    /// By the id of the last step that follows changes and that they have reached.
-    pub steps: BTreeMap<String, u64>,
+impl TaskCounts {
+    /// Adds the counts of another epoch.
+    pub fn add(&mut self, other: &Self) {
+        for (sums, more) in [(&mut self.reached, &other.reached), (&mut self.failed, &other.failed)] {
+            for (id, rows) in more {
+                *sums.entry(id.clone()).or_default() += rows;
+            }
+        }
+        self.left_out += other.left_out;
+        self.repaired += other.repaired;
+        self.is_recomputed |= other.is_recomputed;
+    }
 }

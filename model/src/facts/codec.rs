@@ -1,12 +1,9 @@
-//! Maps facts to the released structs and back. `docs/storage.md` lists the stored forms, which never change.
+//! The forms of the facts that travel inside schemas, positions and texts. `docs/storage.md` lists those that are stored.
 
-mod checkpoint;
 pub(super) mod config;
-mod edge;
-pub mod markers;
+mod markers;
 mod message;
-mod plan;
-pub mod plan_options;
+mod position;
 pub(super) mod schema;
 mod stop;
 #[cfg(test)]

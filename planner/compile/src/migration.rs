@@ -264,7 +264,7 @@ pub async fn migrate(
 /// Whether `new` is the plan of the manifest that `old` was stored for.
 fn is_unedited(old: &Plan, new: &Plan) -> Result<bool> {
     let leaves_postgres =
-        old.facts().dialect == SqlDialect::Postgres && new.facts().dialect != SqlDialect::Postgres;
+        old.facts.dialect == SqlDialect::Postgres && new.facts.dialect != SqlDialect::Postgres;
     Ok(!leaves_postgres && without_forget(old)? == without_forget(new)?)
 }
 
@@ -312,16 +312,16 @@ pub fn fingerprint(plan: &Plan) -> Result<String> {
     Ok(hex(&digest))
 }
 
-/// A plan's stored form, without its list of discarded state, and without [`Omitted`]: plans of
+/// A plan as JSON, without its format, without its list of discarded state, and without [`Omitted`]: plans of
 /// earlier releases lack that, and are still the same plans.
 fn without_forget(plan: &Plan) -> Result<serde_json::Value> {
-    let mut plan = Plan { forget: Forget::default(), ..plan.clone() };
+    let mut plan = Plan { format: conveyor_model::level::NEWEST, forget: Forget::default(), ..plan.clone() };
     // Earlier releases stored PostgreSQL's dialect as DuckDB's, and an upgrade is no edit.
-    if plan.facts().dialect == SqlDialect::Postgres {
-        plan.update_facts(|facts| facts.dialect = SqlDialect::DuckDb);
+    if plan.facts.dialect == SqlDialect::Postgres {
+        plan.facts.dialect = SqlDialect::DuckDb;
     }
     // Earlier releases did not record it. Values that have an effect also show in the rest of the plan.
-    plan.update_facts(|facts| facts.parameters = None);
+    plan.facts.parameters = None;
     for node in &mut plan.nodes {
         if let NodeInput::Source(source) = &mut node.input {
             source.omitted = Omitted::default();

@@ -33,7 +33,7 @@ pub async fn prepare_start(
         save_run_end(store, targets.registry, &conveyor_epoch::read(log, &plan.pipeline).await?, plan)
             .await?;
     }
-    if plan.facts().uses_run_start {
+    if plan.facts.uses_run_start {
         let id = &plan.pipeline;
         let state = conveyor_epoch::read(log, &plan.pipeline).await?;
         let resumes =
@@ -152,7 +152,7 @@ async fn list_input(plan: &Plan, registry: &Registry, sampling: Sampling<'_>) ->
         listed.push((source, listing.version.clone()));
         versions.push(listing.version);
         // A frame has a new path in each run.
-        if !plan.facts().reads_frames {
+        if !plan.facts.reads_frames {
             files.merge(listing.files);
         }
     }

@@ -180,7 +180,7 @@ impl<'a> Checks<'a> {
         let mut tried = None;
         while !is_rebuild(plan)
             && let Some(state) = log.read(id).await?
-            && state.plan != Some(Store::reference_of(plan)?)
+            && !self.store.is_same_plan(state.plan.as_ref(), plan).await?
             && let Some(last) = state.committed.filter(|last| tried.replace(last.epoch) != Some(last.epoch))
         {
             match self.store.save_before_edit(id, state.version + 1, &last.manifest).await {

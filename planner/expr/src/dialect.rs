@@ -76,7 +76,7 @@ impl From<SqlDialect> for Dialect {
 impl Dialect {
     /// The dialect of SQL that is given later for the rows of a plan.
     pub fn of(plan: &Plan) -> Self {
-        let facts = plan.facts();
+        let facts = &plan.facts;
         Self { zone: facts.zone.as_deref().map_or(Zone::Utc, Zone::named), ..Self::from(facts.dialect) }
     }
 

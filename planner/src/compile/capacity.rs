@@ -1,7 +1,6 @@
 //! Divides a step's `capacity` among the channels that lead to it.
 
 use conveyor_model::credit::Capacity;
-use conveyor_model::facts::EdgeName;
 use conveyor_model::plan::{Partition, Plan};
 
 use super::flow::Vertex;
@@ -22,9 +21,7 @@ pub(super) fn apply(plan: &mut Plan, flow: &[Vertex], notes: &mut Vec<String>) {
         });
         let share = capacity.divided(senders.sum::<u64>() * u64::from(vertex.parallelism));
         for edge in plan.edges.iter_mut().filter(|edge| edge.to == node) {
-            let mut name = EdgeName::parse(&edge.name);
-            name.capacity = Some(share);
-            edge.name = name.to_string();
+            edge.capacity = Some(share);
             if let Capacity::Bytes(bytes) = share {
                 edge.window_bytes = edge.window_bytes.min(bytes);
             }

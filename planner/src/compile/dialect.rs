@@ -77,13 +77,11 @@ pub(super) fn store(plan: &mut Plan, graph: &Graph, catalog: &Catalog, notes: &m
     let mut steps = plan.nodes.iter().flat_map(|node| &node.steps);
     let uses_run_start = steps.any(|step| clock::is_used(&step.op))
         || plan.edges.iter().any(|edge| clock::is_used(&edge.when));
-    plan.update_facts(|facts| {
-        facts.dialect = dialect.sql();
-        facts.uses_run_start = uses_run_start;
-        if let Zone::Named(name) = &dialect.zone {
-            facts.zone = Some(name.to_string());
-        }
-    });
+    plan.facts.dialect = dialect.sql();
+    plan.facts.uses_run_start = uses_run_start;
+    if let Zone::Named(name) = &dialect.zone {
+        plan.facts.zone = Some(name.to_string());
+    }
     match (&dialect.zone, zone_of_sources(catalog)) {
         (Zone::Named(name), _) => {
             notes.push(format!("SQL and windows have the days of the time zone {name}"));

@@ -35,6 +35,8 @@ pub(crate) fn schema() -> SchemaRef {
 pub(crate) fn edge(from: &Node, sink: &Node, keys: Option<Vec<String>>, window_bytes: u64) -> Edge {
     Edge {
         name: EdgeName::new(&from.name, &sink.name).with_role(EdgeRole::DeadLetters).to_string(),
+        role: EdgeRole::DeadLetters,
+        capacity: None,
         from: from.id,
         to: sink.id,
         partition: keys.map_or(Partition::RoundRobin, Partition::Hash),

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use arrow_schema::{Schema, SchemaRef};
 use conveyor_model::dropped::Omitted;
-use conveyor_model::facts::{ConfigFact, EdgeName, EdgeRole, SchemaFact};
+use conveyor_model::facts::{ConfigFact, EdgeName, EdgeRole, PlanFacts, SchemaFact};
 use conveyor_model::plan::{
     Edge, FORMAT, Forget, LookupPlan, Node, NodeInput, NodeOutput, Partition, Plan, SinkPlan, SourcePlan,
 };
@@ -86,11 +85,11 @@ pub(crate) fn emit(
         forget: Forget::default(),
         placement: graph.placement.clone(),
         schemas: graph.schemas.numbers(),
+        facts: PlanFacts { trash_keep_ms: graph.trash_keep_ms, ..PlanFacts::default() },
     };
     if let Some(Link::Query(query)) = graph.steps.first().map(|step| step.body.link()) {
-        plan.update_facts(|facts| facts.is_script = query.is_script);
+        plan.facts.is_script = query.is_script;
     }
-    plan.update_facts(|facts| facts.trash_keep = graph.trash_keep_ms.map(Duration::from_millis));
     super::dialect::store(&mut plan, graph, catalog, notes);
     super::capacity::apply(&mut plan, &flow, notes);
     super::incremental::store(&mut plan, &flow, graph, catalog);
@@ -282,7 +281,14 @@ impl Emitter<'_> {
                 && let Some(schema) = aggregate::partial_schema(step, &input)
             {
                 let name = EdgeName::parse(&edge.name).with_role(EdgeRole::Partial).to_string();
-                self.edges.push(Edge { name, when: None, projection: None, schema, ..edge });
+                self.edges.push(Edge {
+                    name,
+                    role: EdgeRole::Partial,
+                    when: None,
+                    projection: None,
+                    schema,
+                    ..edge
+                });
             }
         }
         let takes_dead_letters = self.graph.dlq_sink.is_some_and(|sink| vertex.kind == Kind::Sink(sink));
@@ -305,11 +311,13 @@ impl Emitter<'_> {
         let (sent, from) = (&self.out[port.from], &self.nodes[self.node_of[port.from]]);
         let to = NodeId(self.nodes.len() as u32);
         let role = if port.right { EdgeRole::Right } else { EdgeRole::Main };
-        let is_parallel = |edge: &&Edge| edge.from == from.id && edge.to == to && edge.role() == role;
+        let is_parallel = |edge: &&Edge| edge.from == from.id && edge.to == to && edge.role == role;
         let mut name = EdgeName::new(&from.name, &vertex.id).with_role(role);
         name.number += self.edges.iter().filter(is_parallel).count();
         Edge {
             name: name.to_string(),
+            role,
+            capacity: None,
             from: from.id,
             to,
             partition: match keys {

@@ -62,9 +62,10 @@ pub(super) fn omitted(flow: &[Vertex], graph: &Graph, catalog: &Catalog) -> Vec<
                 .get(def.name.as_str())
                 .is_some_and(|of| of.must_keep_unplanned(&def.config))
         });
-        let mut omitted = Omitted { columns: !needed.contains(&fields.len()), members_of };
+        let mut omitted =
+            Omitted { columns: !needed.contains(&fields.len()), members_of, is_complete: false };
         if is_checked && graph.mode == Mode::Streaming && !needed.is_empty() {
-            omitted.set_complete();
+            omitted.is_complete = true;
         }
         Some(omitted)
     };

@@ -34,6 +34,8 @@ fn chain(widths: &[u32]) -> Plan {
         projection: None,
         schema: schema.clone(),
         window_bytes: 1 << 20,
+        role: Default::default(),
+        capacity: None,
     };
     Plan {
         format: FORMAT,
@@ -55,6 +57,7 @@ fn chain(widths: &[u32]) -> Plan {
         forget: Forget::default(),
         placement: Wishes::default(),
         schemas: Default::default(),
+        facts: Default::default(),
     }
 }
 

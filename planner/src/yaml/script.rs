@@ -24,7 +24,7 @@ pub(crate) const TEXT: &str = "script";
 
 /// Whether a node reads files of a script with `ignore_errors = true`.
 pub fn ignores_errors(plan: &Plan, node: &plan::Node) -> bool {
-    let facts = plan.facts();
+    let facts = &plan.facts;
     let reads_files = node.source().is_some_and(|source| source.name != ONE_ROW);
     facts.is_script && reads_files && !facts.strict_sources.contains(&node.id)
 }

@@ -42,7 +42,7 @@ fn a_plan_that_was_stored_without_the_postgres_dialect_is_unchanged() {
     let postgres = plan(&format!("{TEXT}  dialect: postgres\n"));
     assert_eq!(conveyor_expr::dialect::Dialect::of(&postgres).sql(), SqlDialect::Postgres);
     let mut released = postgres.clone();
-    released.schemas.remove("#dialect: postgres");
+    released.facts.dialect = SqlDialect::DuckDb;
     assert!(diff(Some(&released), &postgres).is_empty());
     assert!(!diff(Some(&postgres), &released).is_empty());
 }

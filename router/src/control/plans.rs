@@ -379,7 +379,7 @@ impl Control {
             Some(old) => self.drain_for_reset(&old, state, accept).await?,
             None => state,
         };
-        let reference = self.0.store.put_plan(plan).await?;
+        let reference = self.0.store.replace_plan(state.plan.as_ref(), plan).await?;
         let same = state.plan.as_ref() == Some(&reference);
         let at_us = self.0.clock.wall_us();
         let reset = (same && accept.reset).then(|| Command::Reset {
@@ -478,7 +478,7 @@ impl Control {
         };
         let old = match self.current_plan(&state).await {
             Err(lost) if lost.kind() == Kind::Corrupt => {
-                let same = state.plan.as_ref() == Some(&Store::reference_of(new)?);
+                let same = self.0.store.is_same_plan(state.plan.as_ref(), new).await?;
                 if !same && !accept.reset {
                     return Err(lost);
                 }

@@ -227,7 +227,7 @@ async fn plan(
     let committed = state.committed.map(|c| ObjectName { key: c.manifest.key, sha256: c.manifest.sha256 });
     let forgotten = state.forgotten.map(|epoch| epoch.0);
     let life = Some(state.life).filter(|life| !life.is_empty());
-    let plan = serde_json::to_value(&plan)
+    let plan = conveyor_store::plan_to_json(&plan)
         .map_err(|e| Error::runtime(codes::NOT_JSON, "the plan cannot be written as JSON").because(e))?;
     let folder = std::env::current_dir().ok().map(|folder| folder.display().to_string());
     let document = PlanDocument { version, plan, store, dead_letters, committed, forgotten, life, folder };

@@ -431,5 +431,11 @@ fn ack(task: TaskId, epoch: u64, finished: bool) -> Report {
         status: None,
         finished,
     };
-    Report::Ack { epoch: Epoch(epoch), ack: Box::new(ack), sent: Vec::new(), codes: BTreeMap::new() }
+    Report::Ack {
+        epoch: Epoch(epoch),
+        ack: Box::new(ack),
+        sent: Vec::new(),
+        codes: BTreeMap::new(),
+        counts: Default::default(),
+    }
 }

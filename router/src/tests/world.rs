@@ -299,6 +299,8 @@ pub(super) fn plan(name: &str, mode: Mode) -> Plan {
         projection: None,
         schema: schema.clone(),
         window_bytes: 1 << 20,
+        role: Default::default(),
+        capacity: None,
     };
     Plan {
         format: FORMAT,
@@ -324,5 +326,6 @@ pub(super) fn plan(name: &str, mode: Mode) -> Plan {
         forget: Forget::default(),
         placement: Default::default(),
         schemas: Default::default(),
+        facts: Default::default(),
     }
 }

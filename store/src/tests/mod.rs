@@ -7,11 +7,13 @@ mod failpoints;
 mod faults;
 mod integrity;
 mod lives;
+mod plans;
 mod rollback;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use conveyor_model::facts::StateKey;
 use conveyor_model::manifest::{Manifest, ManifestRef, Manifests, NamedAck, TaskAck};
 use conveyor_model::plan::{DlqPlan, Plan};
 use conveyor_model::state::StateRef;
@@ -61,7 +63,11 @@ fn manifest(epoch: u64, parent: Option<(u64, ManifestRef)>, state: &[StateRef]) 
         task: task(0),
         positions: BTreeMap::new(),
         whole: false,
-        state: state.iter().enumerate().map(|(n, s)| (format!("step{n}"), s.clone())).collect(),
+        state: state
+            .iter()
+            .enumerate()
+            .map(|(n, s)| (StateKey::Step(format!("step{n}")), s.clone()))
+            .collect(),
         staged: Vec::new(),
         dead_letters: Vec::new(),
         counters: RowCounters::default(),
@@ -84,6 +90,10 @@ fn manifest(epoch: u64, parent: Option<(u64, ManifestRef)>, state: &[StateRef]) 
         totals: BTreeMap::new(),
         rejected: BTreeMap::new(),
         forgotten: None,
+        restored: None,
+        undone_replays: Default::default(),
+        run: None,
+        missing_rows: Default::default(),
         written_us: 7,
     }
 }
@@ -109,6 +119,7 @@ fn plan() -> Plan {
         forget: Default::default(),
         placement: Default::default(),
         schemas: Default::default(),
+        facts: Default::default(),
     }
 }
 

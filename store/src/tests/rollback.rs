@@ -19,7 +19,7 @@ fn life() -> Life {
 
 fn keep(time: Duration) -> Retention {
     let mut plan = plan();
-    plan.update_facts(|facts| facts.trash_keep = Some(time));
+    plan.facts.trash_keep_ms = Some(time.as_millis() as u64);
     Retention::of(&plan)
 }
 

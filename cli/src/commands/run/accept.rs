@@ -123,7 +123,7 @@ impl Accepted {
         }
         for (node, mut held) in targets.holdings(before, state).await {
             // The run writes a report again.
-            if manifest.facts().has(&node, NodeFact::FullResult) {
+            if manifest.has_fact(&node, NodeFact::FullResult) {
                 continue;
             }
             let sink =
@@ -168,7 +168,7 @@ impl Accepted {
         checks.prepare(&self.state, &self.admitted).await?;
         checks.save_before_edit(node.log.as_ref(), &self.admitted).await?;
         let plan = &self.admitted.plan;
-        let version = if self.reset && self.state.plan != Some(Store::reference_of(plan)?) {
+        let version = if self.reset && !node.store.is_same_plan(self.state.plan.as_ref(), plan).await? {
             node.put_plan_and_reset(plan, self.state.version).await?
         } else {
             if self.reset {
@@ -222,7 +222,7 @@ pub(super) async fn check_identities(
     let (is_accepted, mut warnings) = (args.accept_state_loss || args.reset, Vec::new());
     for plan in loaded.compiled.iter().map(|compiled| &compiled.plan) {
         // Such a reset is expected to double nothing, but it would not replace the rows of an earlier name.
-        let replaces = is_rebuild(plan) || plan.facts().reset_replaces;
+        let replaces = is_rebuild(plan) || plan.facts.reset_replaces;
         warnings.extend(match args.accept_state_loss || args.reset && !replaces {
             true => renamed::warnings(&targets, Some(known), &loaded.objects, plan).await,
             false => renamed::check(&targets, known, &loaded.objects, plan).await?,

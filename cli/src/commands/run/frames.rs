@@ -53,7 +53,7 @@ pub(crate) async fn load(
     for compiled in &mut loaded.compiled {
         name_load(&mut compiled.plan, frames, registry).await;
     }
-    let zone = loaded.compiled.first().and_then(|only| only.plan.facts().zone);
+    let zone = loaded.compiled.first().and_then(|only| only.plan.facts.zone.clone());
     for node in loaded.compiled.iter().flat_map(|compiled| &compiled.plan.nodes) {
         if let NodeInput::Source(source) = &node.input
             && !registry.sources[source.connector.as_str()].can_read_again(&source.config)

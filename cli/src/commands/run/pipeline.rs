@@ -74,7 +74,7 @@ impl Start {
     /// The error of a job that has ended with too many dead letters.
     pub(super) fn ratio_error(&self, done: &Summary) -> Option<Error> {
         crate::summary::ratio_error(&self.plan, done)
-            .or_else(|| step_ratio::failure(&self.plan, &self.last.as_ref()?.totals))
+            .or_else(|| step_ratio::failure(&self.plan, self.last.as_ref()?.run.as_ref()?))
     }
 }
 
@@ -130,7 +130,7 @@ impl PipelineRun {
                 Windows::new(&plan, resources.registry, &done, &epoch, earlier.as_ref());
         }
         if done.finished
-            && plan.facts().ratio_of_step
+            && plan.facts.ratio_of_step
             && let Some(committed) = node.log.read(&self.id).await?.and_then(|state| state.committed)
         {
             let last = node.store.read(&self.id, &committed.manifest).await?;

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 
 use conveyor_model::hash::splitmix64;
 use conveyor_model::plan::Mode;
-use conveyor_model::source::RECORDS_POSITION;
 use serde_json::json;
 
 use super::epochs::{NONE, Pipeline, date, fill, gzip, ids, path, write};
@@ -25,7 +24,7 @@ async fn after_first_run() -> Pipeline {
 #[tokio::test]
 async fn positions_do_not_grow_with_the_files_and_an_epoch_saves_only_changes() {
     let mut pipeline = after_first_run().await;
-    assert!(pipeline.positions().keys().all(|id| id.starts_with(RECORDS_POSITION)));
+    assert!(pipeline.positions().keys().all(|id| id.starts_with("requires-a-newer-version-of-conveyor#")));
     assert_eq!(pipeline.records(), FILES);
     fill(&pipeline.input, FILES..FILES + 1);
     pipeline.start(Mode::Job).await.unwrap();

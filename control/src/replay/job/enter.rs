@@ -180,7 +180,7 @@ impl Replay<'_> {
         }
         let late = self.finish(step.reader, &id, step.era).await?;
         // Other sinks have the rows without the correction. Frames are gone after their run.
-        if is_recorded && source.is_some() && !entry.takes_records() && !self.plan.facts().reads_frames {
+        if is_recorded && source.is_some() && !entry.takes_records() && !self.plan.facts.reads_frames {
             self.observer.awaits_run();
         }
         if late > 0 {

@@ -199,6 +199,7 @@ impl Replay<'_> {
         for plan in [&mut then, &mut now] {
             self.relocate_letters(plan)?;
             plan.forget = Forget::default();
+            plan.format = conveyor_model::level::NEWEST;
         }
         Ok(then != now)
     }

@@ -279,7 +279,7 @@ impl Replay<'_> {
         let Some(committed) = committed.filter(|_| !steps.is_empty()) else { return Ok(()) };
         let epoch = self.node.store.read(&replay.pipeline, &committed.manifest).await?;
         let state: ReplayState =
-            steps.iter().map(|step| (step.clone(), state_of(&epoch, std::slice::from_ref(step)))).collect();
+            steps.iter().map(|step| (StateKey::step(step), state_of(&epoch, step))).collect();
         self.node.store.add_replay_state(&self.plan.pipeline, state).await
     }
 
@@ -369,9 +369,8 @@ impl Replay<'_> {
     }
 }
 
-/// The state objects of these steps.
-fn state_of(manifest: &Manifest, steps: &[String]) -> Vec<StateRef> {
-    let is_wanted = |key: &str| steps.iter().any(|step| StateKey::parse(key).step() == Some(step.as_str()));
+/// The state objects of the step with this id.
+fn state_of(manifest: &Manifest, step: &str) -> Vec<StateRef> {
     let all = manifest.tasks.iter().flat_map(|task| &task.ack.state);
-    all.filter(|(key, _)| is_wanted(key)).map(|(_, object)| object.clone()).collect()
+    all.filter(|(key, _)| key.step_id() == Some(step)).map(|(_, object)| object.clone()).collect()
 }

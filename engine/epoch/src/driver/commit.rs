@@ -1,10 +1,9 @@
 //! Commits an epoch (conservation check, manifest, log entry) and handles the steps after the commit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use conveyor_model::facts::RunCounts;
 use conveyor_model::log::{Command, Committed, Outcome, Refusal};
 use conveyor_model::manifest::{FORMAT, Manifest, ManifestRef, NamedAck, TaskAck};
 use conveyor_model::plan::{NodeOutput, Plan, Port};
@@ -16,7 +15,7 @@ use super::{Driver, refused, there};
 use crate::backoff::Backoff;
 use crate::conserve;
 use crate::failpoints::{self, pass};
-use crate::step_ratio::{self, is_error_code};
+use crate::step_ratio;
 
 /// How long sources may take to acknowledge the last epoch upstream.
 const ACKNOWLEDGE_WITHIN: Duration = Duration::from_secs(5);
@@ -72,8 +71,10 @@ impl Driver {
         let watermarks = watermarks(&self.plan, &manifest);
         self.unpublished = crate::rebuild::unpublished(&self.plan, Some(&manifest));
         (self.totals, self.follows_a_run) = (manifest.totals, false);
+        self.run = manifest.run;
+        self.missing_rows = manifest.missing_rows;
         self.rejected = manifest.rejected;
-        for (code, n) in self.state.codes.values().flatten().filter(|(code, _)| is_error_code(code)) {
+        for (code, n) in self.state.codes.values().flatten() {
             *self.state.dead_letters.entry(code.clone()).or_default() += n;
         }
         self.watermark = manifest.watermark;
@@ -98,11 +99,8 @@ impl Driver {
     fn manifest(&self, epoch: Epoch, mut acks: Vec<TaskAck>, finished: bool) -> Manifest {
         let plan = &self.plan;
         let mut totals = self.totals.clone();
-        if self.follows_a_run {
-            RunCounts::remove(&mut totals);
-        }
-        step_ratio::add(&mut totals, plan, epoch, &acks, &self.state.codes);
-        crate::missing_rows::add(&mut totals, plan, &self.state.codes);
+        let run_so_far = self.run.clone().filter(|_| !self.follows_a_run);
+        let run = step_ratio::add(run_so_far, plan, epoch, &acks, &self.state.counts);
         self.carried.complete(plan, &mut acks);
         for ack in &mut acks {
             let node = plan.node(ack.task.node);
@@ -125,10 +123,14 @@ impl Driver {
             epoch,
             parent: self.committed.as_ref().map(|c| (c.epoch, c.manifest.clone())),
             forgotten: self.forgotten,
+            restored: None,
+            undone_replays: BTreeSet::new(),
             tasks: tasks.collect(),
             watermark: Some(watermark).filter(|&w| w > Watermark::MIN).max(self.watermark),
             finished,
             totals,
+            run,
+            missing_rows: crate::missing_rows::add(self.missing_rows.clone(), plan, &self.state.counts),
             rejected: self.rejected_with_open(),
             written_us: self.components.clock.wall_us(),
         }
@@ -138,7 +140,7 @@ impl Driver {
     fn rejected_with_open(&self) -> BTreeMap<String, BTreeMap<String, u64>> {
         let mut all = self.rejected.clone();
         for (task, codes) in &self.state.codes {
-            for (code, rows) in codes.iter().filter(|(code, _)| is_error_code(code)) {
+            for (code, rows) in codes {
                 let of_node = all.entry(self.plan.node(task.node).name.clone()).or_default();
                 *of_node.entry(code.clone()).or_default() += rows;
             }

@@ -31,6 +31,11 @@ impl Driver {
         crate::rebuild::failure(&self.plan, |node| self.totals.get(node).copied().unwrap_or_default())
     }
 
+    /// The error of a finished job in which too many rows of a step have failed.
+    pub fn step_ratio_failure(&self) -> Option<Error> {
+        crate::step_ratio::failure(&self.plan, self.run.as_ref()?)
+    }
+
     /// Records that a job failed although all its rows are committed and published.
     pub async fn set_failed_at_end(&self, error: &Error) {
         self.note_phase(Phase::Failed, &StopCause::from(error), true).await;

@@ -39,6 +39,7 @@ impl PlanBuilder {
                 forget: Forget::default(),
                 placement: Default::default(),
                 schemas: Default::default(),
+                facts: Default::default(),
             },
             schema,
         )
@@ -110,6 +111,8 @@ impl PlanBuilder {
             projection: None,
             schema: self.1.clone(),
             window_bytes: 4096,
+            role: Default::default(),
+            capacity: None,
         });
         self.0.edges.last_mut().expect("an edge was just added")
     }

@@ -121,7 +121,7 @@ impl Members {
             let sent = if node == 0 { vec![(0, rows)] } else { Vec::new() };
             // One row of each epoch was late.
             let codes = if node == 0 { BTreeMap::from([("late".to_owned(), 1)]) } else { BTreeMap::new() };
-            self.say(Report::Ack { epoch, ack, sent, codes });
+            self.say(Report::Ack { epoch, ack, sent, codes, counts: Default::default() });
         }
     }
 
@@ -320,7 +320,13 @@ async fn a_manifest_has_the_positions_that_the_source_says_and_no_others_if_they
             for (node, positions) in [(0, positions.clone()), (1, Positions::new())] {
                 let ack = Box::new(TaskAck { positions, whole, finished: true, ..ack(node, 0, 0) });
                 let sent = if node == 0 { vec![(0, 0)] } else { Vec::new() };
-                members.say(Report::Ack { epoch, ack, sent, codes: BTreeMap::new() });
+                members.say(Report::Ack {
+                    epoch,
+                    ack,
+                    sent,
+                    codes: BTreeMap::new(),
+                    counts: Default::default(),
+                });
             }
             members.told(|p| p.committed == epoch).await;
             members.publish(epoch);

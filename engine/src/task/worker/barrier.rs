@@ -58,7 +58,7 @@ impl Worker {
         states.extend(self.inboxes.snapshot());
         if let Some(changes) = self.records.take() {
             let state = source_records::state(&changes, &self.shared.config.room)?;
-            states.push((StateKey::SourceRecords.to_string(), state));
+            states.push((StateKey::SourceRecords, state));
         }
         let share = self.shares.close(epoch);
         let staged_rows = crate::staging::objects(&share.staged);
@@ -75,7 +75,7 @@ impl Worker {
             finished: self.ended,
             status: self.chain.report_status(),
         };
-        let share = PendingAck { epoch, ack, sent: share.sent, codes: share.codes };
+        let share = PendingAck { epoch, ack, sent: share.sent, codes: share.codes, counts: share.counts };
         if states.is_empty() || planted("ack-before-state") {
             return share.acknowledge(&self.shared);
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use arrow::datatypes::Schema;
 use conveyor_epoch::Backoff;
 use conveyor_model::dead_letter::RowError;
+use conveyor_model::facts::StateKey;
 use conveyor_model::progress::Report;
 use conveyor_model::{Result, RowCounters};
 use tokio_util::task::AbortOnDropHandle;
@@ -41,7 +42,7 @@ impl Inboxes {
     }
 
     /// The positions, for a checkpoint.
-    pub(super) fn snapshot(&self) -> impl Iterator<Item = (String, State)> {
+    pub(super) fn snapshot(&self) -> impl Iterator<Item = (StateKey, State)> {
         let cursors = self.all.iter().map(|inbox| inbox.cursor.clone()).filter(|cursor| cursor.next > 0);
         cursors.map(|cursor| {
             (cursor.key, State::Whole(StateCopy::new(move || Ok(cursor.next.to_string().into()))))

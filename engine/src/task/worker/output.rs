@@ -1,6 +1,6 @@
 //! Takes the output of a task's chain to its edges or its sink, and to the dead letters.
 
-use conveyor_model::facts::{PlanKind, TaskCount};
+use conveyor_model::facts::PlanKind;
 use conveyor_model::progress::Report;
 use conveyor_model::{Batch, Frame, Result, RowCounters, Watermark};
 
@@ -41,7 +41,7 @@ impl Worker {
 
     /// Whether the rest of the input need not be read. Only a rebuild may skip it, because a later run would read it as new.
     pub(crate) fn has_enough(&self) -> bool {
-        self.chain.has_enough() && self.shared.facts.kind == PlanKind::Rebuild
+        self.chain.has_enough() && self.shared.plan.facts.kind == PlanKind::Rebuild
     }
 
     /// Takes over the watermark of the chain's output; true if it has advanced.
@@ -63,16 +63,18 @@ impl Worker {
 
     pub(super) async fn carry(&mut self, mut flow: Flow) -> Result<()> {
         flow.counters.filtered += self.drop_purged(&mut flow.failed)?;
-        if self.shared.facts.ratio_of_step {
-            let reached = flow.reached.iter().map(|(step, rows)| (TaskCount::Reached(step), *rows));
-            let failed = flow.failed.iter().map(|(step, rows)| (TaskCount::Failed(&step.id), rows.count()));
-            for (count, rows) in reached.chain(failed) {
-                *self.shares.open.codes.entry(count.to_string()).or_default() += rows;
+        if self.shared.plan.facts.ratio_of_step {
+            let counts = &mut self.shares.open.counts;
+            for (step, rows) in &flow.reached {
+                *counts.reached.entry(step.to_string()).or_default() += rows;
+            }
+            for (step, rows) in &flow.failed {
+                *counts.failed.entry(step.id.to_string()).or_default() += rows.count();
             }
         }
         if let Some(counter) = &self.missing_rows {
-            counter.add_failed(&flow.failed, &mut self.shares.open.codes);
-            MissingRowCounter::add_gaps(&flow.gaps, &mut self.shares.open.codes);
+            counter.add_failed(&flow.failed, &mut self.shares.open.counts);
+            MissingRowCounter::add_gaps(&flow.gaps, &mut self.shares.open.counts);
         }
         let Flow { batches, failed, counters: mut delta, .. } = flow;
         if delta.produced > 0 {
@@ -125,7 +127,7 @@ impl Worker {
             let filtered = filtered + self.drop_purged(&mut sent.failed)?;
             let mut delta = RowCounters { rows_out, filtered, expanded, unmatched, ..RowCounters::default() };
             if let Some(counter) = &self.missing_rows {
-                counter.add_failed(&sent.failed, &mut self.shares.open.codes);
+                counter.add_failed(&sent.failed, &mut self.shares.open.counts);
             }
             for (step, rows) in sent.failed {
                 delta.dead_letters += self.dead.typed(&step, rows).await?;

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use conveyor_epoch::reset::upstream;
 use conveyor_epoch::source_records;
 use conveyor_model::connector::Registry;
-use conveyor_model::facts::RunCounts;
 use conveyor_model::log::{PipelineState, What};
 use conveyor_model::manifest::Manifest;
 use conveyor_model::plan::{Mode, Node, Plan, SourcePlan};
@@ -188,9 +187,10 @@ async fn removed_source(
 
 /// The totals of a node stay when an edit removes it, until the next reset. The log keeps only the newest plans.
 fn has_rows_of_removed_nodes(manifest: &Manifest, plan: &Plan) -> bool {
-    let mut totals = manifest.totals.clone();
-    RunCounts::remove(&mut totals);
-    totals.iter().any(|(name, rows)| rows.rows_in > 0 && plan.nodes.iter().all(|node| node.name != *name))
+    manifest
+        .totals
+        .iter()
+        .any(|(name, rows)| rows.rows_in > 0 && plan.nodes.iter().all(|node| node.name != *name))
 }
 
 /// What a checkpoint has of a source's node.

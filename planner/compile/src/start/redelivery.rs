@@ -10,7 +10,7 @@ use crate::codes;
 
 pub(super) async fn check(checks: &Checks<'_>, request: Request<'_>) -> Result<()> {
     let Request { state, plan, registry, .. } = request;
-    if !plan.facts().refuses_redelivery || state.committed.is_none() {
+    if !plan.facts.refuses_redelivery || state.committed.is_none() {
         return Ok(());
     }
     let roles = Roles::of(plan, registry);

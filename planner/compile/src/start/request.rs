@@ -35,7 +35,7 @@ impl Request<'_> {
 
     /// Whether the job has `onReset: replace`.
     pub(super) fn reset_replaces(&self) -> bool {
-        self.plan.facts().reset_replaces
+        self.plan.facts.reset_replaces
     }
 
     pub(super) fn can_replace(&self, sink: &SinkPlan) -> bool {

@@ -259,7 +259,7 @@ impl Checks<'_> {
                     true => {
                         // The plan of the savepoint then removes the later output, and the report has promised the requested retention.
                         let mut first = base.clone();
-                        first.update_facts(|facts| facts.trash_keep = plan.facts().trash_keep);
+                        first.facts.trash_keep_ms = plan.facts.trash_keep_ms;
                         (first, Some(requested))
                     }
                     false => (plan, None),
@@ -271,7 +271,8 @@ impl Checks<'_> {
             refill(&mut plan, &refilled, saved.epoch);
         }
         effects::require_consent(&report, request).map_err(|e| e.in_pipeline(id))?;
-        report.version = state.version + u64::from(state.plan != Some(Store::reference_of(&plan)?));
+        let is_current = self.store.is_same_plan(state.plan.as_ref(), &plan).await?;
+        report.version = state.version + u64::from(!is_current);
         report.effects.extend(edit.as_ref().map(|_| {
             "the files that were open at the savepoint are published as they were; the new manifest follows as the next version".to_owned()
         }));
@@ -462,7 +463,7 @@ impl Restore {
             orders.record(checks, &self.plan.pipeline).await?;
         }
         let pipeline = self.plan.pipeline.clone();
-        let plan = checks.store.put_plan(&self.plan).await?;
+        let plan = checks.store.replace_plan(state.plan.as_ref(), &self.plan).await?;
         let put = Command::PutPlan {
             pipeline: pipeline.clone(),
             plan,
@@ -516,7 +517,7 @@ impl Restore {
             }
             let epoch = Epoch(state.next_epoch);
             propose(log, Command::BeginEpoch { pipeline: id.clone(), incarnation }).await?;
-            let plan = Some(store.put_plan(&self.base).await?);
+            let plan = Some(store.replace_plan(state.plan.as_ref(), &self.base).await?);
             let version = state.version - u64::from(self.plan != self.base);
             let copy = Manifest {
                 plan,

@@ -39,7 +39,7 @@ pub(super) async fn migrate(checks: &Checks<'_>, request: Request<'_>) -> Result
         let dead = dead_sinks(checks, state, &before, &migrated).await;
         let open = open_files::affected(&before, &migrated, registry).into_iter().map(str::to_owned);
         migrated.forget.steps.extend(open);
-        migrated.update_facts(|facts| facts.abandoned_sinks.extend(dead.into_iter().map(str::to_owned)));
+        migrated.forget.abandoned_sinks.extend(dead.into_iter().map(str::to_owned));
     }
     Ok(migrated)
 }

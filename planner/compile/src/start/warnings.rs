@@ -46,7 +46,7 @@ pub(super) async fn list(checks: &Checks<'_>, request: Request<'_>) -> Result<Ve
 fn unfinished_run(Request { state, old, plan, caller, .. }: Request<'_>) -> Option<Warning> {
     let is_running = matches!(state.visible_phase(), Phase::Pending | Phase::Running | Phase::Degraded);
     let has_other_values =
-        old.is_some_and(|old| is_rebuild(old) && old.facts().parameters != plan.facts().parameters);
+        old.is_some_and(|old| is_rebuild(old) && old.facts.parameters != plan.facts.parameters);
     (caller == Caller::Server && is_running && has_other_values).then(|| Warning {
         code: codes::RUN_UNFINISHED,
         message:

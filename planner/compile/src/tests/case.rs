@@ -173,7 +173,7 @@ pub(super) fn open_files(case: &mut Case) {
     case.both(|spec| spec["mode"] = json!("streaming"));
     case.edit_task = |task| {
         task.staged.clear();
-        task.state.insert(StateKey::HeldRows(0).to_string(), Store::inline_object(&[]));
+        task.state.insert(StateKey::HeldRows(0), Store::inline_object(&[]));
     };
 }
 

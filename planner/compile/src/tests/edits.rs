@@ -10,7 +10,7 @@ use super::world::{STARTS, World, admit, check, resume, row};
 use crate::codes;
 
 fn refuses_redelivery(case: &mut Case) {
-    case.edit_plan = |plan| plan.update_facts(|facts| facts.refuses_redelivery = true);
+    case.edit_plan = |plan| plan.facts.refuses_redelivery = true;
 }
 
 #[tokio::test(start_paused = true)]

@@ -23,7 +23,7 @@ fn claim_of_other_job(case: &mut Case) {
 }
 
 fn scripts(case: &mut Case) {
-    case.edit_plan = |plan| plan.update_facts(|facts| facts.is_script = true);
+    case.edit_plan = |plan| plan.facts.is_script = true;
 }
 
 fn unknown_connector(case: &mut Case) {

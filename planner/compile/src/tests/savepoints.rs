@@ -195,7 +195,7 @@ async fn a_savepoint_needs_its_plan_and_its_state() {
     let mut checkpoint = earlier(&world);
     let task = &mut checkpoint.tasks.last_mut().unwrap().ack;
     let object = world.store.put_rows(id, Incarnation(1), task.task, "rows", vec![0; 1 << 20].into()).await;
-    task.state.insert("rows".to_owned(), object.unwrap());
+    task.state.insert(conveyor_model::facts::StateKey::step("rows"), object.unwrap());
     save(&without_state, checkpoint).await;
     assert_eq!(continue_from(&without_state, "good", id, None).await.unwrap_err().kind(), Kind::Corrupt);
 }

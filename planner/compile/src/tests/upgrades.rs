@@ -8,9 +8,9 @@ use crate::migration::{fingerprint, migrate};
 #[tokio::test(start_paused = true)]
 async fn gaining_the_postgres_dialect_is_no_edit_but_leaving_it_is() {
     let World { case, store, registry, old: mut duckdb, .. } = World::new(&[]).await;
-    duckdb.update_facts(|facts| facts.dialect = SqlDialect::DuckDb);
+    duckdb.facts.dialect = SqlDialect::DuckDb;
     let mut postgres = duckdb.clone();
-    postgres.update_facts(|facts| facts.dialect = SqlDialect::Postgres);
+    postgres.facts.dialect = SqlDialect::Postgres;
     assert_eq!(fingerprint(&duckdb).unwrap(), fingerprint(&postgres).unwrap());
     for (old, new) in [(&duckdb, &postgres), (&postgres, &duckdb)] {
         let stored = migrate(&store, &registry, &case.state, Some(old), new.clone(), case.accept).await;

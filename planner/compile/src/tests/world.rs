@@ -90,7 +90,7 @@ pub(super) async fn admit(world: &World) -> Result<String> {
     assert!(!is_cleared(), "a check changes nothing");
     let admitted = admitted?;
     checks.prepare(state, &admitted).await?;
-    let facts = admitted.plan.facts();
+    let facts = &admitted.plan.forget;
     let effects = [
         is_cleared().then_some("clears"),
         (!admitted.stale_targets.is_empty()).then_some("lacks rows"),
@@ -185,6 +185,10 @@ impl World {
             finished,
             totals: self.old.nodes.iter().map(|node| (node.name.clone(), counters)).collect(),
             rejected: BTreeMap::new(),
+            restored: None,
+            undone_replays: Default::default(),
+            run: None,
+            missing_rows: Default::default(),
             written_us: 0,
         }
     }

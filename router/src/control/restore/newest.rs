@@ -15,7 +15,7 @@ pub async fn bring_up(store: &Store, id: &PipelineId, state: &mut PipelineState)
     if Some(manifest.epoch) <= known {
         return Ok(false);
     }
-    let reset = (manifest.parent.is_none() && manifest.restored_epoch().is_none()).then_some(known).flatten();
+    let reset = (manifest.parent.is_none() && manifest.restored.is_none()).then_some(known).flatten();
     state.forgotten = state.forgotten.max(manifest.forgotten).max(reset);
     state.committed =
         Some(Committed { epoch: manifest.epoch, incarnation: manifest.incarnation, manifest: reference });

@@ -109,6 +109,8 @@ pub(crate) fn plan(
         projection: None,
         schema: schema.clone(),
         window_bytes: 0,
+        role: Default::default(),
+        capacity: None,
     };
     let edges = edges.into_iter().map(edge).collect();
     let mut plan = Plan {
@@ -131,6 +133,7 @@ pub(crate) fn plan(
         forget: Forget::default(),
         placement: Wishes::default(),
         schemas: Default::default(),
+        facts: Default::default(),
     };
     vary(&mut plan);
     plan

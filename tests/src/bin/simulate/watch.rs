@@ -153,7 +153,7 @@ impl Watch {
         let Some(bytes) = objects::object(STORE, &key) else {
             return violation(format!("the manifest of the committed epoch {} is not there", now.epoch));
         };
-        match serde_json::from_slice::<Manifest>(&bytes) {
+        match conveyor_stored::checkpoint::from_bytes(&bytes) {
             Ok(manifest) => {
                 let all = manifest.tasks.into_iter().flat_map(|task| task.ack.positions);
                 self.positions = all.collect();

@@ -42,8 +42,7 @@ impl Checks<'_> {
             if accept.reset || request.was_rebuild() || is_reset_pending(state, plan.mode, last.as_ref()) {
                 ordered.reset = orders::at_most(self, request).await?;
             }
-            ordered.rollback =
-                !state.is_settled() && last.is_some_and(|last| last.restored_epoch().is_some());
+            ordered.rollback = !state.is_settled() && last.is_some_and(|last| last.restored.is_some());
         }
         Ok(list(request, &ordered))
     }

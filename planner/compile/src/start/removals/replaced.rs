@@ -81,7 +81,7 @@ fn applies(request: Request<'_>, known: &Known<'_>) -> bool {
     }
     let is_edited = request.old.is_none_or(|old| {
         old.sinks().all(|(_, before)| before != known.sink)
-            || old.facts().reset_replaces != request.reset_replaces()
+            || old.facts.reset_replaces != request.reset_replaces()
     });
     starts_over(request) || known.is_permitted && is_edited && known.recorded.is_some()
 }

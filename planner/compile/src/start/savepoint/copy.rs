@@ -24,25 +24,16 @@ pub(super) async fn of(
         ack.staged.clear();
         ack.dead_letters.clear();
         ack.counters = Default::default();
-        ack.state.retain(|key, _| {
-            !matches!(StateKey::parse(key), StateKey::StagedRows(_) | StateKey::Restored(_))
-        });
+        ack.state.retain(|key, _| !matches!(key, StateKey::StagedRows(_)));
     }
     // A copy may not have been published yet, so a copy of it removes the same output.
-    let mut last_kept = saved.restored_epoch().unwrap_or(saved.epoch);
+    let mut last_kept = saved.restored.unwrap_or(saved.epoch);
     if copy.pipeline != saved.pipeline {
         detach(store, &mut copy, saved, plan, incarnation).await?;
         last_kept = Epoch(u64::MAX);
     }
-    if let Some(first) = copy.tasks.first_mut() {
-        first.ack.state.insert(StateKey::Restored(last_kept).to_string(), Store::inline_object(&[]));
-        for replay in undone_replays {
-            first
-                .ack
-                .state
-                .insert(StateKey::UndoneReplay(&replay.name).to_string(), Store::inline_object(&[]));
-        }
-    }
+    copy.restored = Some(last_kept);
+    copy.undone_replays.extend(undone_replays.iter().map(|replay| replay.name.clone()));
     Ok(copy)
 }
 
@@ -60,10 +51,7 @@ async fn detach(
             .any(|node| node.name == name && plan.outputs(node.id).all(|edge| edge.carries_dead_letters()))
     };
     for NamedAck { node, ack } in &mut copy.tasks {
-        ack.state.retain(|key, _| {
-            !is_sink(node)
-                && !matches!(StateKey::parse(key), StateKey::Inbox { .. } | StateKey::UndoneReplay(_))
-        });
+        ack.state.retain(|key, _| !is_sink(node) && !matches!(key, StateKey::Inbox { .. }));
         let (task, mut copies) = (ack.task, Vec::new());
         for object in ack.state.values_mut() {
             copies.push(async move {
@@ -74,18 +62,14 @@ async fn detach(
         }
         stream::iter(copies).buffer_unordered(AT_ONCE).try_collect::<()>().await?;
     }
+    copy.undone_replays.clear();
     copy.rejected.clear();
     copy.totals.retain(|node, _| !is_sink(node));
     copy.totals.values_mut().for_each(|rows| rows.filtered += std::mem::take(&mut rows.dead_letters));
     // The state of `dedupe` counts the replays that it has merged, so those of the new pipeline have to be numbered after them.
     let mut number = 0;
     while store.replay_state(&saved.pipeline, number).await?.is_some() {
-        store
-            .add_replay_state(
-                &plan.pipeline,
-                [(StateKey::Restored(Epoch(number)).to_string(), Vec::new())].into(),
-            )
-            .await?;
+        store.add_replay_state(&plan.pipeline, [(StateKey::Placeholder(number), Vec::new())].into()).await?;
         number += 1;
     }
     Ok(())

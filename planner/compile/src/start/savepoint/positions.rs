@@ -40,7 +40,7 @@ impl Checks<'_> {
             self.checkpoint(&state, Some(&plan)).await?.expect("it has a plan and a checkpoint");
         let is_stopped = matches!(state.phase, Phase::Paused | Phase::Failed | Phase::Finished);
         // The checkpoint of a restore has no rows of its own.
-        if !is_stopped || !state.is_settled() && manifest.restored_epoch().is_none() {
+        if !is_stopped || !state.is_settled() && manifest.restored.is_none() {
             let help = "pause it with `conveyorctl pause --wait`, or stop its run with Ctrl-C, so that it publishes its rows";
             return Err(refusal("the pipeline is running, or has rows that are not published yet", help));
         }

@@ -21,7 +21,7 @@ pub(super) async fn find(
     let store = checks.store;
     let last = store.read(&saved.pipeline, &committed.manifest).await?;
     // A copy of the same savepoint has nothing that the next copy lacks.
-    if last.restored_epoch() == saved.restored_epoch().or(Some(saved.epoch)) {
+    if last.restored == saved.restored.or(Some(saved.epoch)) {
         return Ok(Vec::new());
     }
     let plan = store.get_plan(last.plan.as_ref().unwrap_or(current)).await?;

@@ -1,0 +1,56 @@
+//! Stores facts in the positions of sources, and in the references to a sink's staged rows.
+
+use std::fmt;
+
+use super::markers;
+use crate::Position;
+use crate::facts::RecordsSplit;
+use crate::manifest::StagedRef;
+use crate::state::StateRef;
+
+impl StagedRef {
+    /// Refers to rows that are staged in an object of the pipeline's store.
+    pub fn in_store(object: StateRef, rows: u64) -> Self {
+        let reference = serde_json::to_string(&object).expect("a reference has only text and numbers");
+        let staged = format!("{}{reference}", markers::STAGED_ROWS);
+        Self { staged, publish: object.key, rows, bytes: object.bytes }
+    }
+
+    /// The object that [`Self::in_store`] was given; `None` if the sink has staged the rows elsewhere.
+    pub fn store_object(&self) -> Option<StateRef> {
+        serde_json::from_str(self.staged.strip_prefix(markers::STAGED_ROWS)?).ok()
+    }
+}
+
+impl Position {
+    /// Whether the checkpoint has messages that have left their queue, which a reset would lose.
+    pub fn holds_messages(&self) -> bool {
+        self.0[markers::HOLDS_MESSAGES] == true
+    }
+
+    /// Sets [`Self::holds_messages`] in a position that is a JSON object. `false` leaves only the connector's own keys.
+    #[must_use]
+    pub fn with_held_messages(mut self, holds_messages: bool) -> Self {
+        if let Some(fields) = self.0.as_object_mut() {
+            fields.retain(|key, _| key != markers::HOLDS_MESSAGES);
+            if holds_messages {
+                fields.insert(markers::HOLDS_MESSAGES.to_owned(), true.into());
+            }
+        }
+        self
+    }
+}
+
+impl RecordsSplit {
+    /// `None` for the id of an ordinary split.
+    pub fn parse(split: &str) -> Option<Self> {
+        let subtask = split.strip_prefix(markers::RECORDS_POSITION)?;
+        Some(Self::new(subtask.parse().unwrap_or(0)))
+    }
+}
+
+impl fmt::Display for RecordsSplit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", markers::RECORDS_POSITION, self.subtask)
+    }
+}

@@ -14,7 +14,7 @@ pub struct ApplyAllBody {
     /// Proceed even if state would be lost.
     #[serde(default)]
     pub accept_state_loss: bool,
-    /// Discard all progress and start over. This may remove earlier output, and does so by default in a job of edition 2.
+    /// Discard all progress and start over. This may remove earlier output, and does so by default in a job.
     #[serde(default)]
     pub reset: bool,
     /// Conditions on some of the pipelines.

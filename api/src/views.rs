@@ -227,7 +227,7 @@ pub struct ApplyBody {
     /// Proceed even if state would be lost.
     #[serde(default)]
     pub accept_state_loss: bool,
-    /// Discard all progress and start over. This may remove earlier output, and does so by default in a job of edition 2.
+    /// Discard all progress and start over. This may remove earlier output, and does so by default in a job.
     #[serde(default)]
     pub reset: bool,
     /// If set, the manifest must compile to a plan with this `planSha256`, as returned by `POST /v1/plan`.
@@ -246,7 +246,7 @@ pub struct RollbackBody {
     /// Proceed even if state would be lost.
     #[serde(default)]
     pub accept_state_loss: bool,
-    /// Discard all progress and start over. This may remove earlier output, and does so by default in a job of edition 2.
+    /// Discard all progress and start over. This may remove earlier output, and does so by default in a job.
     #[serde(default)]
     pub reset: bool,
 }

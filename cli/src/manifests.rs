@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use conveyor_compile::changed_defaults::EarlierRuns;
 use conveyor_api::client::{ManifestOrigin, Rejection};
 use conveyor_api::objects::KINDS;
 use conveyor_api::views::Finding;
@@ -46,20 +47,39 @@ pub async fn load_on(
     compile(&read_with_values(files, registry)?, files, registry, look_outside, known).await
 }
 
-/// Like [`load_on`], with the instances that a data directory has.
-pub(crate) async fn load_in(
-    data: &DataDir,
+/// Like [`load`], for the pipelines that a data directory continues, with its instances.
+pub(crate) async fn load_in(data: &DataDir, files: &Files, registry: &Registry, is_reset: bool) -> Result<Loaded, Failure> {
+    let mut documents = read_with_values(files, registry)?;
+    let known = if is_reset { Known::default() } else { Node::continued(data, registry).await };
+    let mut selection = selection(files, true, known)?;
+    // Problems with the directory are reported when it is opened.
+    if let Ok(Some(node)) = Node::view(data).await {
+        conveyor_compile::instances::resolve(&mut documents, registry, node.log.as_ref(), &node.store).await?;
+        let objects = conveyor_planner::parse_partial(&documents, registry).objects;
+        selection.earlier = EarlierRuns::read(&objects, node.log.as_ref(), &node.store, is_reset).await?;
+    }
+    compile_with_samples(Some(READ_SAMPLE), None, &documents, &selection, registry).await
+}
+
+/// Compiles documents in this process, for pipelines that a cluster runs.
+pub(crate) async fn compile_for_cluster(
+    client: &conveyor_api::Client,
+    documents: &[Document],
     files: &Files,
     registry: &Registry,
     known: Known,
 ) -> Result<Loaded, Failure> {
-    let mut documents = read_with_values(files, registry)?;
-    // Problems with the directory are reported when it is opened.
-    if let Ok(Some(node)) = Node::view(data).await {
-        conveyor_compile::instances::resolve(&mut documents, registry, node.log.as_ref(), &node.store)
-            .await?;
+    let mut selection = selection(files, true, known)?;
+    for id in conveyor_planner::parse_partial(documents, registry).objects.pipelines() {
+        // The command reports a pipeline that the cluster does not have, or that it cannot read.
+        if selection.may_mean(&id)
+            && let Ok(document) = client.plan(&id).await
+            && let Ok(plan) = conveyor_store::plan_from_json(document.value.plan)
+        {
+            selection.earlier.add(id, plan);
+        }
     }
-    compile(&documents, files, registry, true, known).await
+    compile_with_samples(Some(READ_SAMPLE), None, documents, &selection, registry).await
 }
 
 /// Like [`load_on`], for documents that are already read.
@@ -95,6 +115,7 @@ pub(crate) fn selection(files: &Files, look_outside: bool, known: Known) -> Resu
         kept: known.plans,
         ended: known.ended,
         restore: known.positions,
+        earlier: EarlierRuns::default(),
     })
 }
 

@@ -92,14 +92,7 @@ pub(crate) async fn warn_of_guarantees(plan: &Plan, registry: &Registry) {
 pub(crate) fn sink_requests(plan: &Plan) -> impl Iterator<Item = (&str, SinkRequest)> {
     plan.nodes.iter().filter_map(move |node| {
         let NodeOutput::Sink(sink) = &node.output else { return None };
-        let request = SinkRequest {
-            pipeline: plan.pipeline.clone(),
-            name: sink.name.as_str().into(),
-            config: sink.config.clone(),
-            schema: node.schema.clone(),
-            mode: plan.mode,
-            delivery: sink.delivery,
-        };
+        let request = SinkRequest::of(plan, node, sink);
         Some((sink.connector.as_str(), request))
     })
 }

@@ -98,6 +98,19 @@ pub trait ReplicaSource: Send + Sync {
     }
 }
 
+/// What [`ReplicaSink::changed_default`] finds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChangedDefault {
+    /// The name of the setting.
+    pub setting: &'static str,
+    /// Its earlier default, as a manifest has it.
+    pub earlier: &'static str,
+    /// Its default today.
+    pub current: &'static str,
+    /// What today's default would do.
+    pub effect: String,
+}
+
 /// A sink that can keep a copy.
 #[async_trait]
 pub trait ReplicaSink: Send + Sync {
@@ -106,6 +119,15 @@ pub trait ReplicaSink: Send + Sync {
     /// # Errors
     /// If the system cannot be reached.
     async fn weaker_guarantee(&self, _request: &SinkRequest) -> Result<Option<String>> {
+        Ok(None)
+    }
+
+    /// A setting whose default would write other values than an earlier release has. `given` are the settings of the manifest, and
+    /// `stored` those of that release's plan.
+    ///
+    /// # Errors
+    /// If the system has to be asked, and cannot be reached.
+    async fn changed_default(&self, _request: &SinkRequest, _given: &Value, _stored: &Value) -> Result<Option<ChangedDefault>> {
         Ok(None)
     }
 

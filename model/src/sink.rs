@@ -98,6 +98,20 @@ pub struct SinkRequest {
     pub delivery: Delivery,
 }
 
+impl SinkRequest {
+    /// The request for the sink of a node.
+    pub fn of(plan: &crate::plan::Plan, node: &crate::plan::Node, sink: &crate::plan::SinkPlan) -> Self {
+        Self {
+            pipeline: plan.pipeline.clone(),
+            name: sink.name.as_str().into(),
+            config: sink.config.clone(),
+            schema: node.schema.clone(),
+            mode: plan.mode,
+            delivery: sink.delivery,
+        }
+    }
+}
+
 /// An estimate of the memory that a sink subtask buffers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Held {

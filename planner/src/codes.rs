@@ -34,6 +34,8 @@ pub(crate) const DUPLICATE_KEY: &str = "duplicate-key";
 pub(crate) const DUPLICATE_NAME: &str = "duplicate-name";
 /// The manifests define the same object twice. (input)
 pub(crate) const DUPLICATE_OBJECT: &str = "duplicate-object";
+/// The manifest has `edition: 1`. Write the settings that the error lists instead. (input)
+pub(crate) const EDITION_REMOVED: &str = "edition-removed";
 /// An effect is listed under `sources`, or a source under `effects`. (input)
 pub(crate) const EFFECT_MISPLACED: &str = "effect-misplaced";
 /// A Transform has no steps. (input)

@@ -170,7 +170,6 @@ fn passes(
             let mut warnings = diags.finish();
             warnings.extend(crate::later_runs::explain(&plan, objects, &catalog.registry, &mut notes));
             notes.extend(crate::rebuild::next_run(&plan, &catalog.registry));
-            notes.extend(crate::rebuild::newest_edition(&plan, graph, &catalog.registry));
             Ok(Compiled { plan, warnings, notes })
         }
         Err(error) => {

@@ -1,13 +1,11 @@
 //! Replaces inputs and outputs of a pipeline with Arrow IPC files, for a run whose progress is not kept.
 
-use conveyor_model::connector::Registry;
 use conveyor_model::connector::files::Files;
 use conveyor_model::plan::Mode;
 use conveyor_model::{Error, PipelineId, Result};
 
 use crate::codes;
 use crate::diagnostic::{Located, did_you_mean};
-use crate::graph::Graph;
 use crate::manifest::defs::{ConnectorDef, SourceDef};
 use crate::objects::Objects;
 
@@ -20,7 +18,7 @@ impl Objects {
                 .sources
                 .first()
                 .map(|source| Located { value: zone.to_owned(), at: source.name.at.clone() });
-            (graph.settings.zone_follows_source, graph.newest_settings.zone_follows_source) = (false, false);
+            graph.settings.zone_follows_source = false;
         }
     }
 
@@ -47,7 +45,6 @@ impl Objects {
         graph.reads_frames = !inputs.is_empty();
         graph.frame_sinks = outputs.iter().map(|(name, _)| name.clone()).collect();
         let registry = &self.shared.registry;
-        rebuild_if_replacing(graph, registry);
         let sources =
             graph.sources[..graph.first_effect].iter_mut().map(|def| (&def.name, &mut def.connector));
         let lookups = graph.lookups.values_mut().map(|def| (&def.name, &mut def.connector));
@@ -62,30 +59,6 @@ impl Objects {
         let written = replace(sinks.collect(), outputs, registry.file_sink(), codes::UNKNOWN_SINK, "sink");
         // A part may be missing because of a mistake that compiling reports.
         if graph.broken { Ok(()) } else { read.and(written) }
-    }
-}
-
-/// A run with frames keeps no progress, so it can run again only as a rebuild.
-fn rebuild_if_replacing(graph: &mut Graph, registry: &Registry) {
-    if graph.mode != Mode::Job || !graph.later_runs.is_empty() || graph.settings.prefers_rebuild {
-        return;
-    }
-    let kept = graph.sinks.iter_mut().filter(|sink| !graph.frame_sinks.contains(&sink.def.name.value));
-    let mut edits = Vec::new();
-    for sink in kept.filter_map(|sink| sink.def.connector.as_mut()) {
-        let files = registry
-            .sinks
-            .get(sink.name.as_str())
-            .and_then(|connector| connector.descriptor().abilities.files);
-        // The user has not asked for a rebuild, so it must spare the files of others in a folder.
-        let Some(config) = files.and_then(|files| files.replacing_own_files(&sink.config)) else { return };
-        edits.push((sink, config));
-    }
-    if !edits.is_empty() {
-        graph.later_runs = crate::rebuild::REBUILD.to_owned();
-    }
-    for (sink, config) in edits {
-        sink.config = config;
     }
 }
 

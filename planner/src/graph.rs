@@ -21,7 +21,7 @@ use crate::diagnostic::{At, Diagnostics, Located, did_you_mean};
 use crate::graph::schemas::{Bound, bind};
 use crate::manifest::defs::{LookupDef, Named, PipelineDef, SinkDef, SourceDef, StepDef};
 use crate::manifest::defs::{ObjectId, Shared};
-use crate::manifest::edition;
+use crate::manifest::behaviour;
 use crate::steps::merge::MERGE;
 use crate::steps::{Definition, Link};
 
@@ -39,9 +39,7 @@ pub(crate) struct Graph {
     pub(crate) checkpoint_ms: u64,
     /// Empty if it is not set.
     pub(crate) later_runs: String,
-    /// Its settings under its own edition, and under the newest.
-    pub(crate) settings: edition::Settings,
-    pub(crate) newest_settings: edition::Settings,
+    pub(crate) settings: behaviour::Settings,
     pub(crate) strict_sources: Vec<Located<String>>,
     pub(crate) trash_keep_ms: Option<u64>,
     pub(crate) time_zone: Option<Located<String>>,
@@ -186,7 +184,6 @@ pub(crate) fn resolve(def: &PipelineDef, objects: &Shared, diags: &mut Diagnosti
         checkpoint_ms: def.checkpoint_ms,
         later_runs: def.later_runs.clone(),
         settings: def.settings,
-        newest_settings: def.newest_settings,
         strict_sources: def.strict_sources.clone(),
         trash_keep_ms: def.trash_keep_ms,
         time_zone: def.time_zone.clone(),

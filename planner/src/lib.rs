@@ -61,6 +61,7 @@ pub use explain::{explain, summarize};
 pub use json_schema::json_schema;
 pub use manifest::accesses::Access;
 pub use names::is_name;
+pub use objects::earlier_defaults::{ChangedSettings, GivenCall};
 pub use objects::result_query::ResultQuery;
 pub use objects::{Discoveries, ObjectId, Objects, Parsed, parse, parse_partial};
 pub use outline::Outline;

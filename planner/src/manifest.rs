@@ -3,7 +3,7 @@
 pub(crate) mod accesses;
 pub(crate) mod check;
 pub(crate) mod defs;
-pub(crate) mod edition;
+pub(crate) mod behaviour;
 mod other_tools;
 mod pairs;
 pub(crate) mod params;

@@ -1,5 +1,6 @@
 //! Parses documents into objects, validates them, and resolves each pipeline's names.
 
+pub(crate) mod earlier_defaults;
 pub(crate) mod params;
 pub(crate) mod result_query;
 
@@ -112,7 +113,7 @@ impl Objects {
     pub fn is_rebuild(&self, pipeline: &PipelineId, registry: &Registry) -> bool {
         self.graphs
             .get(pipeline)
-            .is_some_and(|graph| crate::rebuild::is_wanted(graph, graph.settings, registry))
+            .is_some_and(|graph| crate::rebuild::is_wanted(graph, registry))
     }
 
     /// The connector and the settings of each sink of a pipeline. Unlike a plan, they do not depend on its sources.
@@ -189,7 +190,7 @@ impl Objects {
             let connector = s.connector.as_ref().filter(|_| !graph.schemas.lacks(s.schema_ref.as_ref()))?;
             let mut config = connector.config.clone();
             if let Some(registered) = self.shared.registry.sources.get(connector.name.as_str()) {
-                registered.descriptor().apply_edition(graph.settings.edition, graph.mode, &mut config);
+                registered.descriptor().add_planned_defaults(graph.mode, &mut config);
             }
             if !s.queried.is_empty() {
                 ConfigFact::QUERIED_TABLES.set(&mut config, &s.queried);

@@ -10,15 +10,14 @@ use crate::codes;
 use crate::diagnostic::{At, Diagnostics};
 use crate::graph::Graph;
 use crate::manifest::defs::{ConnectorDef, SinkDef};
-use crate::manifest::edition::{NEWEST, Settings};
 
 /// The value of `laterRuns` for a job that reads what is new.
-const INCREMENTAL: &str = "incremental";
+pub(crate) const INCREMENTAL: &str = "incremental";
 /// The value of `laterRuns` for a rebuild.
 pub(crate) const REBUILD: &str = "rebuild";
 
-/// Whether a pipeline with these settings is meant to be a rebuild.
-pub(crate) fn is_wanted(graph: &Graph, settings: Settings, registry: &Registry) -> bool {
+/// Whether a pipeline is meant to be a rebuild.
+pub(crate) fn is_wanted(graph: &Graph, registry: &Registry) -> bool {
     if graph.mode != Mode::Job || !graph.later_runs.is_empty() {
         return graph.mode == Mode::Job && graph.later_runs == REBUILD;
     }
@@ -27,8 +26,12 @@ pub(crate) fn is_wanted(graph: &Graph, settings: Settings, registry: &Registry) 
     let reads_all =
         |source: &ConnectorDef| !reads_increments(source, registry) && can_read_again(source, registry);
     let replaces = !stored.is_empty() && stored.iter().all(|support| *support == Support::Target);
-    stored.into_iter().any(requires_rebuild)
-        || settings.prefers_rebuild && replaces && sources(graph).all(reads_all)
+    is_required(graph, registry) || replaces && sources(graph).all(reads_all)
+}
+
+/// Whether a sink has settings that work only in a rebuild.
+pub(crate) fn is_required(graph: &Graph, registry: &Registry) -> bool {
+    sinks(graph, registry).any(|(.., support)| requires_rebuild(support))
 }
 
 fn requires_rebuild(support: Support) -> bool {
@@ -70,7 +73,7 @@ fn can_read_again(source: &ConnectorDef, registry: &Registry) -> bool {
 
 /// Reports the settings that contradict the kind of a pipeline. `at` is the place of its name.
 pub(crate) fn check(graph: &Graph, at: &At, registry: &Registry, diags: &mut Diagnostics) {
-    let rebuilds = is_wanted(graph, graph.settings, registry);
+    let rebuilds = is_wanted(graph, registry);
     let mut refuse =
         |at: &At, why: &str, help: &str| diags.error_help(codes::CANNOT_REBUILD, at, why, help.to_owned());
     let make_one = "set `mode: job` and `laterRuns: rebuild`, or remove this setting";
@@ -135,8 +138,8 @@ pub(crate) fn store<'g>(plan: &mut Plan, graph: &'g Graph, registry: &Registry) 
     if graph.settings.ratio_of_step && plan.mode == Mode::Job && plan.dlq.max_ratio < 1.0 {
         plan.facts.ratio_of_step = true;
     }
-    if !is_wanted(graph, graph.settings, registry) {
-        let options = incremental_options(plan, graph, graph.settings, registry);
+    if !is_wanted(graph, registry) {
+        let options = incremental_options(plan, graph, registry);
         plan.facts.reset_replaces = options.reset_replaces;
         plan.facts.refuses_redelivery = options.refuses_redelivery;
         return Some(graph.later_runs.as_str()).filter(|word| !["", INCREMENTAL].contains(word));
@@ -165,11 +168,10 @@ struct IncrementalOptions {
     refuses_redelivery: bool,
 }
 
-/// The options that have an effect on an incremental job with these settings.
+/// The options that have an effect on an incremental job.
 fn incremental_options(
     plan: &Plan,
     graph: &Graph,
-    settings: Settings,
     registry: &Registry,
 ) -> IncrementalOptions {
     if plan.mode != Mode::Job || !sources(graph).all(|source| can_read_again(source, registry)) {
@@ -179,8 +181,8 @@ fn incremental_options(
     let may_repeat =
         sources(graph).any(|source| registry.sources[source.name.as_str()].may_repeat_rows(&source.config));
     IncrementalOptions {
-        reset_replaces: settings.reset_replaces && depends_on_reset_setting(plan, registry),
-        refuses_redelivery: settings.refuses_redelivery && may_repeat && replaces,
+        reset_replaces: graph.settings.reset_replaces.unwrap_or(true) && depends_on_reset_setting(plan, registry),
+        refuses_redelivery: graph.settings.refuses_redelivery && may_repeat && replaces,
     }
 }
 
@@ -207,66 +209,4 @@ pub(crate) fn next_run(plan: &Plan, registry: &Registry) -> Option<String> {
         if is_rebuild(plan) { "a rebuild: it reads all input" } else { "incremental: it reads what is new" };
     (plan.mode == Mode::Job)
         .then(|| format!("the next run is {reads}, and {}", Vec::from_iter(outputs).join(", ")))
-}
-
-/// A note for each place where the newest edition would treat this pipeline differently.
-pub(crate) fn newest_edition(plan: &Plan, graph: &Graph, registry: &Registry) -> Vec<String> {
-    let now = graph.settings;
-    let newest = graph.newest_settings;
-    if now == newest {
-        return Vec::new();
-    }
-    let mut notes = Vec::new();
-    let would_rebuild = is_wanted(graph, newest, registry);
-    if would_rebuild && !is_rebuild(plan) {
-        notes.push("each run would read all input and replace the output");
-    }
-    for (_, sink) in plan.sinks() {
-        if let Some(connector) = registry.sinks.get(sink.connector.as_str()) {
-            notes.extend(connector.descriptor().edition_notes(now.edition, plan.mode, &sink.config));
-        }
-    }
-    for step in graph.steps.iter().filter_map(|step| step.body.remote()) {
-        if let Some(connector) = registry.lookups.get(step.connector.name.as_str()) {
-            notes.extend(connector.descriptor().edition_notes(
-                now.edition,
-                plan.mode,
-                &step.connector.config,
-            ));
-        }
-    }
-    if !would_rebuild {
-        let options = incremental_options(plan, graph, newest, registry);
-        let facts = &plan.facts;
-        if options.reset_replaces && !facts.reset_replaces {
-            notes.push("`--reset` would replace the earlier output");
-        }
-        if options.refuses_redelivery && !facts.refuses_redelivery {
-            notes.push("overwritten input would not be added to a sink with `existing: replace`");
-        }
-    }
-    let mut guesses_types = false;
-    for source in sources(graph) {
-        if let Some(connector) = registry.sources.get(source.name.as_str()) {
-            notes.extend(connector.descriptor().edition_notes(now.edition, plan.mode, &source.config));
-            guesses_types |= connector.guesses_types(&source.config);
-        }
-    }
-    if newest.types_follow_target != now.types_follow_target
-        && guesses_types
-        && writes_typed_table(plan, registry)
-    {
-        notes.push("inferred types would follow an existing table");
-    }
-    notes.dedup();
-    notes.into_iter().map(|note| format!("with `edition: {NEWEST}`, {note}")).collect()
-}
-
-fn writes_typed_table(plan: &Plan, registry: &Registry) -> bool {
-    plan.sinks().any(|(node, sink)| {
-        registry.sinks.get(sink.connector.as_str()).is_some_and(|connector| {
-            connector.descriptor().abilities.files.is_none()
-                && connector.writes_types(&sink.config, &node.schema, plan.mode)
-        })
-    })
 }

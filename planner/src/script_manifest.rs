@@ -15,7 +15,7 @@ impl Objects {
     pub fn manifest_of_script(&self, plan: &Plan) -> Option<String> {
         let spec = self.scripts.iter().find(|root| id_of(root) == plan.pipeline)?.get("spec")?;
         let mut text = format!(
-            "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: {}}}\nspec:\n  edition: 2\n",
+            "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: {}}}\nspec:\n",
             yaml(&plan.pipeline.name)
         );
         for Entry { key, node, .. } in spec.entries() {

@@ -234,11 +234,10 @@ async fn show(args: &PlanArgs, more: &Embedding, registry: &Registry) -> Result<
             .help("give --endpoint or --context")
             .into());
     }
-    let known = Node::continued(&args.data, registry).await;
     let loaded = match more.frames.given() {
         Some(frames) => super::run::frames::load(&args.files, &args.data, frames, registry).await?,
         None => {
-            manifests::load_in(&args.data, &args.files, registry, known).await.map_err(suggest_cluster)?
+            manifests::load_in(&args.data, &args.files, registry, more.reset).await.map_err(suggest_cluster)?
         }
     };
     let node = Node::view(&args.data).await?;

@@ -40,13 +40,13 @@ pub(super) async fn run(
     repair: &Repair,
     registry: &Registry,
 ) -> Result<(), Failure> {
-    let known = Node::continued(data, registry).await;
     let loaded = match cluster_of(cluster, data)? {
         Some(target) => {
-            let documents = super::instances::read(&Client::new(&target)?, files, registry).await?;
-            manifests::compile(&documents, files, registry, true, known).await
+            let client = Client::new(&target)?;
+            let documents = super::instances::read(&client, files, registry).await?;
+            manifests::compile_for_cluster(&client, &documents, files, registry, Node::continued(data, registry).await).await
         }
-        None => manifests::load_in(data, files, registry, known).await,
+        None => manifests::load_in(data, files, registry, false).await,
     };
     let loaded = loaded.map_err(|failure| match cluster_of(cluster, data) {
         Ok(Some(_)) => manifests::explain_missing(explain_unreachable(failure), how_to_fetch),

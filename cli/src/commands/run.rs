@@ -169,8 +169,7 @@ async fn load(options: Options<'_>, registry: &Registry) -> Result<Loaded, Failu
     let mut loaded = if let Some(given) = options.frames() {
         frames::load(&args.files, &args.data, given, registry).await
     } else {
-        let known = if args.reset { Known::default() } else { Node::continued(&args.data, registry).await };
-        manifests::load_in(&args.data, &args.files, registry, known).await
+        manifests::load_in(&args.data, &args.files, registry, args.reset).await
     };
     match &mut loaded {
         Ok(loaded) => options.hide_temporary_file(&mut loaded.warnings),

@@ -224,7 +224,7 @@ pub(super) async fn before_run(
         return Ok(());
     }
     let loaded =
-        manifests::load_in(&args.data, &args.files, registry, Node::continued(&args.data, registry).await)
+        manifests::load_in(&args.data, &args.files, registry, false)
             .await?;
     let (plan, node) = (&only(&loaded.compiled)?.plan, Node::open(&args.data).await?);
     let mut request = request(from.from_savepoint.as_ref(), from.accept_duplicates, args.accept_state_loss);
@@ -252,8 +252,7 @@ pub(super) async fn plan(args: &PlanArgs, savepoint: &str, registry: &Registry) 
                 .in_split(args.data.data_dir.display())
                 .help("give the --data-dir of a `run`, or --endpoint or --context")
         })?;
-        let known = Node::continued(&args.data, registry).await;
-        let loaded = manifests::load_in(&args.data, &args.files, registry, known).await?;
+        let loaded = manifests::load_in(&args.data, &args.files, registry, false).await?;
         let plan = &only(&loaded.compiled)?.plan;
         let report = restore(&node, registry, (&plan.pipeline, Some(plan.clone())), &request, true).await?;
         (plan.pipeline.clone(), report)

@@ -18,6 +18,7 @@ mod recovery;
 mod result;
 mod trash;
 mod writer;
+mod zones;
 
 use conveyor_connector_sdk::rounding;
 use std::sync::Arc;
@@ -199,6 +200,13 @@ impl ReplicaSink for TableSink {
         let (_, limit) =
             check(&Config::from_config(&request.config)?, &request.schema, request.delivery).await?;
         Ok(limit.filter(|_| Rebuild::of(&request.config).is_none()))
+    }
+
+    async fn changed_default(&self, request: &SinkRequest, given: &Value, stored: &Value) -> Result<Option<replica::ChangedDefault>> {
+        if !given[zones::SETTING].is_null() || !stored[zones::SETTING].is_null() {
+            return Ok(None);
+        }
+        zones::changed_default(&Config::from_config(&request.config)?, &request.schema).await
     }
 
     async fn narrower_columns(&self, request: &SinkRequest) -> Result<Vec<String>> {

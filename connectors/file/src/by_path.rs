@@ -46,15 +46,6 @@ impl Files for ByPath {
         config["format"] == "ipc"
     }
 
-    fn replacing_own_files(&self, config: &Value) -> Option<Value> {
-        if config["existing"] != "replace" {
-            return None;
-        }
-        let mut config = config.clone();
-        config["existing"] = "error".into();
-        Some(config)
-    }
-
     fn export(&self, path: &str, format: &str) -> Value {
         match format {
             "csv" => json!({"path": path, "format": format, "header": true, "nullValues": [""]}),

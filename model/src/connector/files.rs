@@ -31,9 +31,6 @@ pub trait Files: Debug + Sync {
     /// Whether a source reads a frame.
     fn is_frame(&self, config: &Value) -> bool;
 
-    /// For a sink that is set to replace its output: the settings with which a rebuild replaces only its own files.
-    fn replacing_own_files(&self, config: &Value) -> Option<Value>;
-
     /// The lookup that reads exported dead letters in this format.
     fn export(&self, path: &str, format: &str) -> Value;
 }

@@ -5,8 +5,10 @@ use std::mem::take;
 
 use conveyor_model::facts::{EdgeName, EdgeRole, PlanFacts, PlanKind, SqlDialect};
 use conveyor_model::plan::{Forget, NodeInput, Plan, Refill};
+use conveyor_model::step::Op;
+use conveyor_model::transform::RemoteStep;
 use conveyor_model::units::{duration_ms, show_duration};
-use conveyor_model::{Epoch, NodeId};
+use conveyor_model::{Epoch, NodeId, functions};
 
 use crate::edge_name::MarkedName;
 
@@ -56,6 +58,9 @@ pub(crate) fn decode(plan: &mut Plan) {
             source.omitted.is_complete = source.omitted.members_of.remove(COMPLETE);
         }
     }
+    for step in plan.nodes.iter_mut().flat_map(|node| &mut node.steps) {
+        add_implied_call(&mut step.op);
+    }
     // The plan of a replay has all the markers of its pipeline.
     if plan.pipeline.is_replay() {
         plan.facts = plan.facts.of_replay();
@@ -83,6 +88,16 @@ pub(crate) fn encode(plan: &mut Plan) {
         {
             source.omitted.members_of.insert(COMPLETE.to_owned());
         }
+    }
+}
+
+/// A Python step that does not say what it is called on gets batches with `_row`. A manifest has to say that, so the plan does too.
+fn add_implied_call(op: &mut Op) {
+    if let Ok(Some(mut call)) = RemoteStep::of(op)
+        && functions::has_default_call(&call.config)
+    {
+        call.config[functions::PER] = functions::INDEXED_BATCH.into();
+        *op = call.into();
     }
 }
 

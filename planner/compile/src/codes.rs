@@ -4,6 +4,8 @@ pub(crate) use conveyor_model::codes::*;
 
 /// The job read its input with another parameter default. Run it once with the previous default. (input)
 pub(crate) const DEFAULT_CHANGED: &str = "default-changed";
+/// An earlier release has stored data with other defaults than the manifest has now. Add the settings that the error lists. (input)
+pub(crate) const DEFAULTS_CHANGED: &str = "defaults-changed";
 /// An edit does not apply to the rows that were read before it. `--reset` reads them again. (warning)
 pub(crate) const EDITED: &str = "edited";
 /// The job has not finished with other parameter values. If it has stopped, run it with them again. (warning)

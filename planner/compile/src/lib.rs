@@ -2,6 +2,7 @@
 //! state and the targets.
 
 mod answer;
+pub mod changed_defaults;
 pub mod codes;
 pub mod folders;
 pub mod instances;

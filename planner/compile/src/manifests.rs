@@ -10,6 +10,7 @@ use conveyor_planner::{
     Answers, Catalog, Compiled, Diagnostic, Document, Objects, Options, Question, Severity,
 };
 
+use crate::changed_defaults::{self, EarlierRuns};
 use crate::codes;
 use crate::plain_numbers::{self, Column};
 use crate::samples::{ReadSample, Sample};
@@ -38,6 +39,8 @@ pub struct Selection {
     pub ended: BTreeMap<PipelineId, Plan>,
     /// The resume positions of each pipeline's sources.
     pub restore: BTreeMap<PipelineId, Positions>,
+    /// What earlier releases have run.
+    pub earlier: EarlierRuns,
 }
 
 impl Selection {
@@ -134,6 +137,11 @@ pub async fn compile_with_samples(
             let help = "set `enabled: true` to use it".to_owned();
             warnings.extend(parsed.objects.warning(id, codes::PIPELINE_DISABLED, message, help));
         }
+        let compiler = Compiler { registry, selection, options: &options, read_sample };
+        if let Some(refusal) = changed_defaults::check(&mut parsed.objects, id, compiler).await? {
+            errors.push(refusal);
+            continue;
+        }
         let fresh = Selection { look_outside: selection.look_outside, ..Selection::default() };
         let known = if parsed.objects.is_rebuild(id, registry) { &fresh } else { selection };
         let job = Job { objects: &parsed.objects, id, registry, known, options: &options, read_sample };
@@ -191,6 +199,28 @@ pub async fn recompile(
         .compile(&Declared::new(), &mut Vec::new())
         .await?
         .plan)
+}
+
+/// Compiles the pipelines of one request.
+#[derive(Clone, Copy)]
+pub(crate) struct Compiler<'a> {
+    pub(crate) registry: &'a Registry,
+    pub(crate) selection: &'a Selection,
+    options: &'a Options,
+    read_sample: Option<ReadSample>,
+}
+
+impl Compiler<'_> {
+    /// A plan that is only compared; `None` if the manifest has errors. The first trial fills `catalog`, and later ones reuse it.
+    pub(crate) async fn trial(self, objects: &Objects, id: &PipelineId, catalog: &mut Option<Catalog>) -> Option<Plan> {
+        let Self { registry, selection: known, options, read_sample } = self;
+        let job = Job { objects, id, registry, known, options, read_sample };
+        if catalog.is_none() {
+            *catalog = Some(discover(&job, &Declared::new()).await);
+        }
+        let compiled = job.compile_from(catalog.as_ref()?, &Declared::new(), &mut Vec::new()).await;
+        Some(compiled.ok()?.plan)
+    }
 }
 
 /// One pipeline to compile.

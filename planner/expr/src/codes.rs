@@ -35,5 +35,3 @@ pub(crate) const TOO_MANY_ROWS: &str = "too-many-rows";
 pub(crate) const UNNEST: &str = "unnest";
 /// An expression would produce a value that exceeds the size limit. (input, row)
 pub const VALUE_TOO_LARGE: &str = "value-too-large";
-/// An expression has another value than in a script or under `edition: 2`. Set `dialect` to choose one. (warning)
-pub(crate) const DIALECT_DIFFERS: &str = "dialect-differs";

@@ -9,11 +9,9 @@
 //! | `duckdb`, `money`, `implicit` | under `dialect: duckdb` |
 //! | `postgres` | under `dialect: postgres`, ahead of the first two |
 //! | `standard`, `series` | in both, and under `dialect: datafusion` in queries other than a single `SELECT` |
-//! | `differences` | if a manifest has neither `dialect` nor edition 2. It only warns |
 
 mod casts;
 pub mod clock;
-mod differences;
 mod duckdb;
 mod frames;
 mod implicit;
@@ -59,8 +57,6 @@ pub struct Dialect {
     pub zone: Zone,
     /// `now()` is the start of the run.
     pub has_clock: bool,
-    /// Whether to list the places where DuckDB's rules would give another value.
-    pub warns: bool,
 }
 
 impl From<SqlDialect> for Dialect {
@@ -113,8 +109,6 @@ pub struct Translator<'a> {
     pub order: Option<&'a [String]>,
     /// The columns for which [`Self::is_quotient`] has held.
     pub quotients: BTreeSet<String>,
-    /// The findings of [`Dialect::warns`].
-    pub warnings: Vec<ExprError>,
     /// Every type that a rule has asked for was known.
     is_complete: bool,
     /// The types that rules have asked for, by the text of their expressions.
@@ -130,7 +124,6 @@ impl<'a> Translator<'a> {
             in_query: false,
             order: None,
             quotients: BTreeSet::new(),
-            warnings: Vec::new(),
             is_complete: true,
             types: Mutex::default(),
         }
@@ -285,7 +278,6 @@ impl<'a> Translator<'a> {
             if in_lambdas.is_ok() {
                 in_lambdas = self.restore_body(node, &bodies, sql);
             }
-            self.warnings.extend(self.dialect.warns.then(|| self.difference(node, sql)).flatten());
             match self.adapt(node) {
                 Ok(is_zoned) => uses_zone |= is_zoned,
                 Err(_) => self.is_complete = false,

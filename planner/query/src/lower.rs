@@ -8,7 +8,6 @@ mod join;
 mod join_times;
 mod keyless;
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::datatypes::SchemaRef;
@@ -63,7 +62,6 @@ struct Lowering<'a> {
     scope: Option<String>,
     /// The floats that are quotients or means of decimals.
     quotients: Ids,
-    warnings: RefCell<Vec<ExprError>>,
 }
 
 pub(crate) fn lower(
@@ -75,10 +73,9 @@ pub(crate) fn lower(
 ) -> Result<usize> {
     remove_sorts(&mut result.rel, form != Form::Summary);
     shared.iter_mut().for_each(|rel| remove_sorts(rel, false));
-    let (done, scope, quotients, warnings) = Default::default();
-    let mut lowering = Lowering { text: Text(sql), form, steps, shared, done, scope, quotients, warnings };
+    let (done, scope, quotients) = Default::default();
+    let mut lowering = Lowering { text: Text(sql), form, steps, shared, done, scope, quotients };
     let mut rows = lowering.settled(&result.rel, &result.columns.iter().map(|(_, id)| *id).collect())?;
-    lowering.warnings.take().into_iter().for_each(|warning| lowering.steps.warn(warning));
     match form {
         Form::Rows => {}
         Form::Text => lowering.print_times(&mut rows)?,

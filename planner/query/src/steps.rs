@@ -124,7 +124,4 @@ pub trait Steps {
         static DEFAULT: LazyLock<ExprDialect> = LazyLock::new(ExprDialect::default);
         &DEFAULT
     }
-
-    /// Reports a warning. By default, warnings are ignored.
-    fn warn(&mut self, _warning: ExprError) {}
 }

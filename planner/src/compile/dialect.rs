@@ -16,18 +16,16 @@ pub(super) fn of(graph: &Graph, catalog: &Catalog) -> Dialect {
     let default = if tables.any(|table| !table.queried_as.is_empty()) {
         SqlDialect::Postgres
     } else {
-        graph.settings.default_dialect
+        SqlDialect::DuckDb
     };
     let sql = graph.settings.dialect.unwrap_or(default);
     let zone = match &graph.time_zone {
-        None if sql == SqlDialect::Postgres => zone_of_sources(catalog),
-        _ if graph.settings.zone_follows_source => zone_of_sources(catalog),
-        given => given.as_ref().map_or(Zone::Utc, |name| Zone::named(&name.value)),
+        Some(name) if !graph.settings.zone_follows_source => Zone::named(&name.value),
+        _ => zone_of_sources(catalog),
     };
     Dialect {
         zone,
         has_clock: graph.mode == Mode::Job,
-        warns: graph.settings.warns_of_dialect && sql != SqlDialect::Postgres,
         ..Dialect::from(sql)
     }
 }
@@ -59,7 +57,7 @@ pub(super) fn check(flow: &[Vertex], graph: &Graph, catalog: &Catalog, diags: &m
         vertex.inputs.iter().any(|port| flow[port.from].has_changes && clock::is_used(&port.when))
             || matches!(&vertex.kind, Kind::Op(op) if (vertex.has_changes || op.properties().stateful) && clock::is_used(op))
     };
-    if !crate::rebuild::is_wanted(graph, graph.settings, &catalog.registry)
+    if !crate::rebuild::is_wanted(graph, &catalog.registry)
         && let Some(vertex) = flow.iter().find(outlasts_run)
     {
         let why = "this result is kept for later runs, in which now() and current_date have other values";
@@ -81,13 +79,6 @@ pub(super) fn store(plan: &mut Plan, graph: &Graph, catalog: &Catalog, notes: &m
     plan.facts.uses_run_start = uses_run_start;
     if let Zone::Named(name) = &dialect.zone {
         plan.facts.zone = Some(name.to_string());
-    }
-    match (&dialect.zone, zone_of_sources(catalog)) {
-        (Zone::Named(name), _) => {
-            notes.push(format!("SQL and windows have the days of the time zone {name}"));
-        }
-        (_, Zone::Named(name)) if graph.time_zone.is_none() => notes
-            .push(format!("with `edition: 2`, SQL and windows would have the days of {name}, not of UTC")),
-        _ => {}
+        notes.push(format!("SQL and windows have the days of the time zone {name}"));
     }
 }

@@ -377,7 +377,7 @@ impl Emitter<'_> {
         let mut config = described.cloned().unwrap_or(config);
         let registered = self.catalog.registry.sinks.get(connector.as_str());
         if let Some(registered) = registered {
-            registered.descriptor().apply_edition(self.graph.settings.edition, self.graph.mode, &mut config);
+            registered.descriptor().add_planned_defaults(self.graph.mode, &mut config);
             let key = super::table_keys::primary_key(self.catalog).unwrap_or_default();
             config = (registered.descriptor().abilities.with_primary_key)(&config, &key).unwrap_or(config);
         }

@@ -24,7 +24,7 @@ pub(crate) fn optimize(flow: Vec<Vertex>, graph: &Graph, catalog: &Catalog) -> O
     let flow = merge_equal(super::shared_scans::separate(flow, graph, catalog));
     let mut flow = remove_unused(flow);
     let mut predicates = BTreeMap::new();
-    let is_rebuild = crate::rebuild::is_wanted(graph, graph.settings, &catalog.registry);
+    let is_rebuild = crate::rebuild::is_wanted(graph, &catalog.registry);
     for v in 0..flow.len() {
         if let Kind::Source(source) = flow[v].kind {
             let predicate = push_down(&mut flow, v, &graph.sources[source], catalog, is_rebuild);

@@ -110,7 +110,7 @@ impl Pipeline<'_> {
         let params = (!self.params.is_empty())
             .then(|| Json::from_iter(self.params.iter().map(|name| (name, json!({})))));
         let spec = json!({
-            "edition": 2, "mode": "streaming", "enabled": (status == Some("stopped")).then_some(false), "params": params,
+            "mode": "streaming", "enabled": (status == Some("stopped")).then_some(false), "params": params,
             "sources": self.sources, "steps": self.steps, "sinks": sinks, "dlq": dlq,
         });
         [object("Pipeline", &metadata, &spec)].into_iter().chain(letters).collect()

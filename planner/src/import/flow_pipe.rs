@@ -81,7 +81,7 @@ pub(super) fn pipeline(root: &Node, file: &str, keys: &mut Keys) -> Json {
     // Each run of a flow starts from the beginning.
     let later_runs =
         (mode == "job" && sinks.iter().all(|sink| sink["stdout"].is_object())).then_some("rebuild");
-    let mut spec = json!({"edition": 2, "mode": mode, "laterRuns": later_runs, "parallelism": 1});
+    let mut spec = json!({"mode": mode, "laterRuns": later_runs, "parallelism": 1});
     for (key, parts) in [("sources", sources), ("effects", effects), ("steps", steps), ("sinks", sinks)] {
         spec[key] = parts.into();
     }

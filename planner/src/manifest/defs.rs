@@ -8,7 +8,7 @@ use conveyor_model::connector::Registry;
 use conveyor_model::credit::Capacity;
 use conveyor_model::plan::{Delivery, DlqPlan, EventTime, Mode, Retry, Wishes};
 
-use super::edition;
+use super::behaviour;
 use crate::diagnostic::{At, Located};
 use crate::schemas::Draft;
 use crate::steps::Definition;
@@ -100,9 +100,7 @@ pub(crate) struct PipelineDef {
     pub(crate) checkpoint_ms: u64,
     /// Empty if it is not set.
     pub(crate) later_runs: String,
-    /// Its settings under its own edition, and under the newest.
-    pub(crate) settings: edition::Settings,
-    pub(crate) newest_settings: edition::Settings,
+    pub(crate) settings: behaviour::Settings,
     pub(crate) strict_sources: Vec<Located<String>>,
     pub(crate) trash_keep_ms: Option<u64>,
     pub(crate) time_zone: Option<Located<String>>,

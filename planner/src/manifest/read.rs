@@ -16,7 +16,7 @@ use super::schemas::reference;
 use super::service::is_service;
 use super::shape::{Role, Table};
 use super::steps::steps;
-use super::{edition, tables};
+use super::{behaviour, tables};
 use crate::codes;
 use crate::diagnostic::Located;
 use crate::manifest::accesses::Access;
@@ -271,8 +271,7 @@ pub(crate) fn pipeline(
         },
         checkpoint_ms: checkpoint(cx, node),
         later_runs: word(node, tables::LATER_RUNS.name).to_owned(),
-        settings: edition::Settings::under(integer(node, "edition").unwrap_or(1), node),
-        newest_settings: edition::Settings::under(edition::NEWEST, node),
+        settings: behaviour::Settings::read(node, cx.diags),
         time_zone: text(node, "timeZone"),
         strict_sources: names(node.get("dlq").and_then(|dlq| dlq.get("strictSources"))),
         trash_keep_ms: node.get("trash").and_then(|trash| duration_ms(trash.get("keep")?.text()?)),

@@ -213,7 +213,7 @@ static DLQ: Table = Table {
         key(
             "ratioOf",
             Shape::OneOf(&["step", "input"]),
-            "With `step`, a job also applies `maxRatio` to the rows that reach each step, and fails again until those rows are repaired. That is the default in edition 2.",
+            "With `step`, a job also applies `maxRatio` to the rows that reach each step, and fails again until those rows are repaired. That is the default.",
         ),
         key(
             "strictSources",
@@ -274,34 +274,34 @@ pub(crate) static PIPELINE: Table = Table {
         ),
         key(
             "edition",
-            Shape::Integer { min: 1, max: super::edition::NEWEST },
-            "Selects the defaults of other settings; 1 if omitted. Use 2 for new pipelines.",
+            Shape::Integer { min: 1, max: super::behaviour::EDITION },
+            "Not needed. `2` says that the manifest was written for today's defaults, and `1` is an error.",
         ),
         LATER_RUNS,
         key(
             "onReset",
             Shape::OneOf(&["replace", "keep"]),
-            "What `--reset` does with the rows that an incremental job has added to files and tables. The default is `replace` in edition 2.",
+            "What `--reset` does with the rows that an incremental job has added to files and tables. The default is `replace`.",
         ),
         key(
             "onRedelivery",
             Shape::OneOf(&["error", "append"]),
-            "What an incremental job does if an overwritten input would be added to a sink with `existing: replace`. The default is `error` in edition 2.",
+            "What an incremental job does if an overwritten input would be added to a sink with `existing: replace`. The default is `error`.",
         ),
         key(
             "inferTypes",
             Shape::OneOf(&["target", "data"]),
-            "With `target`, a CSV column that is copied to an existing table is read with the type that it has there. That is the default in edition 2.",
+            "With `target`, a CSV column that is copied to an existing table is read with the type that it has there. That is the default.",
         ),
         key(
             "dialect",
             Shape::OneOf(&["duckdb", "datafusion", "postgres"]),
-            "The rules of all SQL in the pipeline. The default is `postgres` if a query names the tables of a database, and otherwise `duckdb` in edition 2.",
+            "The rules of all SQL in the pipeline. The default is `postgres` if a query names the tables of a database, and otherwise `duckdb`.",
         ),
         key(
             "timeZone",
             Shape::Text,
-            "The zone in which SQL and windows compute days, such as `Europe/Berlin`. `source` is that of a PostgreSQL source, and the default in edition 2. Otherwise it is UTC.",
+            "The zone in which SQL and windows compute days, such as `Europe/Berlin`. `source` is that of a PostgreSQL source, or else UTC, and is the default.",
         ),
         params::PARAMS,
         params::VALUES,

@@ -5,6 +5,7 @@ mod warnings;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use conveyor_compile::changed_defaults::EarlierRuns;
 use conveyor_api::removals::Removal;
 use conveyor_compile::start::Admitted;
 use conveyor_model::facts::stop::StopCause;
@@ -145,6 +146,8 @@ impl Control {
                 selection = Selection { kept, ended, restore, ..selection };
             }
         }
+        let objects = conveyor_planner::parse_partial(documents, &self.0.registry).objects;
+        selection.earlier = EarlierRuns::read(&objects, self.log(), &self.0.store, accept.reset).await?;
         let stored = self.stored().await?;
         let known = Known { stored: &stored, applied: schemas };
         let resolve = |objects: &mut conveyor_planner::Objects| known.resolve(objects);

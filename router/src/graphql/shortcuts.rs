@@ -66,7 +66,7 @@ pub(super) fn create_pipeline(types: &mut Types<'_>) -> Field {
             "source": {"type": "string", "description": "Name of a Source."},
             "steps": {"type": "array", "items": {"type": "string"}, "description": "Names of Transforms and Lookups."},
             "sink": {"type": "string", "description": "Name of a Sink."},
-            "edition": {"type": "integer", "description": "The pipeline's `spec.edition`; 1 if absent."},
+            "edition": {"type": "integer", "description": "The pipeline's `spec.edition`, which is not needed."},
         },
     });
     let result = json!({

@@ -43,7 +43,7 @@ pub(super) struct ApplyBody {
     /// Proceed even if state would be lost.
     #[serde(default)]
     pub(super) accept_state_loss: bool,
-    /// Discard all progress and start over. This may remove earlier output, and does so by default in a job of edition 2.
+    /// Discard all progress and start over. This may remove earlier output, and does so by default in a job.
     #[serde(default)]
     pub(super) reset: bool,
     /// If set, the manifest must compile to a plan with this `planSha256`, as returned by `POST /v1/plan`.

@@ -126,10 +126,3 @@ fn a_refusal_names_its_option_of_copy() {
         assert!(refusal.message.contains(expected), "{options}: {refusal:?}");
     }
 }
-
-#[test]
-fn only_a_sink_that_replaces_joins_a_rebuild_of_frames() {
-    let replacing = |existing: &str| ByPath.replacing_own_files(&json!({"existing": existing}));
-    assert_eq!(replacing("replace"), Some(json!({"existing": "error"})));
-    assert_eq!(replacing("replaceAll"), None);
-}

@@ -144,10 +144,8 @@ impl Translator<'_> {
         if self.dialect.zone == Zone::Utc || !UNITS.contains(&unit(part).as_str()) {
             return Ok(());
         }
-        let warnings = self.warnings.len();
         let are_instants = [start.clone(), end.clone()]
             .map(|mut time| self.tree(&mut time, sql).and_then(|()| self.is_instant(&time)).unwrap_or(false));
-        self.warnings.truncate(warnings);
         match are_instants {
             [false, true] => wrap(operands(node).remove(1), "CAST($1 AS TIMESTAMPTZ)"),
             [true, false] => wrap(operands(node).remove(2), "CAST($1 AS TIMESTAMPTZ)"),

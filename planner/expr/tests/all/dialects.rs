@@ -58,7 +58,6 @@ fn translated(sql: &str, options: &[&str]) -> String {
         match *option {
             name if SqlDialect::named(name).is_some() => {}
             "job" => dialect.has_clock = true,
-            "warnings" => dialect.warns = true,
             "query" => form = Form::InQuery,
             "over" => form = Form::InOver,
             "tree" => form = Form::Tree,
@@ -84,11 +83,9 @@ fn translated(sql: &str, options: &[&str]) -> String {
         // The translator would leave a misspelled case unchanged.
         _ => parse::expression(sql).and_then(|_| translator.expression(sql)).map(Some),
     };
-    let warnings: String = translator.warnings.iter().map(|warning| finding("warning", warning)).collect();
     match result {
-        Ok(Some(text)) if text != sql => format!("{text}\n{warnings}"),
-        Ok(Some(_)) if warnings.is_empty() => "unchanged\n".to_owned(),
-        Ok(Some(_)) => warnings,
+        Ok(Some(text)) if text != sql => format!("{text}\n"),
+        Ok(Some(_)) => "unchanged\n".to_owned(),
         Ok(None) => "left to the planner of queries\n".to_owned(),
         Err(error) => finding("error", &error),
     }

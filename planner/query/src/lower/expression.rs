@@ -45,7 +45,6 @@ impl Lowering<'_> {
         let mut named = self.with_names(rows, tree)?;
         let placed = |error: ExprError| ExprError { offset: error.offset.or(self.text.place(tree)), ..error };
         translator.tree(&mut named, self.text.0).map_err(placed)?;
-        self.warnings.borrow_mut().extend(translator.warnings.into_iter().map(placed));
         Ok(named)
     }
 

@@ -74,7 +74,6 @@ enum Kind {
 #[derive(Default)]
 pub(super) struct Pipeline {
     pub(super) nodes: Vec<Node>,
-    pub(super) warnings: Vec<ExprError>,
     /// Why a step could not be added.
     pub(super) rejection: Option<ExprError>,
     kind: Kind,
@@ -93,7 +92,6 @@ impl Pipeline {
                 "script" => pipeline.kind = Kind::Script,
                 "frame" => pipeline.kind = Kind::Frame,
                 dialect if SqlDialect::named(dialect).is_some() => {}
-                "warnings" => pipeline.dialect.warns = true,
                 zone if zone.contains('/') => pipeline.dialect.zone = Zone::named(zone),
                 other => panic!("there is no option `{other}`"),
             }
@@ -253,10 +251,6 @@ impl Steps for Pipeline {
 
     fn dialect(&self) -> &Dialect {
         &self.dialect
-    }
-
-    fn warn(&mut self, warning: ExprError) {
-        self.warnings.push(warning);
     }
 }
 

@@ -13,7 +13,6 @@ use crate::{Outline, Step, TableName};
 pub(super) fn plan(pipeline: &Pipeline, last: usize, sql: &str) -> String {
     let mut printer = Printer { nodes: &pipeline.nodes, labeled: Vec::new(), lines: Vec::new() };
     printer.node(last, "");
-    printer.lines.extend(pipeline.warnings.iter().map(|warning| finding("warning", warning, sql)));
     printer.lines.join("\n")
 }
 

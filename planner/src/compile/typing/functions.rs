@@ -43,7 +43,7 @@ impl Typing<'_> {
     /// The step's settings, with what the function has to know of its pipeline.
     pub(super) fn function_settings(&self, id: &str, step: &Remote, ports: &[Port]) -> Json {
         let mut config = step.connector.config.clone();
-        step.descriptor.apply_edition(self.graph.settings.edition, self.graph.mode, &mut config);
+        step.descriptor.add_planned_defaults(self.graph.mode, &mut config);
         let collector = ports
             .first()
             .map(|port| &self.flow[port.from])

@@ -57,10 +57,6 @@ impl Typing<'_> {
             .flatten()
             .filter(|text| self.dialect.sql() != SqlDialect::Postgres && compiles(text, schema))
         {
-            translator
-                .warnings
-                .into_iter()
-                .for_each(|one| self.diags.warning(one.code, &sql.at, one.message, one.help));
             return ControlFlow::Continue(Located { value, at: sql.at.clone() });
         }
         let before = self.diags.clone();
@@ -250,7 +246,7 @@ impl Steps for Planning<'_, '_> {
     fn statistics(&self, step: usize) -> Option<Statistics> {
         let Typing { graph, catalog, flow, .. } = &*self.typing;
         let found = shared_scans::statistics(&flow[self.typed(step).vertex], catalog)?;
-        crate::rebuild::is_wanted(graph, graph.settings, &catalog.registry).then_some(found)
+        crate::rebuild::is_wanted(graph, &catalog.registry).then_some(found)
     }
 
     fn set_first_input(&mut self, step: usize, port: conveyor_model::plan::Port) {
@@ -282,11 +278,6 @@ impl Steps for Planning<'_, '_> {
 
     fn dialect(&self) -> &Dialect {
         &self.typing.dialect
-    }
-
-    fn warn(&mut self, warning: ExprError) {
-        let at = self.at(warning.offset);
-        self.typing.diags.warning(warning.code, &at, warning.message, warning.help);
     }
 
     fn is_stream(&self) -> bool {

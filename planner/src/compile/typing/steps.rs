@@ -69,8 +69,7 @@ impl Typing<'_> {
             (Some(name), _) => format!("{}{name}", step.scope),
             (None, Some(object)) => self.unique(format!("{}{object}", step.scope)),
             (None, None)
-                if self.graph.settings.checks_functions
-                    && let Some(function) = body.remote().and_then(|remote| remote.suggested_name()) =>
+                if let Some(function) = body.remote().and_then(|remote| remote.suggested_name()) =>
             {
                 self.unique(format!("{}{function}", step.scope))
             }
@@ -125,7 +124,7 @@ impl Typing<'_> {
             may_emit_changes,
             is_query,
             aligns_lists: self.dialect.sql().has_duckdb_rules()
-                || crate::rebuild::is_wanted(self.graph, self.graph.settings, &self.catalog.registry),
+                || crate::rebuild::is_wanted(self.graph, &self.catalog.registry),
             mode: self.graph.mode,
             tables: &self.catalog.lookups,
             table,

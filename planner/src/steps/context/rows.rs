@@ -94,10 +94,6 @@ impl Rows {
         let value = self
             .report(translate(&mut translator, &sql.value), sql, diags)
             .unwrap_or_else(|| sql.value.clone());
-        translator
-            .warnings
-            .into_iter()
-            .for_each(|one| diags.warning(one.code, &sql.at, one.message, one.help));
         Located { value, at: sql.at.clone() }
     }
 

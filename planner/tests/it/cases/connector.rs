@@ -242,9 +242,6 @@ impl Files for Stub {
     fn is_frame(&self, _: &Value) -> bool {
         false
     }
-    fn replacing_own_files(&self, _: &Value) -> Option<Value> {
-        None
-    }
     fn export(&self, path: &str, _: &str) -> Value {
         json!({"path": path})
     }

@@ -48,13 +48,11 @@ SELECT price / 2 AS m, i32 / 2 AS n FROM typed
 --> compute CAST(price AS DOUBLE) / CAST(2 AS DOUBLE), i32 / 2
 --> select m: CAST(price AS DOUBLE) / CAST(2 AS DOUBLE), n: i32 / 2
 
--- with: datafusion warnings
+-- with: datafusion
 SELECT x / 2 AS n FROM a
 --> from a
 --> compute x / 2
 --> select n: x / 2
---> warning[dialect-differs] at 1:8: dividing integers drops the fraction here: 7 / 2 is 3, and 3.5 in DuckDB
---> help: `edition: 2` or `dialect: duckdb` gives DuckDB's value. To keep this one, write `//`, or set `dialect: datafusion`
 
 -- A quotient of decimals is rounded exactly in later steps too.
 SELECT round(q, 2) AS n FROM (SELECT price / 2 AS q FROM typed)

@@ -390,7 +390,7 @@ pub struct CertsArgs {
 }
 
 /// The help of `--reset`, for all commands that start a pipeline.
-const RESET_HELP: &str = "Discards positions and state, and starts from the beginning. In a job of edition 2, or with \
+const RESET_HELP: &str = "Discards positions and state, and starts from the beginning. In a job without `onReset: keep`, or with \
     `existing: replace`, it also removes the files and rows that the pipeline has appended. They are deleted if the sources \
     provably still have their input, and otherwise go to the trash. If input is known to be missing, the reset also needs \
     `--accept-state-loss`. `plan --reset` lists what would be removed";

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use conveyor_compile::changed_defaults::EarlierRuns;
 use conveyor_api::client::{ManifestOrigin, Rejection};
 use conveyor_api::objects::KINDS;
 use conveyor_api::views::Finding;
+use conveyor_compile::changed_defaults::EarlierRuns;
 use conveyor_compile::manifests::{Selection, compile_with_samples};
 use conveyor_compile::samples::ReadSample;
 use conveyor_model::connector::Registry;
@@ -48,13 +48,19 @@ pub async fn load_on(
 }
 
 /// Like [`load`], for the pipelines that a data directory continues, with its instances.
-pub(crate) async fn load_in(data: &DataDir, files: &Files, registry: &Registry, is_reset: bool) -> Result<Loaded, Failure> {
+pub(crate) async fn load_in(
+    data: &DataDir,
+    files: &Files,
+    registry: &Registry,
+    is_reset: bool,
+) -> Result<Loaded, Failure> {
     let mut documents = read_with_values(files, registry)?;
     let known = if is_reset { Known::default() } else { Node::continued(data, registry).await };
     let mut selection = selection(files, true, known)?;
     // Problems with the directory are reported when it is opened.
     if let Ok(Some(node)) = Node::view(data).await {
-        conveyor_compile::instances::resolve(&mut documents, registry, node.log.as_ref(), &node.store).await?;
+        conveyor_compile::instances::resolve(&mut documents, registry, node.log.as_ref(), &node.store)
+            .await?;
         let objects = conveyor_planner::parse_partial(&documents, registry).objects;
         selection.earlier = EarlierRuns::read(&objects, node.log.as_ref(), &node.store, is_reset).await?;
     }
@@ -63,7 +69,7 @@ pub(crate) async fn load_in(data: &DataDir, files: &Files, registry: &Registry, 
 
 /// Compiles documents in this process, for pipelines that a cluster runs.
 pub(crate) async fn compile_for_cluster(
-    client: &conveyor_api::Client,
+    client: &crate::cluster::Client,
     documents: &[Document],
     files: &Files,
     registry: &Registry,

@@ -127,7 +127,12 @@ pub trait ReplicaSink: Send + Sync {
     ///
     /// # Errors
     /// If the system has to be asked, and cannot be reached.
-    async fn changed_default(&self, _request: &SinkRequest, _given: &Value, _stored: &Value) -> Result<Option<ChangedDefault>> {
+    async fn changed_default(
+        &self,
+        _request: &SinkRequest,
+        _given: &Value,
+        _stored: &Value,
+    ) -> Result<Option<ChangedDefault>> {
         Ok(None)
     }
 

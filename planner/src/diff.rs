@@ -99,6 +99,8 @@ pub struct StateChange {
     pub verdict: StateVerdict,
     /// Why, and what would be lost; empty for what is kept as it is.
     pub reason: String,
+    /// The state is discarded although its verdict is no loss, as when its table is read again.
+    pub is_discarded: bool,
 }
 
 /// The difference between two plans.
@@ -146,8 +148,7 @@ impl PlanDiff {
     /// State that the new plan cannot reuse.
     pub fn forgets(&self) -> Forget {
         let mut forget = Forget::default();
-        for state in self.states.iter().filter(|s| s.verdict == StateVerdict::Drop || reload::is_discarded(s))
-        {
+        for state in self.states.iter().filter(|s| s.verdict == StateVerdict::Drop || s.is_discarded) {
             match state.of {
                 ObjectKind::Source => forget.sources.insert(state.name.clone()),
                 ObjectKind::Step => forget.steps.insert(state.name.clone()),
@@ -402,14 +403,28 @@ fn states(old: &Plan, new: &Plan, registry: &Registry) -> Vec<StateChange> {
     for (name, before) in sources(old) {
         let (verdict, reason) = positions(before, new_sources.get(name).copied(), registry);
         let what = format!("positions of the source {name}");
-        all.push(StateChange { of: ObjectKind::Source, name: name.to_owned(), what, verdict, reason });
+        all.push(StateChange {
+            is_discarded: false,
+            of: ObjectKind::Source,
+            name: name.to_owned(),
+            what,
+            verdict,
+            reason,
+        });
     }
     let new_steps = stateful(new);
     for (key, before) in stateful(old) {
         let operation = operation(&before.op);
         let (verdict, reason) = operation.state_after_edit(before, new_steps.get(&key).copied());
         let what = format!("{} of the step {}", operation.state_name(), key.1);
-        let mut state = StateChange { of: ObjectKind::Step, name: key.1.to_owned(), what, verdict, reason };
+        let mut state = StateChange {
+            is_discarded: false,
+            of: ObjectKind::Step,
+            name: key.1.to_owned(),
+            what,
+            verdict,
+            reason,
+        };
         crate::diff::window_edits::compare_inputs(&mut state, old, new);
         all.push(state);
     }
@@ -435,7 +450,14 @@ fn states(old: &Plan, new: &Plan, registry: &Registry) -> Vec<StateChange> {
             _ => reason,
         };
         let what = format!("ledger of the sink {name}");
-        all.push(StateChange { of: ObjectKind::Sink, name: name.to_owned(), what, verdict, reason });
+        all.push(StateChange {
+            is_discarded: false,
+            of: ObjectKind::Sink,
+            name: name.to_owned(),
+            what,
+            verdict,
+            reason,
+        });
     }
     reload::judge(&mut all, old, new);
     all

@@ -19,9 +19,9 @@ use conveyor_model::plan::{Delivery, DlqPlan, Mode, Retry, Wishes};
 use crate::codes;
 use crate::diagnostic::{At, Diagnostics, Located, did_you_mean};
 use crate::graph::schemas::{Bound, bind};
+use crate::manifest::behaviour;
 use crate::manifest::defs::{LookupDef, Named, PipelineDef, SinkDef, SourceDef, StepDef};
 use crate::manifest::defs::{ObjectId, Shared};
-use crate::manifest::behaviour;
 use crate::steps::merge::MERGE;
 use crate::steps::{Definition, Link};
 

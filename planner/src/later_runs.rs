@@ -112,6 +112,7 @@ impl PlanDiff {
             };
             let Some(why) = why else { continue };
             let state = StateChange {
+                is_discarded: false,
                 of: ObjectKind::Step,
                 name: step.id.clone(),
                 what: format!("earlier input of the step {}", step.id),

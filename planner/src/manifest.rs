@@ -1,9 +1,9 @@
 //! Parses manifests into objects: the schema tables, validation against them, and conversion to definitions.
 
 pub(crate) mod accesses;
+pub(crate) mod behaviour;
 pub(crate) mod check;
 pub(crate) mod defs;
-pub(crate) mod behaviour;
 mod other_tools;
 mod pairs;
 pub(crate) mod params;

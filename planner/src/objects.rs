@@ -111,9 +111,7 @@ impl Objects {
 
     /// Whether a pipeline is a rebuild, on whose plan earlier runs have no influence.
     pub fn is_rebuild(&self, pipeline: &PipelineId, registry: &Registry) -> bool {
-        self.graphs
-            .get(pipeline)
-            .is_some_and(|graph| crate::rebuild::is_wanted(graph, registry))
+        self.graphs.get(pipeline).is_some_and(|graph| crate::rebuild::is_wanted(graph, registry))
     }
 
     /// The connector and the settings of each sink of a pipeline. Unlike a plan, they do not depend on its sources.

@@ -22,7 +22,7 @@ impl PlanDiff {
                 (Some(before), Some(after)) => before.connector == after.connector,
                 _ => false,
             })
-            .map(|o| StateChange {
+            .map(|o| StateChange { is_discarded: false,
                 of: ObjectKind::Source,
                 name: o.name.clone(),
                 what: format!("positions of the source {}", o.name),

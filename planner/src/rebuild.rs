@@ -169,11 +169,7 @@ struct IncrementalOptions {
 }
 
 /// The options that have an effect on an incremental job.
-fn incremental_options(
-    plan: &Plan,
-    graph: &Graph,
-    registry: &Registry,
-) -> IncrementalOptions {
+fn incremental_options(plan: &Plan, graph: &Graph, registry: &Registry) -> IncrementalOptions {
     if plan.mode != Mode::Job || !sources(graph).all(|source| can_read_again(source, registry)) {
         return IncrementalOptions::default();
     }
@@ -181,7 +177,8 @@ fn incremental_options(
     let may_repeat =
         sources(graph).any(|source| registry.sources[source.name.as_str()].may_repeat_rows(&source.config));
     IncrementalOptions {
-        reset_replaces: graph.settings.reset_replaces.unwrap_or(true) && depends_on_reset_setting(plan, registry),
+        reset_replaces: graph.settings.reset_replaces.unwrap_or(true)
+            && depends_on_reset_setting(plan, registry),
         refuses_redelivery: graph.settings.refuses_redelivery && may_repeat && replaces,
     }
 }

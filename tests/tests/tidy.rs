@@ -1,6 +1,6 @@
 //! Automated style checks.
 
-mod markers;
+mod stored_forms;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -236,9 +236,9 @@ async fn show(args: &PlanArgs, more: &Embedding, registry: &Registry) -> Result<
     }
     let loaded = match more.frames.given() {
         Some(frames) => super::run::frames::load(&args.files, &args.data, frames, registry).await?,
-        None => {
-            manifests::load_in(&args.data, &args.files, registry, more.reset).await.map_err(suggest_cluster)?
-        }
+        None => manifests::load_in(&args.data, &args.files, registry, more.reset)
+            .await
+            .map_err(suggest_cluster)?,
     };
     let node = Node::view(&args.data).await?;
     let (mut changes, mut documents) = (false, Vec::new());

@@ -44,7 +44,14 @@ pub(super) async fn run(
         Some(target) => {
             let client = Client::new(&target)?;
             let documents = super::instances::read(&client, files, registry).await?;
-            manifests::compile_for_cluster(&client, &documents, files, registry, Node::continued(data, registry).await).await
+            manifests::compile_for_cluster(
+                &client,
+                &documents,
+                files,
+                registry,
+                Node::continued(data, registry).await,
+            )
+            .await
         }
         None => manifests::load_in(data, files, registry, false).await,
     };

@@ -223,9 +223,7 @@ pub(super) async fn before_run(
     if from.from_savepoint.is_none() {
         return Ok(());
     }
-    let loaded =
-        manifests::load_in(&args.data, &args.files, registry, false)
-            .await?;
+    let loaded = manifests::load_in(&args.data, &args.files, registry, false).await?;
     let (plan, node) = (&only(&loaded.compiled)?.plan, Node::open(&args.data).await?);
     let mut request = request(from.from_savepoint.as_ref(), from.accept_duplicates, args.accept_state_loss);
     let documents = manifests::read_with_values(&args.files, registry)?;

@@ -202,7 +202,12 @@ impl ReplicaSink for TableSink {
         Ok(limit.filter(|_| Rebuild::of(&request.config).is_none()))
     }
 
-    async fn changed_default(&self, request: &SinkRequest, given: &Value, stored: &Value) -> Result<Option<replica::ChangedDefault>> {
+    async fn changed_default(
+        &self,
+        request: &SinkRequest,
+        given: &Value,
+        stored: &Value,
+    ) -> Result<Option<replica::ChangedDefault>> {
         if !given[zones::SETTING].is_null() || !stored[zones::SETTING].is_null() {
             return Ok(None);
         }

@@ -61,15 +61,3 @@ pub enum Remark {
     /// In a dead letter: the advice to test the service.
     TestService,
 }
-
-/// Why an edit discards state although nothing is lost. A plan's diff carries it as the `reason` of that state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Discard {
-    /// The source's table is read again.
-    TableReadAgain,
-    /// No result needs the state.
-    Unused,
-    /// The target is filled again.
-    ResultWrittenAgain,
-}

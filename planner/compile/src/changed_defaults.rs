@@ -7,12 +7,12 @@ mod calls;
 
 use std::collections::BTreeMap;
 
+use conveyor_model::facts::SqlDialect;
 use conveyor_model::log::{Log, PipelineState};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::{Mode, Plan};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::sink::SinkRequest;
-use conveyor_model::facts::SqlDialect;
 use conveyor_model::{PipelineId, Result};
 use conveyor_planner::{Catalog, ChangedSettings, Diagnostic, Objects};
 use conveyor_store::Store;
@@ -83,8 +83,14 @@ async fn last_plan(id: &PipelineId, state: &PipelineState, store: &Store) -> Res
 }
 
 /// If `id` is an instance: the instance of the same job that has changed last, among those that have run.
-async fn newest_instance(objects: &Objects, id: &PipelineId, log: &dyn Log) -> Result<Option<(PipelineId, PipelineState)>> {
-    let Some(instance) = objects.instances().find(|one| one.id(&one.named_by) == *id) else { return Ok(None) };
+async fn newest_instance(
+    objects: &Objects,
+    id: &PipelineId,
+    log: &dyn Log,
+) -> Result<Option<(PipelineId, PipelineState)>> {
+    let Some(instance) = objects.instances().find(|one| one.id(&one.named_by) == *id) else {
+        return Ok(None);
+    };
     let job = &instance.job;
     let mut all = log.list().await?;
     all.retain(|(other, state)| {
@@ -98,7 +104,11 @@ async fn newest_instance(objects: &Objects, id: &PipelineId, log: &dyn Log) -> R
 ///
 /// # Errors
 /// If a target has to be asked, and does not answer.
-pub(crate) async fn check(objects: &mut Objects, id: &PipelineId, compiler: Compiler<'_>) -> Result<Option<Diagnostic>> {
+pub(crate) async fn check(
+    objects: &mut Objects,
+    id: &PipelineId,
+    compiler: Compiler<'_>,
+) -> Result<Option<Diagnostic>> {
     let earlier = &compiler.selection.earlier;
     let Some(stored) = earlier.plans.get(id) else { return Ok(None) };
     let Some(omitted) = objects.omitted_settings(id, compiler.registry) else { return Ok(None) };
@@ -144,15 +154,20 @@ impl Variants<'_> {
             && current.as_ref().is_some_and(|plan| plan.facts.dialect == SqlDialect::Postgres);
         let dialect = self.suspects.dialect && !is_of_database;
         let time_zone = self.suspects.time_zone
-            && current.as_ref().is_none_or(|plan| plan.facts.zone.is_some() && plan.facts.dialect != SqlDialect::Postgres);
-        let earlier = if dialect || time_zone { self.plan(dialect, time_zone).await } else { current.clone() };
+            && current
+                .as_ref()
+                .is_none_or(|plan| plan.facts.zone.is_some() && plan.facts.dialect != SqlDialect::Postgres);
+        let earlier =
+            if dialect || time_zone { self.plan(dialect, time_zone).await } else { current.clone() };
         // A manifest that does not compile with the earlier defaults was not written for them.
         let Some(earlier) = earlier else { return Ok(Vec::new()) };
 
         let mut changes = Vec::new();
         if !has_same_steps(&earlier, current) {
-            let needs_dialect = dialect && (!time_zone || !has_same_steps(&earlier, self.plan(false, true).await));
-            let needs_zone = time_zone && (!needs_dialect || !has_same_steps(&earlier, self.plan(true, false).await));
+            let needs_dialect =
+                dialect && (!time_zone || !has_same_steps(&earlier, self.plan(false, true).await));
+            let needs_zone =
+                time_zone && (!needs_dialect || !has_same_steps(&earlier, self.plan(true, false).await));
             changes.extend(needs_dialect.then(Change::dialect));
             changes.extend(needs_zone.then(Change::time_zone));
         }

@@ -212,7 +212,12 @@ pub(crate) struct Compiler<'a> {
 
 impl Compiler<'_> {
     /// A plan that is only compared; `None` if the manifest has errors. The first trial fills `catalog`, and later ones reuse it.
-    pub(crate) async fn trial(self, objects: &Objects, id: &PipelineId, catalog: &mut Option<Catalog>) -> Option<Plan> {
+    pub(crate) async fn trial(
+        self,
+        objects: &Objects,
+        id: &PipelineId,
+        catalog: &mut Option<Catalog>,
+    ) -> Option<Plan> {
         let Self { registry, selection: known, options, read_sample } = self;
         let job = Job { objects, id, registry, known, options, read_sample };
         if catalog.is_none() {

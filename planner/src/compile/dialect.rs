@@ -23,11 +23,7 @@ pub(super) fn of(graph: &Graph, catalog: &Catalog) -> Dialect {
         Some(name) if !graph.settings.zone_follows_source => Zone::named(&name.value),
         _ => zone_of_sources(catalog),
     };
-    Dialect {
-        zone,
-        has_clock: graph.mode == Mode::Job,
-        ..Dialect::from(sql)
-    }
+    Dialect { zone, has_clock: graph.mode == Mode::Job, ..Dialect::from(sql) }
 }
 
 fn zone_of_sources(catalog: &Catalog) -> Zone {

@@ -151,7 +151,14 @@ pub(super) fn judge(states: &mut Vec<StateChange>, old: &Plan, new: &Plan) {
                 "{} of the step {name}",
                 first(node).map_or("earlier input", |step| operation(&step.op).state_name())
             );
-            states.push(StateChange { of: ObjectKind::Step, name, what, verdict, reason });
+            states.push(StateChange {
+                is_discarded: false,
+                of: ObjectKind::Step,
+                name,
+                what,
+                verdict,
+                reason,
+            });
         }
     }
 }

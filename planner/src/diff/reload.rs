@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use conveyor_model::facts::message::Discard;
 use conveyor_model::plan::{Plan, SourcePlan};
 use conveyor_model::relational::is_keyed_result;
 use conveyor_model::results::{SourceTable, can_repeat, consolidation, reloadable};
@@ -10,10 +9,9 @@ use conveyor_model::results::{SourceTable, can_repeat, consolidation, reloadable
 use super::{ObjectKind, StateChange, sinks, sources};
 use crate::steps::StateVerdict::{Drop, Migrate, Rebuild};
 
-/// Whether the state is discarded although its verdict is no loss.
-pub(super) fn is_discarded(state: &StateChange) -> bool {
-    state.verdict == Migrate && Discard::from_reason(&state.reason).is_some()
-}
+const TABLE_READ_AGAIN: &str = "the table is read again, and the result is corrected in one commit";
+const UNUSED: &str = "no result uses it any more";
+const RESULT_WRITTEN_AGAIN: &str = "the whole result is written again";
 
 /// Replaces the verdicts that would be losses.
 pub(super) fn judge(states: &mut [StateChange], old: &Plan, new: &Plan) {
@@ -31,40 +29,41 @@ pub(super) fn judge(states: &mut [StateChange], old: &Plan, new: &Plan) {
     for state in states {
         let name = &state.name;
         let is_lost = matches!(state.verdict, Drop | Rebuild);
-        let discard = match (state.of, after.get(name)) {
+        let reason = match (state.of, after.get(name)) {
             (ObjectKind::Step, Some(source))
                 if is_lost
                     || restarted.iter().any(|one| one == source)
                     || has_other_tables(old, new, source, name) =>
             {
-                Discard::TableReadAgain
+                TABLE_READ_AGAIN
             }
             _ if !is_lost => continue,
             (ObjectKind::Step, _)
                 if before.contains_key(name) && new.nodes.iter().all(|node| node.name != *name) =>
             {
-                Discard::Unused
+                UNUSED
             }
             (ObjectKind::Source, _)
                 if before.values().any(|source| source == name)
                     && !sources(new).contains_key(name.as_str()) =>
             {
-                Discard::Unused
+                UNUSED
             }
             (ObjectKind::Step, _)
                 if results
                     .iter()
                     .any(|(node, _)| consolidation(new, node).is_some_and(|step| step.id == *name)) =>
             {
-                Discard::ResultWrittenAgain
+                RESULT_WRITTEN_AGAIN
             }
             (ObjectKind::Sink, _) if results.iter().any(|(_, sink)| sink.name == *name) => {
-                Discard::ResultWrittenAgain
+                RESULT_WRITTEN_AGAIN
             }
             _ => continue,
         };
         state.verdict = Migrate;
-        state.reason = discard.reason().to_owned();
+        state.reason = reason.to_owned();
+        state.is_discarded = true;
     }
 }
 

@@ -45,6 +45,7 @@ impl PlanDiff {
             let state = self.states.iter_mut().find(|s| s.of == ObjectKind::Step && s.name == step.id);
             let Some(state) = state else {
                 self.states.push(StateChange {
+                    is_discarded: false,
                     of: ObjectKind::Step,
                     name: step.id.clone(),
                     what: format!("{} of the new step {}", operation(&step.op).state_name(), step.id),

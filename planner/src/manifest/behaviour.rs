@@ -33,7 +33,12 @@ impl Settings {
     pub(crate) fn read(spec: &Node, diags: &mut Diagnostics) -> Self {
         let edition = spec.get("edition");
         if let Some(first) = edition.filter(|edition| edition.scalar().is_some_and(|number| number == "1")) {
-            diags.error_help(codes::EDITION_REMOVED, &first.at, "there is no edition 1", FIRST_EDITION.to_owned());
+            diags.error_help(
+                codes::EDITION_REMOVED,
+                &first.at,
+                "there is no edition 1",
+                FIRST_EDITION.to_owned(),
+            );
         }
         let given = |path: &str| path.split('.').try_fold(spec, Node::get).and_then(Node::text);
         let has_default = |path: &str, default: &str| given(path).is_none_or(|value| value == default);

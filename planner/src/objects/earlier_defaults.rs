@@ -47,16 +47,23 @@ impl Objects {
     }
 
     /// Gives the settings in `earlier` their earlier defaults, and leaves out the others of `omitted` again. `onReset` changes no step, and stays.
-    pub fn use_earlier_defaults(&mut self, pipeline: &PipelineId, omitted: ChangedSettings, earlier: ChangedSettings) {
+    pub fn use_earlier_defaults(
+        &mut self,
+        pipeline: &PipelineId,
+        omitted: ChangedSettings,
+        earlier: ChangedSettings,
+    ) {
         let Some(graph) = self.graphs.get_mut(pipeline) else { return };
         if omitted.later_runs {
-            graph.later_runs = if earlier.later_runs { rebuild::INCREMENTAL.to_owned() } else { String::new() };
+            graph.later_runs =
+                if earlier.later_runs { rebuild::INCREMENTAL.to_owned() } else { String::new() };
         }
         if omitted.dialect {
             graph.settings.dialect = earlier.dialect.then_some(SqlDialect::DataFusion);
         }
         if omitted.time_zone {
-            graph.time_zone = earlier.time_zone.then(|| Located { value: "UTC".to_owned(), at: Default::default() });
+            graph.time_zone =
+                earlier.time_zone.then(|| Located { value: "UTC".to_owned(), at: Default::default() });
             graph.settings.zone_follows_source = !earlier.time_zone;
         }
     }

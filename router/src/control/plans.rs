@@ -5,8 +5,8 @@ mod warnings;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use conveyor_compile::changed_defaults::EarlierRuns;
 use conveyor_api::removals::Removal;
+use conveyor_compile::changed_defaults::EarlierRuns;
 use conveyor_compile::start::Admitted;
 use conveyor_model::facts::stop::StopCause;
 use conveyor_model::log::{Command, Outcome, Phase, PipelineState, Refusal};

@@ -48,8 +48,8 @@ impl FileCommitter {
              {now}: readers cannot combine them"
         );
         Err(Error::bad_input(codes::TARGET_TYPES, why).in_split(self.target.display(&name)).help(format!(
-            "to change the type, write to another folder, or write all files again with `run --reset`, which needs a job with \
-             `edition: 2` or `onReset: replace`. To keep it, cast the column in a step, or set `schema: {{{column}: {found}}}` on the \
+            "to change the type, write to another folder, or write all files again with `run --reset`, which needs a job without \
+             `onReset: keep`. To keep it, cast the column in a step, or set `schema: {{{column}: {found}}}` on the \
              source; values that do not fit then become dead letters"
         )))
     }

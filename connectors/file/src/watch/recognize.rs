@@ -344,7 +344,7 @@ pub(super) async fn continues(
 /// The error for other content under the name of a file that was read.
 fn replaced(url: &str) -> Error {
     file_changed(url).help(
-        "if it is a correction or a complete new export, add `--reset`, which reads all input again (in a job, `onReset: replace` or \
-         edition 2 moves the rows that were appended earlier to the trash). If it grows or is rotated, set `follow: true`. If each \
+        "if it is a correction or a complete new export, add `--reset`, which reads all input again (a job \
+         moves the rows that it has appended to the trash, unless it has `onReset: keep`). If it grows or is rotated, set `follow: true`. If each \
          file of this name has only new rows, or only rows to upsert, set `onReplace: read` next to `path`",)
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::dead_letter::RowError;
-use crate::facts::message::{Discard, ErrorText, Remark, StartFolder, TextColumn};
+use crate::facts::message::{ErrorText, Remark, StartFolder, TextColumn};
 use crate::{Error, Kind};
 
 impl<'a> ErrorText<'a> {
@@ -99,23 +99,6 @@ impl fmt::Display for Remark {
     }
 }
 
-impl Discard {
-    /// The released wording.
-    pub fn reason(self) -> &'static str {
-        match self {
-            Self::TableReadAgain => "the table is read again, and the result is corrected in one commit",
-            Self::Unused => "no result uses it any more",
-            Self::ResultWrittenAgain => "the whole result is written again",
-        }
-    }
-
-    /// Reads the `reason` of a piece of state.
-    pub fn from_reason(reason: &str) -> Option<Self> {
-        let all = [Self::TableReadAgain, Self::Unused, Self::ResultWrittenAgain];
-        all.into_iter().find(|discard| discard.reason() == reason)
-    }
-}
-
 fn column_prefix(column: &str) -> String {
     format!("column `{column}`: ")
 }
@@ -179,22 +162,6 @@ mod tests {
             }
         }
         assert!(!Remark::StoreUnanswered.is_in("503: the store for checkpoints does not answer"));
-    }
-
-    #[test]
-    fn released_discards_are_read() {
-        let released = [
-            (
-                "the table is read again, and the result is corrected in one commit",
-                Some(Discard::TableReadAgain),
-            ),
-            ("no result uses it any more", Some(Discard::Unused)),
-            ("the whole result is written again", Some(Discard::ResultWrittenAgain)),
-            ("the step holds nothing", None),
-        ];
-        for (reason, discard) in released {
-            assert_eq!(Discard::from_reason(reason), discard);
-        }
     }
 
     #[test]

@@ -24,19 +24,36 @@ impl Change {
     }
 
     pub(super) fn on_reset() -> Self {
-        Self::of_spec("onReset", "keep", "replace", "the reset would replace the rows that earlier runs have written")
+        Self::of_spec(
+            "onReset",
+            "keep",
+            "replace",
+            "the reset would replace the rows that earlier runs have written",
+        )
     }
 
     pub(super) fn dialect() -> Self {
-        Self::of_spec("dialect", "datafusion", "duckdb", "its SQL would follow DuckDB's rules, and may give other values")
+        Self::of_spec(
+            "dialect",
+            "datafusion",
+            "duckdb",
+            "its SQL would follow DuckDB's rules, and may give other values",
+        )
     }
 
     pub(super) fn time_zone() -> Self {
-        Self::of_spec("timeZone", "UTC", "source", "its SQL and windows would have the days of the source's time zone")
+        Self::of_spec(
+            "timeZone",
+            "UTC",
+            "source",
+            "its SQL and windows would have the days of the source's time zone",
+        )
     }
 
     pub(super) fn of_sink(sink: &SinkPlan, changed: ChangedDefault) -> Self {
-        let line = |value| format!("`{}: {value}` to `{}` in the sink `{}`", changed.setting, sink.connector, sink.name);
+        let line = |value| {
+            format!("`{}: {value}` to `{}` in the sink `{}`", changed.setting, sink.connector, sink.name)
+        };
         Self { keep: vec![line(changed.earlier)], adopt: line(changed.current), effect: changed.effect }
     }
 
@@ -52,7 +69,10 @@ pub(super) fn refusal(objects: &Objects, id: &PipelineId, changes: &[Change]) ->
         return None;
     }
     let effects: Vec<&str> = changes.iter().map(|change| change.effect.as_str()).collect();
-    let message = format!("{id} has run with the defaults of an earlier release; with today's, {}", effects.join(", and "));
+    let message = format!(
+        "{id} has run with the defaults of an earlier release; with today's, {}",
+        effects.join(", and ")
+    );
     let item = |line: &String| format!("\n    - {line}");
     let keep: String = changes.iter().flat_map(|change| &change.keep).map(item).collect();
     let adopt: String = changes.iter().map(|change| &change.adopt).map(item).collect();

@@ -31,7 +31,9 @@ fn decide(mut stored: Vec<(&str, Value)>, given: &[GivenCall]) -> Vec<Change> {
         let per = |value| format!("`{PER}: {value}` to `python` in the step `{step}`");
         let mut keep = vec![per(INDEXED_BATCH)];
         // The state of later steps, and dead letters, refer to the step by its name.
-        keep.extend((call.name.is_none() && id != function).then(|| format!("`name: {id}` to the step `{step}`")));
+        keep.extend(
+            (call.name.is_none() && id != function).then(|| format!("`name: {id}` to the step `{step}`")),
+        );
         let effect = format!("the function `{function}` would not get the column `_row`");
         changes.push(Change { effect, keep, adopt: per("auto") });
     }
@@ -55,9 +57,15 @@ mod tests {
         let open = json!({"function": "widths"});
         assert_eq!(
             kept_by(INDEXED_BATCH, None, open.clone()),
-            ["`per: indexed-batch` to `python` in the step `widths`", "`name: python-1460` to the step `widths`"]
+            [
+                "`per: indexed-batch` to `python` in the step `widths`",
+                "`name: python-1460` to the step `widths`"
+            ]
         );
-        assert_eq!(kept_by(INDEXED_BATCH, Some("own"), open.clone()), ["`per: indexed-batch` to `python` in the step `own`"]);
+        assert_eq!(
+            kept_by(INDEXED_BATCH, Some("own"), open.clone()),
+            ["`per: indexed-batch` to `python` in the step `own`"]
+        );
         assert!(kept_by("auto", None, open).is_empty());
         for config in [
             json!({"function": "widths", "per": "auto"}),

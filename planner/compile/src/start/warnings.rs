@@ -76,7 +76,7 @@ fn earlier_rows(request: Request<'_>, last: &Manifest, before: &Plan) -> Option<
     if let Some(source) = plan.sinks().find_map(|(node, _)| one_time_source(plan, node, registry)) {
         help = format!("the source {source} cannot read those rows again, not even with `--reset`");
     } else if !request.reset_replaces() && depends_on_reset_setting(plan, registry) {
-        help += ". Add `onReset: replace` to the spec first, so that they replace the earlier ones";
+        help += ". Set `onReset: replace` in the spec first, so that they replace the earlier ones";
     }
     Some(Warning { code: codes::EDITED, message, help })
 }

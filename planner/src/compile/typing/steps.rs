@@ -68,9 +68,7 @@ impl Typing<'_> {
         let id = match (&step.name, &step.object) {
             (Some(name), _) => format!("{}{name}", step.scope),
             (None, Some(object)) => self.unique(format!("{}{object}", step.scope)),
-            (None, None)
-                if let Some(function) = body.remote().and_then(|remote| remote.suggested_name()) =>
-            {
+            (None, None) if let Some(function) = body.remote().and_then(|remote| remote.suggested_name()) => {
                 self.unique(format!("{}{function}", step.scope))
             }
             (None, None) => {

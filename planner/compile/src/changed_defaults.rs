@@ -5,11 +5,11 @@
 mod advice;
 mod calls;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use conveyor_model::facts::SqlDialect;
 use conveyor_model::log::{Log, PipelineState};
-use conveyor_model::manifest::Manifests as _;
+use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{Mode, Plan};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::sink::SinkRequest;
@@ -29,26 +29,37 @@ const LAST_WITH_OTHER_DEFAULTS: u32 = 6;
 pub struct EarlierRuns {
     /// The plans of such releases under which pipelines have last committed. A new instance has that of the job's newest instance.
     plans: BTreeMap<PipelineId, Plan>,
-    /// The start is a reset.
-    is_reset: bool,
+    /// Those of the pipelines to which `onReset` applies in this start.
+    resetting: BTreeSet<PipelineId>,
 }
 
 impl EarlierRuns {
-    /// Reads the plans for the pipelines of these manifests.
+    /// Reads the plans for the pipelines of these manifests. `is_reset` says whether the start is a reset.
     ///
     /// # Errors
     /// If the log or the store is unavailable.
     pub async fn read(objects: &Objects, log: &dyn Log, store: &Store, is_reset: bool) -> Result<Self> {
-        let mut earlier = Self { plans: BTreeMap::new(), is_reset };
+        let mut earlier = Self::default();
         for id in objects.pipelines() {
             let found = match log.read(&id).await?.filter(has_run) {
                 Some(state) => Some((id.clone(), state)),
                 None => newest_instance(objects, &id, log).await?,
             };
             let Some((owner, state)) = found else { continue };
-            // A reset is the way out of a damaged plan or checkpoint, and other checks report those.
-            if let Some(plan) = if_usable(last_plan(&owner, &state, store).await)?.flatten() {
-                earlier.add(id, plan);
+            // A running pipeline may have deleted that checkpoint already. Other checks report damage, out of which a reset is the way.
+            let mut checkpoint = None;
+            if let Some(committed) = &state.committed {
+                checkpoint = if_usable(store.read(&owner, &committed.manifest).await)?;
+            }
+            let reference = checkpoint.as_ref().and_then(|last| last.plan.as_ref()).or(state.plan.as_ref());
+            let Some(reference) = reference else { continue };
+            let Some(plan) = if_usable(store.get_plan(reference).await)? else { continue };
+            earlier.add(id.clone(), plan);
+            if owner == id
+                && earlier.plans.contains_key(&id)
+                && (is_reset || has_open_reset(&id, &state, checkpoint.as_ref(), store).await?)
+            {
+                earlier.resetting.insert(id);
             }
         }
         Ok(earlier)
@@ -67,19 +78,13 @@ fn has_run(state: &PipelineState) -> bool {
     state.plan.is_some() && (state.committed.is_some() || state.forgotten.is_some())
 }
 
-/// The plan of the last checkpoint, or else the current one.
-async fn last_plan(id: &PipelineId, state: &PipelineState, store: &Store) -> Result<Option<Plan>> {
-    let mut reference = state.plan.clone();
-    // A running pipeline may have deleted that checkpoint already.
-    if let Some(committed) = &state.committed
-        && let Some(checkpoint) = if_usable(store.read(id, &committed.manifest).await)?
-    {
-        reference = checkpoint.plan.or(reference);
+/// Whether an earlier reset has yet to finish, or has kept rows whose input is gone.
+async fn has_open_reset(id: &PipelineId, state: &PipelineState, last: Option<&Manifest>, store: &Store) -> Result<bool> {
+    if state.forgotten.is_none() {
+        return Ok(false);
     }
-    match reference {
-        Some(reference) => store.get_plan(&reference).await.map(Some),
-        None => Ok(None),
-    }
+    let is_finished = state.is_settled() && last.is_some_and(|last| last.finished);
+    Ok(!is_finished || !store.missing_input(id).await?.is_empty())
 }
 
 /// If `id` is an instance: the instance of the same job that has changed last, among those that have run.
@@ -112,7 +117,7 @@ pub(crate) async fn check(
     let earlier = &compiler.selection.earlier;
     let Some(stored) = earlier.plans.get(id) else { return Ok(None) };
     let Some(omitted) = objects.omitted_settings(id, compiler.registry) else { return Ok(None) };
-    let suspects = suspects(stored, omitted, earlier.is_reset && stored.pipeline == *id);
+    let suspects = suspects(stored, omitted, earlier.resetting.contains(id));
     let mut changes = calls::changes(stored, &objects.given_calls(id));
     changes.extend(suspects.later_runs.then(Change::later_runs));
 

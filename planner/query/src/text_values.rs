@@ -279,8 +279,9 @@ impl TextUses {
         match node {
             Expr::Nested(inner) | Expr::BinaryOp { left: inner, op: Arrow, .. } => return self.of(inner),
             Expr::IsNull(_) | Expr::IsNotNull(_) | Expr::BinaryOp { op: LongArrow, .. } => {}
-            Expr::Trim { trim_where, trim_what: None, trim_characters: None, .. }
-                if *trim_where != Some(TrimWhereField::Leading) => {}
+            Expr::Trim { trim_where, trim_what, trim_characters, .. }
+                if *trim_where != Some(TrimWhereField::Leading)
+                    && trim_what.as_deref().into_iter().chain(trim_characters.iter().flatten()).all(has_space) => {}
             Expr::Cast { expr, .. } => self.cast(self.of(expr)),
             Expr::BinaryOp { left, op: Eq | NotEq, right }
             | Expr::IsDistinctFrom(left, right)
@@ -329,7 +330,7 @@ impl TextUses {
         let texts = Vec::from_iter(values.iter().filter_map(|value| self.of(value)));
         match name_of(call).as_str() {
             "count" | "cardinality" | "array_length" => None,
-            "rtrim" | "btrim" | "trim" if values.len() == 1 => None,
+            "rtrim" | "btrim" | "trim" if values.iter().skip(1).all(|characters| has_space(characters)) => None,
             name if name.starts_with("json_") => None,
             "coalesce" | "ifnull" | "nvl" | "if" | "first" | "last" | "first_value" | "last_value"
             | "any_value" => self.chosen(&values),
@@ -390,6 +391,10 @@ fn arguments(call: &ast::Function) -> Vec<&Expr> {
         }
     });
     all.filter_map(|one| if let FunctionArgExpr::Expr(tree) = one { Some(tree) } else { None }).collect()
+}
+
+fn has_space(characters: &Expr) -> bool {
+    literal(characters).is_some_and(|text| text.contains(' '))
 }
 
 fn literal(node: &Expr) -> Option<&str> {

@@ -6,7 +6,7 @@ use super::read;
 
 #[test]
 fn only_store_and_proto_depend_on_the_stored_forms() {
-    let mut users: Vec<String> = files("toml")
+    let mut users: Vec<String> = files(&["toml"]).unwrap()
         .into_iter()
         .filter(|path| read(path).contains("conveyor-stored.workspace"))
         .map(|path| short(&path))

@@ -25,5 +25,8 @@ pub const FIFTH: u32 = 5;
 /// Plans may use format 6, which has the [hidden columns](crate::message) of messages. Edges may carry sequence numbers.
 pub const SIXTH: u32 = 6;
 
+/// The formats of the previous release. A cluster starts no pipeline below this version.
+pub const PREVIOUS: u32 = 6;
+
 /// The newest formats that this build reads and writes.
-pub const NEWEST: u32 = SIXTH;
+pub const NEWEST: u32 = 7;

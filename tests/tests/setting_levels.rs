@@ -1,12 +1,12 @@
-//! Each setting of a connector knows the release that added it, and a plan that uses it is kept from older processes.
+//! Each setting of a connector that the previous release lacks says so, and a plan that uses it is kept from that release.
 
-use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::io::{self, BufReader};
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
-use conveyor_model::connector::{ConnectorSpec, FieldKind, SettingInfo};
+use conveyor_model::connector::{ConnectorSpec, Descriptor, FieldKind, SettingInfo};
 use conveyor_model::level;
 use conveyor_model::plan::{Delivery, Mode, Plan};
 use conveyor_model::sink::SinkConnector;
@@ -14,40 +14,26 @@ use conveyor_model::source::{Discovered, Pushdown};
 use conveyor_planner::{Catalog, Document, Options};
 use conveyor_tests::workspace::root;
 use lzma_rust2::XzReader;
-use serde_json::{Value, json};
-
-/// The listing that each release's own program printed, oldest first.
-fn listings() -> Vec<String> {
-    let folder = root().join("tests/released");
-    let mut listings = vec![fs::read_to_string(folder.join("surface.txt")).expect("the first listing")];
-    for level in level::SECOND..=level::NEWEST {
-        let release = if level == level::SECOND { "0.2.0".to_owned() } else { format!("level-{level}") };
-        let path = folder.join(release).join("surface.txt.xz");
-        let is_unreleased = level == level::NEWEST && !path.exists();
-        if !is_unreleased {
-            let file = BufReader::new(File::open(path).expect("a release's listing"));
-            listings.push(io::read_to_string(XzReader::new(file, true)).expect("compressed text"));
-        }
-    }
-    listings
-}
+use serde_json::Value;
 
 /// Levels by form: `PATH is object` for a mapping, `PATH` for any other value, and `PATH = "word"`.
 type Levels = BTreeMap<String, u32>;
 
-fn released_levels(listings: &[String]) -> Levels {
-    let mut levels = Levels::new();
-    for (level, listing) in (level::FIRST..).zip(listings) {
-        for form in listing.lines().filter_map(|line| line.strip_prefix("manifest ")) {
-            levels.entry(form.to_owned()).or_insert(level);
-            if let Some((path, kind)) = form.split_once(' ')
-                && kind != "is object"
-            {
-                levels.entry(path.to_owned()).or_insert(level);
-            }
+/// The forms in the listing that the previous release's own program printed.
+fn released_forms() -> BTreeSet<String> {
+    let path = root().join(format!("tests/released/level-{}/surface.txt.xz", level::PREVIOUS));
+    let file = BufReader::new(File::open(path).expect("the previous release's listing"));
+    let listing = io::read_to_string(XzReader::new(file, true)).expect("compressed text");
+    let mut forms = BTreeSet::new();
+    for form in listing.lines().filter_map(|line| line.strip_prefix("manifest ")) {
+        forms.insert(form.to_owned());
+        if let Some((path, kind)) = form.split_once(' ')
+            && kind != "is object"
+        {
+            forms.insert(path.to_owned());
         }
     }
-    levels
+    forms
 }
 
 fn declared_levels() -> Levels {
@@ -93,17 +79,14 @@ fn add_declared(parent: &str, outer: u32, settings: &[SettingInfo], levels: &mut
 }
 
 #[test]
-fn since_is_the_first_release_that_had_the_setting() {
-    let listings = listings();
-    let released = released_levels(&listings);
-    let unreleased = listings.len() as u32 + 1;
-    let declared = declared_levels();
-    assert_eq!(declared["Sink.spec.iceberg.catalog.path"], level::FIFTH);
+fn since_marks_the_settings_that_the_previous_release_lacks() {
+    let released = released_forms();
     let mut wrong = Vec::new();
-    for (form, since) in declared {
-        let expected = released.get(&form).copied().unwrap_or(unreleased);
-        if since != expected {
-            wrong.push(format!("{form} needs `#[setting(since = {expected})]`, but has level {since}"));
+    for (form, since) in declared_levels() {
+        match (released.contains(&form), since == level::NEWEST) {
+            (false, false) => wrong.push(format!("{form} needs `#[setting(since = {})]`", level::NEWEST)),
+            (true, true) => wrong.push(format!("{form} is released: remove its `since`")),
+            _ => {}
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -125,70 +108,39 @@ fn plan(source: &str, sink: &str) -> Plan {
     conveyor_planner::compile(&parsed.objects, pipeline, &catalog, &Options::default()).expect("a plan").plan
 }
 
-#[test]
-fn a_plan_has_the_level_of_its_newest_setting() {
-    let rabbitmq = |more: &str| format!("rabbitmq: {{url: 'amqp://localhost', queue: q{more}}}");
-    let iceberg = |catalog: &str| format!("iceberg: {{table: a.b, catalog: {{{catalog}}}}}");
-    let file = |settings: &str| format!("file: {{{settings}}}");
-    let sources = [
-        (rabbitmq(""), 1, ""),
-        (rabbitmq(", declare: quorum"), 5, "declare"),
-        (rabbitmq(", bindings: [{exchange: e, routingKey: k}]"), 5, "bindings"),
-        (iceberg("path: lake"), 5, "catalog.path"),
-        (file("path: a.csv, multiline: true"), 1, ""),
-        (file("path: a.json, multiline: true"), 2, "multiline"),
-        (file("path: a.csv, encoding: utf-16le"), 2, "encoding"),
-        (file("path: a.csv, encoding: utf-16le, dropUnknown: true"), 4, "dropUnknown"),
-    ];
-    let sinks = [
-        (rabbitmq(", mandatory: true"), 5, "mandatory"),
-        (iceberg("url: 'http://localhost'"), 1, ""),
-        (iceberg("url: 'http://localhost', headers: {a: b}"), 5, "catalog.headers"),
-        ("http: {url: 'http://localhost/{id}', format: object}".to_owned(), 3, "url: {id}"),
-    ];
-    let check = |plan: Plan, format: u32, setting: &str| {
-        let registry = conveyor_connectors::registry();
-        let refused = conveyor_planner::unsupported(&plan, &registry, format - 1);
-        let refused: Vec<_> = refused.into_iter().map(|newer| newer.setting).collect();
-        assert_eq!(refused.join(", "), setting);
-        assert_eq!(plan.format, format, "{setting}");
-        assert!(conveyor_planner::unsupported(&plan, &registry, format).is_empty());
-    };
-    for (source, format, setting) in sources {
-        check(plan(&source, "blackhole: {}"), format, setting);
-    }
-    for (sink, format, setting) in sinks {
-        check(plan("generator: {}", &sink), format, setting);
-    }
-}
+/// A sink whose setting `format` has the given level.
+struct WithFormatSince(u32, Arc<dyn SinkConnector>);
 
-/// A wrapper from before `descriptor` existed.
-struct Wrapper(Arc<dyn SinkConnector>);
-
-impl SinkConnector for Wrapper {
+impl SinkConnector for WithFormatSince {
     fn spec(&self) -> &'static ConnectorSpec {
-        self.0.spec()
+        self.1.spec()
+    }
+
+    fn descriptor(&self) -> Descriptor {
+        let mut descriptor = self.1.descriptor();
+        for setting in descriptor.settings.iter_mut().filter(|setting| setting.spec.name == "format") {
+            setting.since = self.0;
+        }
+        descriptor
     }
 
     fn delivery(&self) -> Delivery {
-        self.0.delivery()
+        self.1.delivery()
     }
 
     fn check(&self, config: &Value, schema: &SchemaRef, mode: Mode) -> conveyor_model::Result<()> {
-        self.0.check(config, schema, mode)
+        self.1.check(config, schema, mode)
     }
 }
 
 #[test]
-fn a_released_wrapper_keeps_the_descriptor_of_a_built_in_connector() {
-    let registry = conveyor_connectors::registry();
-    for (name, sink) in &registry.sinks {
-        assert_eq!(Wrapper(sink.clone()).descriptor().since, sink.descriptor().since, "{name}");
+fn only_the_settings_of_the_newest_level_are_new() {
+    let plan = plan("generator: {}", "file: {path: out, format: ipc}");
+    assert_eq!(plan.format, level::NEWEST);
+    for (since, expected) in [(level::PREVIOUS, ""), (level::NEWEST, "`format` of the sink out")] {
+        let mut registry = conveyor_connectors::registry();
+        registry.sinks.insert("file", Arc::new(WithFormatSince(since, registry.sinks["file"].clone())));
+        let found = conveyor_planner::new_settings(&plan, &registry);
+        assert_eq!(found.iter().map(ToString::to_string).collect::<String>(), expected);
     }
-    let descriptor = Wrapper(registry.sinks["file"].clone()).descriptor();
-    assert!(descriptor.abilities.files.is_some());
-    let mut config = json!({"path": "out", "rollTime": 1000});
-    descriptor.apply_edition(2, Mode::Streaming, &mut config);
-    assert_eq!(config["publish"], "roll");
-    assert_eq!(descriptor.added_settings(&config), [("publish".to_owned(), level::FIFTH)]);
 }

@@ -190,12 +190,6 @@ impl Aggregates {
     }
 }
 
-/// Whether SQL calls an aggregate that plans before format 4 cannot have under this name.
-pub fn has_new_aggregate(sql: &str) -> bool {
-    let is_new = |node: &ast::Expr| matches!(node, ast::Expr::Function(call) if is_aggregate(call) && !call::is_basic(call));
-    parse::planning(|| Ok(conveyor_sql::tree::any(&parse::expression(sql)?, is_new))).unwrap_or(false)
-}
-
 fn value_name(call: usize) -> String {
     format!("#aggregate {call}")
 }

@@ -4,17 +4,13 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 use arrow_schema::SchemaRef;
-use conveyor_sql::analysis::{called_functions, has_new_form};
 pub(crate) use conveyor_sql::functions::{CONFIG, OVER_ROWS, check_stable};
 use conveyor_sql::functions::{Functions, HIGHER_ORDER};
 use datafusion_expr::ScalarUDF;
 use datafusion_functions as functions;
 use datafusion_functions_nested as functions_nested;
-use datafusion_sql::sqlparser::dialect::GenericDialect;
-use datafusion_sql::sqlparser::tokenizer::{Token, Tokenizer};
 
 use crate::json::operators::Planner;
-use crate::local_time::IN_ZONE;
 use crate::times::Types;
 use crate::{kernels, synonyms};
 
@@ -58,24 +54,6 @@ pub fn function_list() -> Vec<(&'static str, String, Vec<String>)> {
     })
     .chain(synonyms)
     .collect()
-}
-
-/// Whether SQL has a function or an operator that plans before format 5 cannot have.
-pub fn has_added_function(sql: &str) -> bool {
-    let mut tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize().unwrap_or_default();
-    tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
-    tokens.windows(2).any(|pair| match pair {
-        [Token::Word(word), Token::LParen] => {
-            synonyms::names().chain(kernels::names()).any(|name| word.value.eq_ignore_ascii_case(name))
-        }
-        _ => pair[0] == Token::DuckIntDiv,
-    })
-}
-
-/// Whether SQL has a function or a form that plans before format 6 cannot have.
-pub fn needs_sixth_level(sql: &str) -> bool {
-    let is_new = |name: &String| name == IN_ZONE || kernels::SINCE_SIXTH.contains(&name.as_str());
-    has_new_form(sql) || called_functions(sql).iter().any(is_new)
 }
 
 #[cfg(test)]

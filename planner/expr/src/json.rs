@@ -19,8 +19,6 @@ use datafusion_common::{DataFusionError, Result, plan_err};
 use datafusion_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
-use datafusion_sql::sqlparser::dialect::GenericDialect;
-use datafusion_sql::sqlparser::tokenizer::{Token, Tokenizer};
 
 use self::path::Step;
 
@@ -38,18 +36,6 @@ const FUNCTIONS: [(&str, Kind); 12] = [
     ("to_json", Kind::Encode),
     ("to_json_member", Kind::Member),
 ];
-
-/// Whether SQL text has a JSON function or operator.
-pub fn uses_json(sql: &str) -> bool {
-    let mut tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize().unwrap_or_default();
-    tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
-    tokens.windows(2).any(|pair| match pair {
-        [Token::Word(word), Token::LParen] => {
-            FUNCTIONS.iter().any(|(name, _)| word.value.eq_ignore_ascii_case(name))
-        }
-        _ => matches!(pair[0], Token::Arrow | Token::LongArrow),
-    })
-}
 
 pub(crate) fn functions() -> impl Iterator<Item = Arc<ScalarUDF>> {
     FUNCTIONS.into_iter().map(|(name, kind)| Arc::new(function(name, kind)))

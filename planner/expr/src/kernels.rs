@@ -29,11 +29,8 @@ const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 /// The function that turns microseconds since 1970 into the start of the run. It has no value while its argument is 0.
 pub(crate) const RUN_START: &str = "__run_start";
 
-/// The function that gives numbers and times an integer of the same order. Format level 6 has added it.
+/// The function that gives numbers and times an integer of the same order.
 pub(crate) const ORDER_KEY: &str = "order_key";
-
-/// The functions that only format level 6 and later ones have.
-pub(crate) const SINCE_SIXTH: [&str; 4] = [ORDER_KEY, "exact_decimal", "interval_days", "interval_hours"];
 
 /// The function that rounds a formula over decimals without an error of floats.
 pub(crate) const EXACT_ROUND: &str = "exact_round";
@@ -107,10 +104,6 @@ pub(crate) fn call(name: &str, argument: Logical) -> Logical {
 
 fn definitions() -> impl Iterator<Item = &'static Definition> {
     PUBLIC.iter().chain(INTERNAL)
-}
-
-pub(crate) fn names() -> impl Iterator<Item = &'static str> {
-    definitions().map(|(name, ..)| *name)
 }
 
 pub(crate) fn is_internal(name: &str) -> bool {

@@ -74,7 +74,7 @@ use conveyor_sql::{error, parse, restricted};
 
 pub use aggregates::{
     AggregateCall, AggregateFunction, Aggregates, Extended, PARTIAL_PANE, PARTIAL_ROWS, align_lists,
-    has_new_aggregate, with_numeric_extremes,
+    with_numeric_extremes,
 };
 pub use bounded::TooMuch;
 pub use cast::{can_cast, cast};
@@ -86,8 +86,7 @@ pub use conveyor_sql::error::declare_field;
 pub use conveyor_sql::parse::defaulted_column;
 pub use error::{ExprError, nearest};
 pub use expr::{Evaluated, Expr};
-pub use functions::{function_list, has_added_function, needs_sixth_level};
-pub use json::uses_json;
+pub use functions::function_list;
 pub use lints::number_as_time;
 #[doc(hidden)]
 pub use nulls::propagates_null;

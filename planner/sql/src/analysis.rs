@@ -4,12 +4,9 @@ use datafusion_sql::sqlparser::dialect::GenericDialect;
 use datafusion_sql::sqlparser::tokenizer::{Token, Tokenizer};
 
 use crate::ast::{BinaryOperator as Operator, Expr};
-use crate::tree::{any, enclosed, normalized, split, text};
+use crate::parse;
+use crate::tree::{enclosed, normalized, split, text};
 use crate::walk::change_each;
-use crate::{grammar, parse};
-
-/// The depth of parentheses that processes before format level 6 accept.
-const RELEASED_PARENTHESES: i32 = 20;
 
 fn tokens(sql: &str) -> Vec<Token> {
     let mut tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize().unwrap_or_default();
@@ -49,44 +46,9 @@ fn parenthesized(tree: &Expr) -> String {
     text(&tree)
 }
 
-/// Whether SQL has a form that processes before format level 6 cannot parse, such as a lambda, or that they group differently.
-pub fn has_new_form(sql: &str) -> bool {
-    let tokens = tokens(sql);
-    let mut depths = tokens.iter().scan(0, |depth, token| {
-        *depth += i32::from(*token == Token::LParen) - i32::from(*token == Token::RParen);
-        Some(*depth)
-    });
-    let regroups = || match parse::expression(sql) {
-        Ok(tree) => Ok(any(&tree, concatenates_last)),
-        Err(_) => Ok(any(&parse::select(sql)?, concatenates_last)),
-    };
-    grammar::has_new_form(&tokens)
-        || depths.any(|depth| depth > RELEASED_PARENTHESES)
-        || tokens.contains(&Token::StringConcat) && parse::planning(regroups).unwrap_or(false)
-}
-
-/// Whether a node is a `||` that earlier processes would apply before an arithmetic operator next to it.
-fn concatenates_last(node: &Expr) -> bool {
-    let Expr::BinaryOp { left, op: Operator::StringConcat, right } = node else { return false };
-    matches!(**left, Expr::BinaryOp { op: Operator::Plus | Operator::Minus, .. })
-        || matches!(&**right, Expr::BinaryOp { op, .. } if !matches!(op, Operator::Arrow | Operator::LongArrow))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn forms_that_earlier_processes_misread_are_new() {
-        let deep = format!("{}a{}", "(".repeat(21), ")".repeat(21));
-        for sql in ["'Q' || n + 1", "n - 1 || 'x'", "SELECT 'x' || n * 2 FROM input", &deep] {
-            assert!(has_new_form(sql), "{sql}");
-        }
-        for sql in ["'Q' || (n + 1)", "a || b || c", "n * 2 || 'x'", "'a || b + 1'", &deep[1..deep.len() - 1]]
-        {
-            assert!(!has_new_form(sql), "{sql}");
-        }
-    }
 
     #[test]
     fn a_name_in_a_literal_is_no_call() {

@@ -197,20 +197,3 @@ fn json_access(parser: &mut Parser<'_>, left: Box<Expr>, op: BinaryOperator) -> 
     };
     Ok(Expr::BinaryOp { left, op, right: Box::new(Expr::value(Value::SingleQuotedString(path))) })
 }
-
-/// Whether these tokens, which have no whitespace, have a form that processes before format level 6 cannot parse.
-pub(crate) fn has_new_form(tokens: &[Token]) -> bool {
-    let is_operand = |token: &Token| matches!(token, Token::Word(_) | Token::RParen | Token::RBracket);
-    let in_list = tokens.iter().skip_while(|token| **token != Token::LBracket);
-    in_list.clone().any(|token| is_word(token, "for"))
-        || (0..tokens.len()).any(|at| match &tokens[at..] {
-            [Token::Period, Token::Word(_), Token::LParen, ..] | [Token::Mul, Token::Mul, ..] => true,
-            [Token::Word(name), Token::LParen, _, from, ..] if name.keyword == Keyword::TRIM => {
-                is_word(from, "from")
-                    && ["both", "leading", "trailing"].iter().any(|side| is_word(&tokens[at + 2], side))
-            }
-            [Token::Word(name), Token::LParen, ..] => lambdas::function(&name.value).is_some(),
-            [before, word, ..] => is_operand(before) && (is_word(word, "isnull") || is_word(word, "notnull")),
-            _ => false,
-        })
-}

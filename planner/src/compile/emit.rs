@@ -8,11 +8,11 @@ use arrow_schema::{Schema, SchemaRef};
 use conveyor_model::dropped::Omitted;
 use conveyor_model::facts::{ConfigFact, EdgeName, EdgeRole, SchemaFact};
 use conveyor_model::plan::{
-    Edge, FORMAT, Forget, LookupPlan, Node, NodeInput, NodeOutput, Partition, Plan, SinkPlan, SourcePlan,
+    Edge, Forget, LookupPlan, Node, NodeInput, NodeOutput, Partition, Plan, SinkPlan, SourcePlan,
 };
 use conveyor_model::step::{Op, Partitioning, Step};
 use conveyor_model::transform::RemoteStep;
-use conveyor_model::{Columns, NodeId};
+use conveyor_model::{Columns, NodeId, level};
 
 use super::dlq_sink;
 use super::flow::{Kind, Port, Vertex, consumers};
@@ -23,7 +23,6 @@ use super::typing::Known;
 use super::{Catalog, Options};
 use crate::compile::services::Answers;
 use crate::graph::Graph;
-use crate::plan_format;
 use crate::steps::context::output::{TypeError, output};
 use crate::steps::windowed::Windowed;
 use crate::steps::{Link, aggregate, join, operation};
@@ -74,7 +73,7 @@ pub(crate) fn emit(
         }
     }
     let mut plan = Plan {
-        format: FORMAT,
+        format: level::NEWEST,
         pipeline: pipeline.clone(),
         mode: graph.mode,
         delivery: graph.delivery,
@@ -100,7 +99,6 @@ pub(crate) fn emit(
     crate::later_runs::store_code(&mut plan, &catalog.registry);
     super::changes::pass_unchanged(&mut plan, catalog);
     super::source_tables::store(&mut plan, catalog);
-    plan.format = plan_format::format(&plan, &catalog.registry);
     Ok(plan)
 }
 

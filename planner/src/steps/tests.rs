@@ -5,12 +5,13 @@ pub(super) mod example;
 #[path = "../../tests/it/support.rs"]
 mod support;
 
-use conveyor_model::plan::{EXTENSIONS, Plan};
+use conveyor_model::level;
+use conveyor_model::plan::Plan;
 use conveyor_model::source::Pushdown;
 use expect_test::{expect, expect_file};
 
 use self::support::{assert_sound, catalog, findings, parse, pipeline, plan, registry, schema};
-use crate::{Options, StateVerdict, compile, diff, edits, newer};
+use crate::{Options, StateVerdict, compile, diff, edits};
 
 #[test]
 fn an_extension_is_planned_for_the_engine() {
@@ -19,8 +20,7 @@ fn an_extension_is_planned_for_the_engine() {
     let objects = parse(&pipeline("    - example: {column: id, max: 3}")).objects;
     let plan = compile(&objects, &objects.pipelines()[0], &catalog, &Options::default()).unwrap().plan;
     assert_sound(&plan);
-    assert_eq!(plan.format, EXTENSIONS, "programs without extensions refuse it");
-    assert_eq!(newer(&plan, &registry())[0].setting, "example");
+    assert_eq!(plan.format, level::NEWEST);
     let stored = serde_json::to_string(&plan).unwrap() + "\n";
     expect_file!["../../../engine/src/tests/example-plan.json"].assert_eq(&stored);
 }

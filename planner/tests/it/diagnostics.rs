@@ -101,17 +101,6 @@ fn a_comma_that_ends_a_value_is_named() {
 }
 
 #[test]
-fn plans_that_0_2_0_would_misread_have_a_later_format() {
-    for (step, format) in [
-        ("compute: {t: time_hour AT TIME ZONE 'Asia/Tokyo'}", 3),
-        ("compute: {t: CAST(time_hour AT TIME ZONE 'Asia/Tokyo' AS DATE)}", 1),
-        ("dedupe: {key: [carrier]}", 3),
-    ] {
-        assert_eq!(plan(&pipeline(&format!("    - {step}"))).format, format, "{step}");
-    }
-}
-
-#[test]
 fn a_comparison_that_cannot_mean_what_was_written_is_refused() {
     for (condition, help) in [
         ("dest > 100", "schema: {dest: float64}"),

@@ -356,7 +356,7 @@ fn steps_are_stored_as_they_were_released() {
     catalog.sources.extend(["left", "right"].map(|name| (name.to_owned(), events.clone())));
     catalog.lookups.insert("lookup-7eb6".to_owned(), airlines);
     let plan = conveyor_planner::compile(&objects, pipeline, &catalog, &Default::default()).unwrap().plan;
-    let mut text = format!("format {}\n", plan.format);
+    let mut text = String::new();
     for node in &plan.nodes {
         text += &format!("{} x{}\n", node.name, node.parallelism);
         for step in &node.steps {

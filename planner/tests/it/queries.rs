@@ -35,7 +35,7 @@ fn ids_and_versions_stay() {
         let [version, same] = [&compiled, &rescaled].map(|of| {
             of.plan.nodes.iter().find_map(|node| Some(node.steps.first()?.op.incremental()?.version))
         });
-        assert_eq!((compiled.plan.format, version), (conveyor_model::level::FOURTH, same));
+        assert_eq!(version, same);
         Lineage::of(&compiled.plan, &|_, _| Vec::new()).expect("each column has an origin");
         writeln!(text, "{steps}\nversion {version:?}\n{}", conveyor_planner::explain(&compiled)).unwrap();
     }

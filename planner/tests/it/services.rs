@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use conveyor_model::connector::fields::{optional, required};
 use conveyor_model::connector::{ConnectorSpec, FieldKind, Registry};
 use conveyor_model::lookup::{LookupConnector, LookupRequest};
-use conveyor_model::plan::{Delivery, EXTENSIONS, Mode, NodeOutput, Plan};
+use conveyor_model::plan::{Delivery, Mode, NodeOutput, Plan};
 use conveyor_model::service::ServiceRef;
 use conveyor_model::sink::{Committer, Sink, SinkConnector, SinkContext};
 use conveyor_model::source::Pushdown;
@@ -175,7 +175,6 @@ fn each_remote_step_is_asked_about_its_input_and_has_a_node_to_itself() {
     .unwrap();
     let plan = &compiled.plan;
     assert_eq!(nodes(plan), [("flights", 2), ("a", 3), ("b", 2), ("c", 2), ("out", 2)]);
-    assert_eq!(plan.format, EXTENSIONS);
     assert_eq!(
         plan.nodes[0].schema,
         schema("carrier: string, distance: int64"),
@@ -297,7 +296,6 @@ fn a_capacity_is_divided_among_the_channels_of_its_step() {
     let plan = planned(&pipeline(steps)).unwrap().plan;
     let edges: Vec<_> = plan.edges.iter().map(|edge| (&*edge.name, edge.window_bytes)).collect();
     assert_eq!(edges, [("flights->a#100-rows", 8 << 20), ("a->b#1024-bytes", 1024), ("b->out", 8 << 20)]);
-    assert_eq!(plan.format, 4);
     assert!(planned(&pipeline(&steps.replace("1000", "0"))).is_err());
 }
 

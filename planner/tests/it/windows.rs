@@ -55,7 +55,6 @@ fn plans_have_ports_and_read_only_what_is_needed() {
         ),
     ] {
         let compiled = compiled_with(&manifest, Pushdown::Exact, 2);
-        assert_eq!(compiled.plan.format, conveyor_model::plan::EXTENSIONS);
         let lineage = Lineage::of(&compiled.plan, &|_, _| Vec::new()).unwrap();
         let explained = conveyor_planner::explain(&compiled);
         let (_, edges) = explained.split_once("\nedges\n").unwrap();
@@ -146,13 +145,6 @@ fn a_watched_folder_gets_one_subtask_and_changes_get_a_warning() {
         assert_eq!(compiled.plan.nodes[0].parallelism, readers, "{manifest}");
         assert!(show(&compiled.warnings).starts_with("warning[changes-as-rows]"));
     }
-}
-
-#[test]
-fn clock_settings_need_the_newest_plan_format() {
-    let format =
-        |more: &str| plan(&stream("drop: [day]").replace("time_hour", &format!("time_hour{more}"))).format;
-    assert_eq!(["", ", maxLag: 5m", ", maxAhead: 1h"].map(format), [1, 3, 3]);
 }
 
 #[test]

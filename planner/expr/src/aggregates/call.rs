@@ -149,10 +149,6 @@ pub(super) fn names<'a>() -> impl Iterator<Item = &'a str> {
     FUNCTIONS.iter().map(|(name, _)| *name).chain(super::extended::NAMES.split(' '))
 }
 
-pub(super) fn is_basic(call: &ast::Function) -> bool {
-    parts(call, &conveyor_sql::tree::name_of(call)).is_ok()
-}
-
 fn name_of(call: &ast::Function) -> Option<&ast::Ident> {
     match call.name.0.as_slice() {
         [ObjectNamePart::Identifier(name)] => Some(name),

@@ -305,10 +305,10 @@ pub struct PlanDocument {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forgotten: Option<u64>,
     /// An id that distinguishes the pipeline from namesakes in other clusters and is recorded in its dead
-    /// letters. Absent until it has started, and while the cluster has routers of the first release.
+    /// letters. Absent until it has started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub life: Option<String>,
-    /// The folder against which the router resolves relative paths. Not sent by routers of the first release.
+    /// The folder against which the router resolves relative paths.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folder: Option<String>,
 }

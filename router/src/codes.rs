@@ -59,8 +59,6 @@ pub(crate) const METHOD_NOT_ALLOWED: &str = "method-not-allowed";
 pub(crate) const METRICS_TEXT: &str = "metrics-text";
 /// The cluster uses a name from the backup for something else. Delete that, and restore again. (conflict)
 pub(crate) const NAME_TAKEN: &str = "name-taken";
-/// The backup has names of pipelines deleted here. Upgrade all routers, or leave those pipelines out. (conflict)
-pub(crate) const NAME_USED: &str = "name-used";
 /// The manifests contain no Source, Transform, Lookup or Sink. (input)
 pub(crate) const NO_OBJECT: &str = "no-object";
 /// No replay of this pipeline was started through the API. (request)

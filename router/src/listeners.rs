@@ -30,14 +30,6 @@ impl Port {
         plan.nodes.iter().filter_map(one).collect()
     }
 
-    /// Why it prevents another source from listening on its sidecar, if it does.
-    pub(crate) fn blocks(&self, other: &PortClaim, can_share: bool) -> Option<String> {
-        let is_too_old = !can_share && self.claim.shares_with(other);
-        self.claim
-            .conflict(other)
-            .or_else(|| is_too_old.then(|| "that sidecar's release cannot share ports".into()))
-    }
-
     /// As the API shows it.
     pub(crate) fn listener(&self, assignment: &Assignment) -> Option<Listener> {
         let member = assignment.members.iter().find(|member| member.sidecar == self.sidecar)?;
@@ -53,14 +45,10 @@ impl Port {
 
 /// The first node that is blocked by an earlier one or is not on the sidecar whose port it could share, and that earlier
 /// one. Pairs in `known` are skipped.
-pub(crate) fn misplaced(
-    ports: &[Port],
-    known: &[(NodeId, Port)],
-    can_share: impl Fn(&str) -> bool,
-) -> Option<(NodeId, Port)> {
+pub(crate) fn misplaced(ports: &[Port], known: &[(NodeId, Port)]) -> Option<(NodeId, Port)> {
     ports.iter().enumerate().find_map(|(at, port)| {
         let matters = |earlier: &&Port| match earlier.sidecar == port.sidecar {
-            true => earlier.blocks(&port.claim, can_share(&port.sidecar)).is_some(),
+            true => earlier.claim.conflict(&port.claim).is_some(),
             false => earlier.claim.shares_with(&port.claim),
         };
         let mut pairs = ports[..at].iter().filter(matters).map(|earlier| (port.node, earlier.clone()));
@@ -88,22 +76,21 @@ mod tests {
 
     #[test]
     fn overlapping_ports_are_placed_apart_and_shared_ones_together() {
-        for (sidecar, address, path, can_share, moves) in [
-            ("a", "127.0.0.1:80", None, true, true),
-            ("a", "127.0.0.1:80", Some("/x"), true, true),
-            ("a", "127.0.0.1:80", Some("/y"), true, false),
-            ("a", "127.0.0.1:80", Some("/y"), false, true),
-            ("a", "0.0.0.0:80", Some("/y"), true, true),
-            ("a", "127.0.0.2:80", None, true, false),
-            ("a", "0.0.0.0:81", None, true, false),
-            ("b", "127.0.0.1:80", None, true, false),
-            ("b", "127.0.0.1:80", Some("/y"), true, true),
+        for (sidecar, address, path, moves) in [
+            ("a", "127.0.0.1:80", None, true),
+            ("a", "127.0.0.1:80", Some("/x"), true),
+            ("a", "127.0.0.1:80", Some("/y"), false),
+            ("a", "0.0.0.0:80", Some("/y"), true),
+            ("a", "127.0.0.2:80", None, false),
+            ("a", "0.0.0.0:81", None, false),
+            ("b", "127.0.0.1:80", None, false),
+            ("b", "127.0.0.1:80", Some("/y"), true),
         ] {
             let ports =
                 [port(NodeId(0), "a", "127.0.0.1:80", Some("/x")), port(NodeId(1), sidecar, address, path)];
-            let found = misplaced(&ports, &[], |_| can_share);
+            let found = misplaced(&ports, &[]);
             assert_eq!(found, moves.then(|| (NodeId(1), ports[0].clone())), "{sidecar} {address} {path:?}");
-            assert_eq!(misplaced(&ports, found.as_slice(), |_| can_share), None);
+            assert_eq!(misplaced(&ports, found.as_slice()), None);
         }
     }
 }

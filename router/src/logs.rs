@@ -95,12 +95,6 @@ impl Logs {
         self.received.lock().lines.iter().for_each(|(process, number, line)| add(*process, *number, line));
         all.into_values().flatten().collect()
     }
-
-    /// The newest wanted lines, oldest first.
-    pub(crate) fn find(&self, wanted: &LineFilter) -> Vec<LogLine> {
-        let query = LogQuery { filter: wanted.clone(), ..LogQuery::default() };
-        query.page(self.excerpts(&query)).items
-    }
 }
 
 fn key(name: &str, boot: &str) -> ProcessKey {
@@ -181,6 +175,7 @@ mod tests {
             limit: 9,
             ..Default::default()
         };
-        assert_eq!((logs.find(&of("a")).len(), logs.find(&of("b")).len()), (1, 0));
+        let count = |name| read(&[&logs], LogQuery { filter: of(name), ..LogQuery::default() }).items.len();
+        assert_eq!((count("a"), count("b")), (1, 0));
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conveyor_model::level::FIRST;
+use conveyor_model::level::PREVIOUS;
 use conveyor_model::{Error, Result};
 use conveyor_raft::{Identity, NodeAddress, ReplicatedLog};
 use tokio_util::sync::CancellationToken;
@@ -29,9 +29,9 @@ pub(crate) async fn open(config: &Config, net: Net, disk_name: &str) -> Result<A
         ReplicatedLog::create_dir(&config.data_dir, &identity)?;
     }
     let transport = Arc::new(GrpcTransport::new(net));
-    // The leader raises the level once it has heard from the sidecars.
+    // The leader raises the level further once it has heard from the sidecars.
     let log =
-        ReplicatedLog::open_with_readers(&config.data_dir, config.settings.log.clone(), transport, FIRST)
+        ReplicatedLog::open_with_readers(&config.data_dir, config.settings.log.clone(), transport, PREVIOUS)
             .await?;
     let found = log.identity();
     if (found.node, &found.cluster) != (config.node, &config.cluster) {

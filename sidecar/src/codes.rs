@@ -24,5 +24,3 @@ pub(crate) const SERVER_ENDED: &str = "server-ended";
 pub(crate) const SIDECAR_ADDRESS_UNSPECIFIED: &str = "sidecar-address-unspecified";
 /// A sidecar does not see the router's store. Give all processes one shared `CONVEYOR_STORE`. (unavailable)
 pub(crate) const STORE_NOT_SHARED: &str = "store-not-shared";
-/// No store is known. Set `CONVEYOR_STORE` to the routers' store. (input)
-pub(crate) const STORE_REQUIRED: &str = "store-required";

@@ -66,6 +66,7 @@ impl Host {
     async fn prepare(&self, deploy: v1::Deploy) -> Result<(Portion, conveyor_engine::EngineComponents)> {
         let id = pipeline_from_wire("deployment", deploy.pipeline.clone())?;
         let checked = async {
+            check_level(deploy.level)?;
             self.check_store(&id, &deploy).await?;
             let placed = deploy.tasks.clone();
             let (part, components) = self.prepare_of(&id, deploy).await?;
@@ -137,8 +138,37 @@ impl Host {
             life: Life { id: deploy.life, began: Incarnation(u64::MAX) },
             start: deploy.start,
             settled: deploy.settled,
-            level: deploy.level.max(level::FIRST),
+            level: deploy.level,
         };
         Ok((part, components))
+    }
+}
+
+/// Refuses a deployment in formats that this release no longer writes.
+fn check_level(deployed: u32) -> Result<()> {
+    if deployed >= level::PREVIOUS {
+        return Ok(());
+    }
+    let why = format!(
+        "the cluster is at version {deployed}, but this sidecar runs pipelines only from version {} on",
+        level::PREVIOUS
+    );
+    Err(Error::unavailable(codes::UPGRADE_UNDER_WAY, why)
+        .help("upgrade all routers to this sidecar's release"))
+}
+
+#[cfg(test)]
+mod tests {
+    use conveyor_model::Kind;
+
+    use super::*;
+
+    #[test]
+    fn a_deployment_below_the_previous_release_is_refused() {
+        assert!(check_level(level::PREVIOUS).is_ok() && check_level(level::NEWEST).is_ok());
+        for deployed in 0..level::PREVIOUS {
+            let error = check_level(deployed).unwrap_err();
+            assert_eq!((error.kind(), error.code()), (Kind::Unavailable, "upgrade-under-way"));
+        }
     }
 }

@@ -4,14 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conveyor_model::{Error, Result};
 use conveyor_net::{Dialer, Expect, Role, Tls, Traffic};
 use conveyor_proto::v1;
 use conveyor_proto::v1::control_client::ControlClient;
 use parking_lot::Mutex;
-use tonic::{Code, Status};
-
-use crate::codes;
+use tonic::Status;
 
 /// Time for a router to name its store.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -21,10 +18,7 @@ const ASK_AGAIN: Duration = Duration::from_millis(250);
 const WARN_EVERY: u64 = 240;
 
 /// The location of the routers' object store. Waits until one of them answers. Cancel-safe.
-///
-/// # Errors
-/// `store-required` if the routers are of a release that does not name it.
-pub async fn store_of(routers: &[String], tls: Option<Arc<Tls>>) -> Result<String> {
+pub async fn store_of(routers: &[String], tls: Option<Arc<Tls>>) -> String {
     let dialer = Dialer::new(tls);
     let mut round: u64 = 0;
     loop {
@@ -36,12 +30,7 @@ pub async fn store_of(routers: &[String], tls: Option<Arc<Tls>>) -> Result<Strin
             };
             let answer = tokio::time::timeout(ANSWER_WITHIN, ask).await;
             match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time"))) {
-                Ok(reply) => return Ok(reply.into_inner().location),
-                Err(status) if status.code() == Code::Unimplemented => {
-                    let why = format!("no store is given, and the router at {router} does not name its own");
-                    return Err(Error::bad_input(codes::STORE_REQUIRED, why)
-                        .help("set CONVEYOR_STORE to the routers' store"));
-                }
+                Ok(reply) => return reply.into_inner().location,
                 Err(status) if round.is_multiple_of(WARN_EVERY) => {
                     let why = status.message();
                     tracing::warn!(

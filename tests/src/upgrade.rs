@@ -1,4 +1,4 @@
-//! A rolling upgrade of a cluster from an older version, while pipelines read continuously arriving files.
+//! A rolling upgrade of a cluster from the previous release, while pipelines read continuously arriving files.
 //!
 //! In any order, even with rollbacks, no pipeline may stop, and each row is output or a dead letter, once.
 
@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use conveyor_model::level::{NEWEST, PREVIOUS};
 
 use crate::cluster::{Cluster, Options, Process, now};
 use crate::failure::succeed;
@@ -24,17 +25,17 @@ const ROWS: usize = 12_000;
 const SIDECARS: u32 = 3;
 /// Time without new rows after which no more will come.
 const STILL: Duration = Duration::from_secs(20);
-/// Time for a process to exit. A sidecar that a first-release router fails to release takes a minute.
+/// Time for a process to exit.
 const ENDS_WITHIN: Duration = Duration::from_secs(90);
 /// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// The older version.
+/// The previous release.
 #[derive(Debug, Clone)]
 pub enum Old {
-    /// The older version's binary.
+    /// Its binary.
     Program(PathBuf),
-    /// The binary under test, restricted to reading and writing that version's formats.
+    /// The binary under test, restricted to reading and writing its formats.
     Told,
 }
 
@@ -101,7 +102,7 @@ pub fn upgrade(old: &Old, order: &[Step], folder: &Path) -> Result<Vec<Seen>> {
     let done = go_through(&mut cluster, old, order, folder).and_then(|seen| {
         compare(&reference, folder)?;
         cluster.wait("the cluster's next version", |c| {
-            (c.get("/v1/cluster").ok()?["logVersion"] == conveyor_model::level::NEWEST).then_some(())
+            (c.get("/v1/cluster").ok()?["logVersion"] == NEWEST).then_some(())
         })?;
         Ok(seen)
     });
@@ -112,12 +113,11 @@ pub fn upgrade(old: &Old, order: &[Step], folder: &Path) -> Result<Vec<Seen>> {
 }
 
 fn go_through(cluster: &mut Cluster, old: &Old, order: &[Step], folder: &Path) -> Result<Vec<Seen>> {
+    cluster.wait("the version of the previous release", |cluster| {
+        (cluster.get("/v1/cluster").ok()?["logVersion"] == PREVIOUS).then_some(())
+    })?;
     let feed = Feed::start(folder)?;
     load::apply(cluster, folder)?;
-    let first = match old {
-        Old::Program(_) => cluster.get("/v1/cluster")?["logVersion"].as_u64().unwrap_or(1),
-        Old::Told => 1,
-    };
     let mut seen = Vec::new();
     for step in order {
         let watch = load::Watch::start(cluster)?;
@@ -128,8 +128,8 @@ fn go_through(cluster: &mut Cluster, old: &Old, order: &[Step], folder: &Path) -
         seen.push(Seen { step: *step, led, pause });
         let all = (1..=cluster.routers.len()).map(Router).chain((1..=cluster.sidecars.len()).map(Sidecar));
         let old = all.into_iter().find(|process| !is_new(&seen, *process));
-        let version = cluster.get("/v1/cluster")?["logVersion"].as_u64();
-        ensure!(old.is_none() || version.is_none_or(|v| v == first), "{old:?} cannot read what is written");
+        let version = cluster.get("/v1/cluster")?["logVersion"].take();
+        ensure!(old.is_none() || version == PREVIOUS, "{old:?} cannot read what is written");
     }
     feed.finish()?;
     Ok(seen)
@@ -165,7 +165,7 @@ fn start(old: &Old, folder: &Path) -> Result<Cluster> {
     // The versions must also read each other's snapshots.
     options.settings.push(("CONVEYOR_SNAPSHOT_EVERY".to_owned(), "64".to_owned()));
     if let Old::Told = old {
-        options.settings.push(("CONVEYOR_LOG_VERSION".to_owned(), "1".to_owned()));
+        options.settings.push(("CONVEYOR_LOG_VERSION".to_owned(), PREVIOUS.to_string()));
     }
     Cluster::start(&options, folder)
 }

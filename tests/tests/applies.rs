@@ -130,7 +130,7 @@ fn a_cluster_without_sidecars_takes_all_pipelines_or_none_and_backs_up_its_objec
     assert_eq!(it.cluster.status("a")?["version"], 1);
     assert_eq!(it.cluster.status("b")?["version"], 2);
 
-    assert_eq!(it.cluster.get("/v1/cluster/backup")?["format"], 1);
+    assert_eq!(it.cluster.get("/v1/cluster/backup")?["format"], 3);
     it.write("Sink", "s", "blackhole: {}")?;
     it.ctl(0, "apply s.yaml");
     assert_eq!(it.cluster.get("/v1/cluster/backup")?["objects"].as_array().map(Vec::len), Some(1));

@@ -244,7 +244,7 @@ fn all_routers_are_lost_and_a_backup_brings_the_pipeline_back_with_what_it_did_s
     std::fs::write(format!("{at}/backups/torn.json"), good.replacen("sha256\":\"", "sha256\":\"0", 1))
         .expect("a file");
     assert!(refusal(&cluster, "torn").contains("backup-damaged"));
-    std::fs::write(format!("{at}/backups/later.json"), good.replacen("\"format\":2", "\"format\":9", 1))
+    std::fs::write(format!("{at}/backups/later.json"), good.replacen("\"format\":3", "\"format\":9", 1))
         .expect("a file");
     assert!(refusal(&cluster, "later").contains("backup-format"));
     assert!(refusal(&cluster, "none").contains("unknown-backup"));

@@ -52,13 +52,6 @@ impl<T: DeserializeOwned> Typed<T> {
     }
 }
 
-impl Typed<ClusterStatus> {
-    /// Whether a router of the first release answered: it reports no log version.
-    pub fn is_of_first_release(&self) -> bool {
-        self.json["logVersion"].is_null()
-    }
-}
-
 /// Conditions of a request that changes a pipeline.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ChangeOptions {
@@ -273,16 +266,10 @@ impl Client {
         Typed::parse_items(self.get(&format!("/v1/logs?limit={limit}{query}")).await?, "items")
     }
 
-    /// A backup of the control state, in the newest format that the router has. It is opaque: a checksum covers the document.
+    /// A backup of the complete control state. It is opaque: a checksum covers the document.
     pub async fn backup(&self) -> Result<Value> {
-        for format in [3, 2] {
-            match self.get(&format!("/v1/cluster/backup?format={format}")).await {
-                Err(error) if error.code() == codes::QUERY_INVALID => {}
-                document => return document,
-            }
-        }
-        // A first-release router supports only one format.
-        self.get("/v1/cluster/backup").await
+        // Routers of the previous release default to an incomplete format.
+        self.get("/v1/cluster/backup?format=3").await
     }
 
     /// Restores a backup, or `only` some of its pipelines, or all `except` some. After `restore-goes-on`, call it again to keep waiting.

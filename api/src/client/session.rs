@@ -17,9 +17,6 @@ impl Client {
         let fragment = match self.send(Method::POST, "/v1/session/codes", None, None).await {
             Ok(reply) => format!("#/sign-in/{}", Typed::<SignInCode>::parse(reply.body)?.code),
             Err(error) if error.code() == codes::NO_SIGN_IN => String::new(),
-            Err(error) if error.code() == codes::ROUTE_UNKNOWN => {
-                return Err(error.help("this router's release has no dashboard: upgrade it"));
-            }
             Err(error) => return Err(error),
         };
         let mut chosen = &self.endpoints[0];

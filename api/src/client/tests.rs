@@ -131,7 +131,7 @@ async fn fields_and_enum_values_of_a_newer_router_are_kept() {
 async fn fields_that_an_older_router_lacks_have_defaults() {
     let sent = serde_json::json!({"cluster": "c", "node": 1, "term": 1, "routers": [{"id": 1, "address": "a:1", "role": "voter"}]});
     let cluster = answering(&sent).await.0.cluster().await.expect("a cluster");
-    assert!(cluster.is_of_first_release() && cluster.log_version == 1);
+    assert_eq!(cluster.log_version, 1);
     assert_eq!(cluster.json, sent);
     let error = answering(&sent).await.0.logs(&Default::default()).await.expect_err("no list");
     assert_eq!(error.code(), "answer-malformed");

@@ -25,9 +25,6 @@ use crate::codes;
 use crate::manifests::{self, Bundle, Failure, ObjectTexts};
 use crate::output::{self, talk};
 
-/// The answers of earlier releases and of `run`, which take one pipeline at a time.
-const UNSUPPORTED: [&str; 3] = [codes::ROUTE_UNKNOWN, codes::UPGRADE_UNDER_WAY, codes::NOT_A_CLUSTER];
-
 /// The time between two attempts to apply a manifest that waits for another run.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
@@ -122,7 +119,8 @@ async fn apply_together(
     }));
     let answer = super::client(&args.cluster)?.apply_all(&body, args.validate_only).await;
     let stored = match answer.map_err(|rejection| manifest.locate(rejection)) {
-        Err(Failure::Error(error)) if UNSUPPORTED.contains(&error.code()) => return Ok(None),
+        // `run` takes one pipeline at a time.
+        Err(Failure::Error(error)) if error.code() == codes::NOT_A_CLUSTER => return Ok(None),
         Err(Failure::Error(error)) => return Err(super::with_flags(error).into()),
         answer => answer?,
     };

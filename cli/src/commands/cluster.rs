@@ -3,6 +3,7 @@
 use conveyor_api::client::Typed;
 use conveyor_api::status::{ClusterStatus, RouterStatus, SidecarStatus};
 use conveyor_api::views::RouterBody;
+use conveyor_model::level::PREVIOUS;
 use serde_json::json;
 
 use crate::args::{ClusterArgs, ClusterCommand, Format, Global};
@@ -42,34 +43,36 @@ fn state(router: &RouterStatus, leader: Option<u64>) -> String {
     }
 }
 
+/// Names the processes that the next raise of the log's version waits for, if there are any.
+fn upgrade_remark(cluster: &ClusterStatus, sidecars: &[Typed<SidecarStatus>]) -> Option<String> {
+    let now = cluster.log_version;
+    let newest = cluster.routers.iter().filter_map(|router| router.log_version).max()?;
+    let is_blocked = now < PREVIOUS && newest >= PREVIOUS;
+    let next = Some(if is_blocked { PREVIOUS } else { newest }).filter(|next| *next > now)?;
+    let routers = cluster.routers.iter().filter(|router| {
+        router.log_version < Some(next) || router.answers == Some(false) && Some(router.id) != cluster.leader
+    });
+    let sidecars = sidecars.iter().filter(|sidecar| sidecar.log_version < Some(next));
+    let list = |what: &str, ids: Vec<String>| (!ids.is_empty()).then(|| format!("{what} {}", ids.join(", ")));
+    let awaited = [
+        list("router", routers.map(|router| router.id.to_string()).collect()),
+        list("sidecar", sidecars.map(|sidecar| sidecar.id.clone()).collect()),
+    ];
+    let awaited =
+        awaited.into_iter().flatten().reduce(|routers, sidecars| format!("{routers} and {sidecars}"))?;
+    let mut remark = format!(
+        "an upgrade is in progress: the log is at version {now}, and moves to version {next} once {awaited} can read it"
+    );
+    if is_blocked {
+        remark += "; until then, routers of this release start no pipeline and accept no change: start or upgrade \
+                   those processes, or remove a lost router with `conveyorctl cluster remove`";
+    }
+    Some(remark)
+}
+
 /// Unusual conditions: an upgrade or membership change in progress, or a leader that cannot commit.
 fn remarks(cluster: &Typed<ClusterStatus>, sidecars: &[Typed<SidecarStatus>]) -> Vec<String> {
-    let mut all = Vec::new();
-    let now = cluster.log_version;
-    let newest = cluster.routers.iter().filter_map(|r| r.log_version).max().unwrap_or(now);
-    let old_routers =
-        cluster.routers.iter().filter(|r| r.log_version < Some(newest)).map(|r| r.id.to_string());
-    let old_sidecars = sidecars.iter().filter(|s| s.log_version < Some(newest)).map(|s| s.id.clone());
-    let list = |what: &str, ids: Vec<String>| (!ids.is_empty()).then(|| format!("{what} {}", ids.join(", ")));
-    let behind = [list("router", old_routers.collect()), list("sidecar", old_sidecars.collect())];
-    let behind: Vec<String> = behind.into_iter().flatten().collect();
-    if newest > now && !behind.is_empty() {
-        all.push(format!(
-            "an upgrade is in progress: the log is at version {now}, and moves to version {newest} once {} can \
-             read it",
-            behind.join(" and ")
-        ));
-    }
-    // First-release routers do not report a version.
-    let leaving = sidecars.iter().filter(|s| s.draining && s.log_version.is_none());
-    let leaving: Vec<&str> = leaving.map(|s| s.id.as_str()).collect();
-    if cluster.is_of_first_release() && !leaving.is_empty() {
-        all.push(format!(
-            "sidecar {} is draining: while a 0.1.0 router leads, that may take a minute and end with \
-             `drain-timeout`; its pipelines have moved, and nothing is lost",
-            leaving.join(", ")
-        ));
-    }
+    let mut all = Vec::from_iter(upgrade_remark(cluster, sidecars));
     if let Some(next) = &cluster.next_voters {
         let next: Vec<String> = next.iter().map(ToString::to_string).collect();
         all.push(format!(
@@ -133,28 +136,26 @@ mod tests {
     fn a_cluster_says_what_is_under_way() {
         let router = |id: u64, version: Option<u64>| json!({"id": id, "logVersion": version});
         let cluster = |now: u64, versions: [Option<u64>; 3]| json!({"logVersion": now, "routers": (1..).zip(versions).map(|(id, v)| router(id, v)).collect::<Vec<_>>()});
-        assert!(remarks(&cluster(2, [Some(2); 3]), &[]).is_empty());
-        assert!(
-            remarks(&json!({"routers": [{"id": 1}]}), &[json!({"id": "a"})]).is_empty(),
-            "routers of the first release say nothing"
-        );
+        assert!(remarks(&cluster(7, [Some(7); 3]), &[]).is_empty());
         assert_eq!(
-            remarks(&cluster(1, [Some(2), Some(1), None]), &[]),
+            remarks(&cluster(6, [Some(7), Some(6), None]), &[]),
             [
-                "an upgrade is in progress: the log is at version 1, and moves to version 2 once router 2, 3 can read it"
+                "an upgrade is in progress: the log is at version 6, and moves to version 7 once router 2, 3 can read it"
             ]
         );
         let sidecars =
-            [json!({"id": "a", "logVersion": 1}), json!({"id": "b", "logVersion": 2}), json!({"id": "c"})];
+            [json!({"id": "a", "logVersion": 6}), json!({"id": "b", "logVersion": 7}), json!({"id": "c"})];
         assert_eq!(
-            remarks(&cluster(1, [Some(2), Some(2), Some(1)]), &sidecars),
+            remarks(&cluster(6, [Some(7), Some(7), Some(6)]), &sidecars),
             [
-                "an upgrade is in progress: the log is at version 1, and moves to version 2 once router 3 and sidecar a, c can read it"
+                "an upgrade is in progress: the log is at version 6, and moves to version 7 once router 3 and sidecar a, c can read it"
             ]
         );
-        let slow = remarks(&json!({"routers": [{"id": 1}]}), &[json!({"id": "a", "draining": true})]);
-        assert!(slow[0].contains("sidecar a is draining") && slow.len() == 1, "{slow:?}");
-        let mut halfway = cluster(2, [Some(2); 3]);
+        let mut stopped = cluster(2, [Some(7), Some(7), None]);
+        stopped["routers"][1]["answers"] = json!(false);
+        let blocked = remarks(&stopped, &sidecars[..2]).concat();
+        assert!(blocked.contains("moves to version 6 once router 2, 3 can read it; until then"), "{blocked}");
+        let mut halfway = cluster(7, [Some(7); 3]);
         halfway["nextVoters"] = json!([1, 3]);
         halfway["standstillSeconds"] = json!(7);
         assert_eq!(

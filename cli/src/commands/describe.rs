@@ -24,7 +24,7 @@ pub(super) async fn run(args: &OnePipelineArgs, wait: Option<std::time::Duration
         return Ok(());
     }
     output::line(&id.to_string())?;
-    // An older router lacks this route, and a pipeline that waits has no plan.
+    // A pipeline that waits has no plan.
     let removals = client.removals(&id).await.map(|all| removal_facts(&all)).unwrap_or_default();
     for (label, text) in facts(&status).into_iter().chain(removals) {
         output::line(&format!("  {label:<16} {text}"))?;

@@ -75,7 +75,7 @@ pub(super) async fn run(args: &GetArgs) -> Result<(), Failure> {
 
 /// Shows the longest wait of each running pipeline that has no other reason.
 async fn show_waits(client: &Client, all: &mut [Row]) {
-    // The list is still right without waits, which routers of earlier releases do not report.
+    // The list is still right without waits.
     let Ok(overview) = client.overview().await else { return };
     let waits: BTreeMap<_, _> = overview
         .items

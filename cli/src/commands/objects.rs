@@ -20,13 +20,9 @@ pub(super) fn key(word: &str, namespace: &str) -> Option<ObjectKey> {
     (is_name(namespace) && is_name(name)).then(|| ObjectKey::new(kind, namespace, name))
 }
 
-/// Whether the cluster stores any of these objects. Routers of an earlier release store none.
+/// Whether the cluster stores any of these objects.
 pub(super) async fn any_is_stored(client: &Client, keys: &[ObjectKey]) -> Result<bool> {
-    match client.stored_objects().await {
-        Ok(all) => Ok(all.iter().any(|object| keys.contains(&object.key()))),
-        Err(error) if error.code() == codes::ROUTE_UNKNOWN => Ok(false),
-        Err(error) => Err(error),
-    }
+    Ok(client.stored_objects().await?.iter().any(|object| keys.contains(&object.key())))
 }
 
 /// Applies the objects of a manifest.
@@ -47,9 +43,6 @@ fn advise(error: Error) -> Error {
     match error.code() {
         codes::STATE_WOULD_BE_LOST => {
             error.help("nothing was changed; --accept-state-loss continues without that state")
-        }
-        codes::ROUTE_UNKNOWN => {
-            error.help("the routers are too old to store objects: apply them together with their pipelines")
         }
         _ => error,
     }

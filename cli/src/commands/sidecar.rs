@@ -30,7 +30,7 @@ pub(super) async fn run(args: &SidecarArgs, registry: &Registry) -> Result<(), F
     let (drain, stop) = process::drain_then_stop()?;
     let store = match args.store.as_str() {
         "" => match drain.run_until_cancelled(conveyor_sidecar::store_of(&args.routers, tls.clone())).await {
-            Some(store) => store?,
+            Some(store) => store,
             None => return Ok(()),
         },
         store => store.to_owned(),

@@ -162,11 +162,7 @@ impl Tap {
         match self.open().await {
             Ok(streams) if streams.is_empty() => Ok(false),
             Ok(streams) => self.show(streams, args).await.map(|()| true),
-            Err(direct) if !watched && is_dial_failure(&direct) => match self.sample(args).await {
-                // Routers of earlier releases have no samples.
-                Err(error) if error.code() == codes::ROUTE_UNKNOWN => Err(direct),
-                sampled => sampled.map(|()| true),
-            },
+            Err(direct) if !watched && is_dial_failure(&direct) => self.sample(args).await.map(|()| true),
             Err(error) => Err(error),
         }
     }

@@ -99,7 +99,7 @@ fn show(flows: &[Flow]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Names the slow stages, which may be fused and so have no edge. Routers of earlier releases do not find them.
+/// Names the slow stages, which may be fused and so have no edge.
 async fn show_bottlenecks(client: &Client) -> Result<(), Failure> {
     for item in client.overview().await.iter().flat_map(|overview| &overview.items) {
         if let Some(found) = &item.figures.bottleneck {

@@ -2265,7 +2265,7 @@ export interface components {
             committed?: components["schemas"]["ObjectName"] | null;
             /** @description The location of its dead letters: a folder or a URL. */
             deadLetters: string;
-            /** @description The folder against which the router resolves relative paths. Not sent by routers of the first release. */
+            /** @description The folder against which the router resolves relative paths. */
             folder?: string | null;
             /**
              * Format: int64
@@ -2274,7 +2274,7 @@ export interface components {
             forgotten?: number | null;
             /**
              * @description An id that distinguishes the pipeline from namesakes in other clusters and is recorded in its dead
-             *     letters. Absent until it has started, and while the cluster has routers of the first release.
+             *     letters. Absent until it has started.
              */
             life?: string | null;
             /** @description The plan as it is stored: nodes, edges, schemas. References to secrets, never secrets. */
@@ -3557,10 +3557,7 @@ export interface operations {
     takeBackup: {
         parameters: {
             query?: {
-                /**
-                 * @description 1 is readable by the first release; 2 holds the complete state of pipelines; 3 adds stored objects, and gives 2 if there are none.
-                 *     The default is 3 if there are stored objects, otherwise 1.
-                 */
+                /** @description Has no effect: a backup always has format 3, which holds the complete state. */
                 format?: number;
             };
             header?: never;
@@ -3572,7 +3569,7 @@ export interface operations {
             /** @description The control state with its checksum */
             200: {
                 headers: {
-                    /** @description How many stored objects this format leaves out */
+                    /** @description Always 0: a backup leaves out no stored object */
                     "conveyor-omitted-objects"?: string;
                     [name: string]: unknown;
                 };

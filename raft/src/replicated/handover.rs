@@ -4,7 +4,6 @@
 //! election. Safety depends only on that election. The other followers refuse their votes for one election timeout
 //! after the last heartbeat, so with more than three voters it takes a second attempt.
 
-use conveyor_model::level::THIRD;
 use conveyor_proto::v1;
 use conveyor_proto::v1::raft_request::Body as Request;
 use conveyor_proto::v1::raft_response::Body as Response;
@@ -47,12 +46,12 @@ impl ReplicatedLog {
         }
     }
 
-    /// The other voters whose release knows the request.
+    /// The other voters.
     fn successors(&self) -> Vec<(u64, Peer)> {
         let stored = self.raft.metrics().borrow().membership_config.clone();
         let members = stored.membership();
-        let able = |id: &u64| *id != self.link.identity.node && self.link.answers.level(*id) >= Some(THIRD);
-        members.voter_ids().filter(able).filter_map(|id| Some((id, members.get_node(&id)?.clone()))).collect()
+        let others = members.voter_ids().filter(|id| *id != self.link.identity.node);
+        others.filter_map(|id| Some((id, members.get_node(&id)?.clone()))).collect()
     }
 
     async fn catches_up(&self, id: u64) -> bool {

@@ -4,32 +4,47 @@
 //! agreed in the log itself: an entry raises its *level* once all members report support for the next one.
 //! The level never decreases.
 
-use conveyor_model::Incarnation;
-use conveyor_model::level::THIRD;
-pub(crate) use conveyor_model::level::{FIRST, NEWEST};
-use conveyor_model::log::Command;
+pub(crate) use conveyor_model::level::NEWEST;
+use conveyor_model::level::PREVIOUS;
+use conveyor_model::{Error, Result};
+use tokio::time::Instant;
 
-/// Strips the fields that a log of this level does not support. The rest behaves as in that level's release.
-pub(crate) fn fit(command: &mut Command, level: u32) {
-    if let Command::RestorePipeline { state, .. } = command {
-        state.closing.take_if(|_| level < THIRD);
-    }
-    if level >= 2 {
-        return;
-    }
-    match command {
-        Command::NewIncarnation { life, .. } => life.clear(),
-        Command::RestorePipeline { state, over_deleted, .. } => {
-            state.life.clear();
-            state.life_began = Incarnation(0);
-            state.start.clear();
-            *over_deleted = None;
+use super::ReplicatedLog;
+use crate::codes;
+
+/// The level of a log that was never raised, and of a node that reports none.
+pub(crate) const INITIAL: u32 = 1;
+
+impl ReplicatedLog {
+    /// Waits until the log has at least the level of the previous release, below which it takes no commands. A new log
+    /// reaches that level as soon as all members respond.
+    ///
+    /// # Errors
+    /// `upgrade-under-way` if that takes too long, or if no leader answers, as for a read.
+    pub async fn wait_until_writable(&self) -> Result<()> {
+        if self.level() >= PREVIOUS {
+            return Ok(());
         }
-        Command::PutPlan { expect_epoch, .. } => *expect_epoch = None,
-        Command::Reset { expect_version, .. } => *expect_version = None,
-        Command::DeletePipeline { published, .. } => *published = false,
-        _ => {}
+        let deadline = Instant::now() + self.settings.answer_within;
+        // This node may only be behind.
+        self.linearize().await?;
+        while self.level() < PREVIOUS {
+            if Instant::now() >= deadline {
+                return Err(not_raised(self.level()));
+            }
+            tokio::time::sleep(self.settings.heartbeat).await;
+        }
+        Ok(())
     }
+}
+
+fn not_raised(level: u32) -> Error {
+    let why = format!(
+        "nothing was changed: the cluster's log is at version {level}, and accepts changes from version {PREVIOUS} on, \
+         which it reaches once all routers support it and respond"
+    );
+    Error::unavailable(codes::UPGRADE_UNDER_WAY, why)
+        .help("start, upgrade or remove the routers that `conveyorctl cluster status` names, and try again")
 }
 
 /// The level that the log can be raised to, given each member's supported level (`None` if unreported).

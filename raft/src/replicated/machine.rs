@@ -52,7 +52,7 @@ pub(crate) struct MachineState {
 impl MachineState {
     /// The format level that entries may use.
     pub(crate) fn level(&self) -> u32 {
-        self.raised.max(level::FIRST)
+        self.raised.max(level::INITIAL)
     }
 
     fn set_membership(&mut self, membership: StoredMembership) {

@@ -203,11 +203,6 @@ impl ReplicatedLog {
         self.readers.store(level, Ordering::Relaxed);
     }
 
-    /// Strips what the current log level does not support from a command, as [`Log::propose`] would.
-    pub fn fit(&self, command: &mut Command) {
-        level::fit(command, self.level());
-    }
-
     #[cfg(test)]
     pub(crate) fn raft(&self) -> &openraft::Raft<Types> {
         &self.raft
@@ -382,13 +377,13 @@ impl ReplicatedLog {
 
 #[async_trait]
 impl Log for ReplicatedLog {
-    async fn propose(&self, mut command: Command) -> Result<Outcome> {
-        level::fit(&mut command, self.level());
+    async fn propose(&self, command: Command) -> Result<Outcome> {
         let bytes = encode_command(&command).len();
         if bytes > MAX_COMMAND {
             let why = format!("a command of {bytes} bytes is over the log's limit of {MAX_COMMAND}");
             return Err(Error::bad_input(codes::COMMAND_TOO_LARGE, why));
         }
+        self.wait_until_writable().await?;
         let deadline = Instant::now() + self.settings.answer_within;
         loop {
             let leader = self.raft.metrics().borrow().current_leader;

@@ -100,7 +100,7 @@ impl Link {
         };
         let member = NodeAddress { id: to, address: peer.address.clone() };
         let reply = self.transport.call(&member, rpc, encode(&request)).await?;
-        self.answers.knows(to, reply.level.max(level::FIRST));
+        self.answers.knows(to, reply.level.max(level::INITIAL));
         let answer: v1::RaftResponse = decode("answer", &reply.bytes)?;
         answer.body.ok_or_else(|| unknown("answer", "is of an unknown kind"))
     }

@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 
 use super::Control;
 use super::forward::Question;
-use crate::codes;
 use crate::monitor::Measured;
 
 /// Time for reading the last commits of stopped pipelines. Those that a slow store does not deliver stay unknown for now.
@@ -55,19 +54,11 @@ impl Control {
 
     pub(crate) async fn timeline(&self, id: &PipelineId) -> Result<Timeline> {
         self.state(id).await?;
-        match self.backend().ask::<Option<_>>(&Question::Timeline(id.clone())).await {
-            // A leader of an earlier release keeps none.
-            Err(error) if error.code() == codes::QUESTION_MALFORMED => Ok(Timeline::default()),
-            found => Ok(found?.unwrap_or_default()),
-        }
+        Ok(self.backend().ask::<Option<_>>(&Question::Timeline(id.clone())).await?.unwrap_or_default())
     }
 
     async fn measured(&self, only: Option<&PipelineId>) -> Result<BTreeMap<PipelineId, Measured>> {
-        match self.backend().ask::<Vec<_>>(&Question::Measured(only.cloned())).await {
-            // A leader of an earlier release measures nothing.
-            Err(error) if error.code() == codes::QUESTION_MALFORMED => Ok(BTreeMap::new()),
-            all => Ok(all?.into_iter().collect()),
-        }
+        Ok(self.backend().ask::<Vec<_>>(&Question::Measured(only.cloned())).await?.into_iter().collect())
     }
 
     /// Adds the last commit to the pipelines that the leader does not drive.

@@ -56,6 +56,14 @@ impl Backend {
         self.routers().map_or(NEWEST, |routers| routers.hub().log().level())
     }
 
+    /// Waits briefly until the log accepts changes. That of a standalone process always does.
+    pub(super) async fn wait_until_writable(&self) -> Result<()> {
+        match self {
+            Self::Cluster(routers) => routers.hub().log().wait_until_writable().await,
+            Self::Standalone(_) => Ok(()),
+        }
+    }
+
     /// The stored objects, as of all changes before the call.
     pub(super) async fn objects(&self) -> Result<Arc<StoredObjects>> {
         match self {

@@ -20,29 +20,8 @@ use crate::codes;
 
 pub use conveyor_api::status::Restored;
 
-/// The newest format, which adds stored objects. It is written only if there are any.
+/// The format that is written. Format 2 lacks stored objects, and format 1 also some fields of a pipeline's state.
 pub(crate) const NEWEST: u64 = 3;
-
-/// The fields of a pipeline's state in format 1. Its readers checksum a re-serialization of the fields they
-/// know, so none may ever be added.
-const FIRST: [&str; 16] = [
-    "version",
-    "plan",
-    "incarnation",
-    "assignment",
-    "phase",
-    "reason",
-    "by_engine",
-    "committed",
-    "pending",
-    "next_epoch",
-    "fail_streak",
-    "watermark",
-    "forgotten",
-    "settled",
-    "history",
-    "plans",
-];
 
 /// The control state of a cluster at one moment.
 #[derive(Debug, Clone, PartialEq, Deserialize, ToSchema)]
@@ -140,34 +119,27 @@ impl Backup {
         Ok(Self { document, ..read })
     }
 
-    /// Creates a backup of these pipelines in a supported format.
+    /// Creates a backup of these pipelines and stored objects.
     pub(super) fn write(
-        format: u64,
         cluster: &str,
         taken_at_us: i64,
         pipelines: Vec<(PipelineId, PipelineState)>,
+        stored: &StoredObjects,
     ) -> Result<Self> {
-        let saved = |(PipelineId { namespace, name }, state): (PipelineId, PipelineState)| {
-            let mut state = json(&state)?;
-            if let (1, Some(fields)) = (format, state.as_object_mut()) {
-                fields.retain(|name, _| FIRST.contains(&name.as_str()));
-            }
-            Ok(json!({ "namespace": namespace, "name": name, "state": state }))
-        };
-        let pipelines: Vec<Value> = pipelines.into_iter().map(saved).collect::<Result<_>>()?;
-        let mut document = json!({
-            "format": format, "cluster": cluster, "takenAtUs": taken_at_us, "pipelines": pipelines, "sha256": "",
+        let pipelines = pipelines.into_iter().map(|(PipelineId { namespace, name }, state)| SavedPipeline {
+            namespace,
+            name,
+            state,
         });
-        document["sha256"] = checksum(&document)?.into();
-        Self::read(document)
-    }
-
-    /// The same backup in format 3, with these objects.
-    fn with_objects(self, stored: &StoredObjects) -> Result<Self> {
-        let saved = stored.all.clone().into_iter().map(|(key, versions)| SavedObject { key, versions });
-        let mut document = self.document;
-        document["format"] = NEWEST.into();
-        document["objects"] = json(&saved.collect::<Vec<_>>())?;
+        let objects = stored.all.clone().into_iter().map(|(key, versions)| SavedObject { key, versions });
+        let mut document = json!({
+            "format": NEWEST,
+            "cluster": cluster,
+            "takenAtUs": taken_at_us,
+            "pipelines": json(&Vec::from_iter(pipelines))?,
+            "sha256": "",
+            "objects": json(&Vec::from_iter(objects))?,
+        });
         document["sha256"] = checksum(&document)?.into();
         Self::read(document)
     }
@@ -242,31 +214,15 @@ fn later(why: String) -> Error {
 }
 
 impl Control {
-    /// A backup of the committed control state, in a supported format.
+    /// A backup of the committed control state.
     ///
     /// # Errors
     /// If no leader responds.
-    pub async fn backup(&self, format: u64) -> Result<Backup> {
-        Ok(self.backup_and_omitted(format).await?.0)
-    }
-
-    /// A backup, and the number of stored objects that its format cannot hold.
-    pub(crate) async fn backup_and_omitted(&self, format: u64) -> Result<(Backup, usize)> {
-        let state = self.replicated_log()?.whole_state().await?;
+    pub async fn backup(&self) -> Result<Backup> {
+        let log = self.replicated_log()?;
+        let state = log.whole_state().await?;
         let pipelines = state.pipelines().clone().into_iter().collect();
-        let (cluster, stored) = (&self.replicated_log()?.identity().cluster, state.objects());
-        let backup = Backup::write(format.min(2), cluster, self.0.clock.wall_us(), pipelines)?;
-        match stored.all.len() {
-            0 => Ok((backup, 0)),
-            _ if format >= NEWEST => Ok((backup.with_objects(stored)?, 0)),
-            omitted => {
-                tracing::warn!(
-                    "a backup in format {format} leaves out {omitted} stored objects, schemas, manifests and owners: request \
-                     format {NEWEST}, or upgrade conveyorctl"
-                );
-                Ok((backup, omitted))
-            }
-        }
+        Backup::write(&log.identity().cluster, self.0.clock.wall_us(), pipelines, state.objects())
     }
 }
 

@@ -28,7 +28,6 @@ use crate::codes;
 use crate::controller::view;
 use crate::hub::{Hub, Leading};
 use crate::input::Input;
-use crate::logs::LineFilter;
 use crate::logs::page::LogQuery;
 use crate::network::Net;
 use crate::services::{INQUIRY_WITHIN, Inquiry, RowInquiry};
@@ -59,8 +58,6 @@ pub(crate) enum Question {
     Measured(Option<PipelineId>),
     /// `Option<Timeline>`.
     Timeline(PipelineId),
-    /// Log lines, as routers of earlier releases exchange them.
-    Logs(LineFilter),
     LogExcerpts(LogQuery),
     /// The status of a router's most recent restore; any router answers.
     Restore,
@@ -249,7 +246,6 @@ impl LeaderClient {
             Question::Pipeline(id) => json(&look(leading, view::Question::Pipeline(id.clone())).await?),
             Question::Sidecars => json(&look(leading, view::Question::Sidecars).await?),
             Question::Cluster => json(&cluster_status(log)),
-            Question::Logs(wanted) => json(&self.hub.logs.find(wanted)),
             Question::LogExcerpts(query) => json(&self.hub.logs.excerpts(query)),
             Question::Timeline(id) => json(&look(leading, view::Question::Timeline(id.clone())).await?),
             Question::Measured(only) => json(&look(leading, view::Question::Measured(only.clone())).await?),
@@ -341,7 +337,6 @@ impl ForwardService {
                 .because(e)
         })?;
         match &question {
-            Question::Logs(wanted) => return json(&self.leader_client.hub.logs.find(wanted)),
             Question::LogExcerpts(query) => return json(&self.leader_client.hub.logs.excerpts(query)),
             Question::Restore => return json(&self.leader_client.hub.restores.status()),
             _ => {}

@@ -1,9 +1,5 @@
 //! The recent log lines of all processes.
 
-use std::collections::HashSet;
-
-use conveyor_model::cold_sort::ColdSort as _;
-use conveyor_model::level::THIRD;
 use conveyor_model::{Error, PipelineId, Result};
 
 use super::forward::{LeaderClient, Question};
@@ -80,17 +76,5 @@ impl Control {
 
 async fn of_cluster(routers: &LeaderClient, query: &LogQuery) -> LogLines {
     let others: Vec<Vec<Excerpt>> = routers.ask_others(&Question::LogExcerpts(query.clone())).await;
-    let mut page =
-        query.page(others.into_iter().flatten().chain(routers.hub().logs.excerpts(query)).collect());
-    // Routers of earlier releases do not number their lines, so no cursor can follow those.
-    if query.cursor.is_none() && routers.hub().log().level() < THIRD {
-        let older: Vec<Vec<LogLine>> = routers.ask_others(&Question::Logs(query.filter.clone())).await;
-        let mut seen: HashSet<LogLine> = page.items.iter().cloned().collect();
-        page.items.extend(
-            older.into_iter().flatten().filter(|line| query.picks(line) && seen.insert(line.clone())),
-        );
-        page.items.cold_sort_by_key(|line| line.at_us);
-        page.items.drain(..page.items.len().saturating_sub(query.filter.limit));
-    }
-    page
+    query.page(others.into_iter().flatten().chain(routers.hub().logs.excerpts(query)).collect())
 }

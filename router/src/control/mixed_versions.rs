@@ -1,60 +1,85 @@
-//! Features that are rejected while processes of an earlier release are in the cluster.
+//! What may be stored while processes of the previous release are in the cluster.
 
 use std::time::Duration;
 
-use conveyor_model::level::SIXTH;
+use conveyor_model::level::{NEWEST, PREVIOUS};
 use conveyor_model::plan::Plan;
-use conveyor_model::results::{can_recompute, can_repeat, version};
 use conveyor_model::{Error, Result};
+use conveyor_planner::NewSetting;
 use tokio::time::Instant;
 
 use super::Control;
 use crate::codes;
 
-pub(super) const UPGRADE: &str = "upgrade them first: `conveyorctl cluster status` names them";
 /// How long a new cluster may take to determine the version that all its processes support.
 const KNOWN_WITHIN: Duration = Duration::from_secs(5);
 /// Polling interval during [`KNOWN_WITHIN`].
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl Control {
-    /// Waits briefly for the cluster to reach this version, and returns whether it did. A new cluster soon
-    /// does; one with processes of an earlier release does not.
-    pub(super) async fn wait_for_level(&self, level: u32) -> bool {
+    /// Gives a plan that is about to be stored a format that all processes can read.
+    ///
+    /// # Errors
+    /// `upgrade-under-way` if one of them would ignore a setting of the plan, or if the log accepts no changes yet.
+    pub(super) async fn set_stored_format(&self, plan: &mut Plan) -> Result<()> {
+        self.backend().wait_until_writable().await?;
+        let new_settings = conveyor_planner::new_settings(plan, &self.0.registry);
+        if !new_settings.is_empty() {
+            self.wait_for_newest_level().await;
+        }
+        plan.format = stored_format(plan.format, &new_settings, self.backend().level())
+            .map_err(|error| error.in_pipeline(&plan.pipeline))?;
+        Ok(())
+    }
+
+    /// Waits briefly. A new cluster soon reaches that level; one with processes of the previous release does not.
+    async fn wait_for_newest_level(&self) {
         let deadline = Instant::now() + KNOWN_WITHIN;
-        while self.backend().level() < level && Instant::now() < deadline {
+        while self.backend().level() < NEWEST && Instant::now() < deadline {
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        self.backend().level() >= level
     }
+}
 
-    /// Rejects a start that would make steps emit their results again, in a way that an earlier release does not know.
-    pub(super) async fn check_repeats_supported(&self, plan: &Plan) -> Result<()> {
-        if !can_repeat(plan) || self.wait_for_level(SIXTH).await {
-            return Ok(());
+/// The format in which a cluster of this level stores a plan. One that was read in an older format keeps it.
+fn stored_format(format: u32, new_settings: &[NewSetting], level: u32) -> Result<u32> {
+    if level >= NEWEST {
+        return Ok(format);
+    }
+    if new_settings.is_empty() {
+        return Ok(format.min(PREVIOUS));
+    }
+    let names: Vec<String> = new_settings.iter().map(ToString::to_string).collect();
+    let why = format!("not all processes of this cluster support {}", names.join(", "));
+    Err(Error::unavailable(codes::UPGRADE_UNDER_WAY, why)
+        .help("upgrade them first: `conveyorctl cluster status` names them"))
+}
+
+#[cfg(test)]
+mod tests {
+    use conveyor_model::Kind;
+
+    use super::*;
+
+    #[test]
+    fn a_plan_is_stored_in_a_format_that_all_processes_read() {
+        for (format, level, stored) in
+            [(NEWEST, NEWEST, NEWEST), (NEWEST, PREVIOUS, PREVIOUS), (3, PREVIOUS, 3), (3, NEWEST, 3)]
+        {
+            assert_eq!(
+                stored_format(format, &[], level).unwrap(),
+                stored,
+                "format {format} at level {level}"
+            );
         }
-        let why = "not all processes of this cluster can write the results of this pipeline again";
-        Err(Error::unavailable(codes::UPGRADE_UNDER_WAY, why).in_pipeline(&plan.pipeline).help(UPGRADE))
     }
 
-    /// The same for an edit. A process of an earlier release would empty a running total where it has to repeat it.
-    pub(super) async fn check_edit_supported(&self, old: &Plan, new: &Plan) -> Result<()> {
-        let repeats = version(old) != version(new) || (old != new && !new.forget.steps.is_empty());
-        if repeats && !can_recompute(new) { self.check_repeats_supported(new).await } else { Ok(()) }
-    }
-
-    /// Rejects a plan with settings that a process of an earlier release would ignore.
-    pub(super) async fn check_settings_supported(&self, plan: &Plan) -> Result<()> {
-        // Plan formats and cluster versions share their numbering.
-        if self.wait_for_level(plan.format).await {
-            return Ok(());
-        }
-        let newer: Vec<String> =
-            conveyor_planner::unsupported(plan, &self.0.registry, self.backend().level())
-                .iter()
-                .map(ToString::to_string)
-                .collect();
-        let why = format!("not all processes of this cluster support {}", newer.join(", "));
-        Err(Error::unavailable(codes::UPGRADE_UNDER_WAY, why).in_pipeline(&plan.pipeline).help(UPGRADE))
+    #[test]
+    fn a_new_setting_is_refused_until_all_processes_have_it() {
+        let new_settings = [NewSetting { role: "sink", name: "out".into(), setting: "speed".into() }];
+        assert_eq!(stored_format(NEWEST, &new_settings, NEWEST).unwrap(), NEWEST);
+        let refused = stored_format(NEWEST, &new_settings, PREVIOUS).unwrap_err();
+        assert_eq!((refused.kind(), refused.code()), (Kind::Unavailable, "upgrade-under-way"));
+        assert!(refused.to_string().contains("`speed` of the sink out"), "{refused}");
     }
 }

@@ -297,7 +297,7 @@ impl Control {
             writes.extend(target.record(planned).write(stored, &target.id, at_us));
         }
         if apply.validate_only {
-            return self.check_objects_supported().await.map(|()| Some(Vec::new()));
+            return self.check_objects_supported().map(|()| Some(Vec::new()));
         }
         if !(writes.is_empty() && commands.is_empty()) {
             match self.write_stored(stored, writes, commands).await? {

@@ -329,7 +329,7 @@ impl Control {
     /// Checks a plan against the pipeline's state and writes it to the store. Returns `None` after the checks if `validate_only`.
     pub(super) async fn prepare(
         &self,
-        plan: Plan,
+        mut plan: Plan,
         expect: u64,
         accept: Accept,
         validate_only: bool,
@@ -338,6 +338,7 @@ impl Control {
         if let Some(isolation) = &self.0.isolation {
             isolation.check_plan(&plan, &self.0.registry)?;
         }
+        self.set_stored_format(&mut plan).await?;
         let mut retries = 0..3;
         let mut may_close_files = !validate_only;
         let (state, old, admitted, checkpoint_version) = loop {
@@ -355,10 +356,6 @@ impl Control {
                 Err(error) if may_be_outdated(&error) && retries.next().is_some() => {}
                 Err(error) => return Err(error),
                 Ok(admitted) => {
-                    self.check_settings_supported(&admitted.plan).await?;
-                    if let Some(old) = old.as_ref().filter(|_| !admitted.accept.reset) {
-                        self.check_edit_supported(old, &admitted.plan).await?;
-                    }
                     // The drain commits a checkpoint, so the checks are repeated.
                     if let Some(old) = old.as_ref().filter(|_| std::mem::take(&mut may_close_files))
                         && self.close_files(old, &admitted, &state).await?

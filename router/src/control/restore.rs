@@ -20,9 +20,6 @@ use super::Control;
 use super::backup::{Backup, Restored, SavedPipeline};
 use crate::codes;
 
-/// The log level that supports everything in a backup.
-const WHOLE: u32 = 2;
-
 /// Which pipelines of a backup to restore; all by default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Choice {
@@ -81,13 +78,10 @@ impl Control {
                 .help("restore it into routers that have the same --cluster-name"));
         }
         choice.check(&backup)?;
-        // With processes of an earlier release, the log accepts only the fields that they support.
-        self.wait_for_level(WHOLE).await;
+        self.backend().wait_until_writable().await?;
         let (name, known) = (backup.name(), self.log().list().await?);
-        let log = self.replicated_log()?.clone();
         let saved = objects::Saved::new(&backup, choice);
-        let DryRun { entries, mut restored } =
-            DryRun::new(known, backup, choice, |command| log.fit(command))?;
+        let DryRun { entries, mut restored } = DryRun::new(known, backup, choice)?;
         status.send_modify(|s| s.pipelines = entries.len() as u64);
         let entries = self.check_all(entries, || status.send_modify(|s| s.checked += 1)).await?;
         self.check_objects(&saved).await?;

@@ -102,11 +102,6 @@ fn request(id: &PipelineId, state: PipelineState, operation: RowOperation) -> Ro
 
 fn explain(error: Error, is_change: bool) -> Error {
     match error.code() {
-        codes::QUESTION_MALFORMED => {
-            let why = "the leading router is of an earlier release, which cannot pass on requests for rows";
-            Error::unavailable(codes::NO_SIDECAR_FOR_ROWS, why)
-                .help("upgrade all routers, or use `conveyorctl dlq` or `conveyorctl tap`")
-        }
         codes::ROUTER_UNANSWERED | codes::SIDECAR_UNANSWERED if is_change => {
             error.help("it may have started, and then continues; repeating the request replays no row twice")
         }

@@ -5,7 +5,6 @@ use conveyor_api::savepoints::{RewindBody, Rewound, SavepointInfo};
 use conveyor_compile::start::savepoint::{self, Restore};
 use conveyor_epoch::open_files;
 use conveyor_model::facts::stop::StopCause;
-use conveyor_model::level::FIFTH;
 use conveyor_model::log::{Outcome, Phase, PipelineState, Refusal};
 use conveyor_model::plan::Plan;
 use conveyor_model::{Error, PipelineId, Result};
@@ -49,7 +48,7 @@ impl Control {
     ) -> Result<SavepointInfo> {
         self.state_or_deleted(id, options.if_version).await?;
         let checked = savepoint::create(self.log(), &self.0.store, id, name, true).await?;
-        self.check_savepoints_supported().await?;
+        self.backend().wait_until_writable().await?;
         if options.validate_only {
             Ok(checked)
         } else {
@@ -105,7 +104,7 @@ impl Control {
     pub(crate) async fn rewind(
         self,
         id: PipelineId,
-        plan: Option<Plan>,
+        mut plan: Option<Plan>,
         request: RewindBody,
         by: String,
         options: ChangeOptions,
@@ -118,6 +117,10 @@ impl Control {
         if let Some(expect) = options.if_version.filter(|expect| *expect != current) {
             return Err(stale(expect, current).in_pipeline(&id));
         }
+        match &mut plan {
+            Some(plan) => self.set_stored_format(plan).await?,
+            None => self.backend().wait_until_writable().await?,
+        }
         if let Some(mut report) = self.checks().repeated_restore(self.log(), &id, &request).await? {
             // Changed input may give the same manifest a new plan.
             if let Some(plan) = plan.filter(|_| !options.validate_only) {
@@ -129,8 +132,6 @@ impl Control {
             return Ok(report);
         }
         let checked = self.checks().restore(self.log(), &id, plan.clone(), &request).await?;
-        self.check_savepoints_supported().await?;
-        self.check_repeats_supported(&checked.plan).await?;
         if let Some(isolation) = &self.0.isolation {
             let mut plans = [&checked.plan].into_iter().chain(&checked.edit);
             plans.try_for_each(|plan| isolation.check_plan(plan, &self.0.registry))?;
@@ -243,17 +244,5 @@ impl Control {
             self.change_phase(id, Some(before.version), decide).await?;
         }
         checked
-    }
-
-    /// An earlier release would delete the state of a savepoint, and would not remove any output.
-    async fn check_savepoints_supported(&self) -> Result<()> {
-        if self.wait_for_level(FIFTH).await {
-            return Ok(());
-        }
-        Err(Error::unavailable(
-            codes::UPGRADE_UNDER_WAY,
-            "not all processes of this cluster support savepoints",
-        )
-        .help(super::mixed_versions::UPGRADE))
     }
 }

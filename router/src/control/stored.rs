@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use conveyor_model::level::THIRD;
 use conveyor_model::log::{Command, Outcome, Refusal};
 use conveyor_model::stored::{ObjectWrite, StoredObjects};
 use conveyor_model::{Error, Result};
@@ -25,7 +24,7 @@ impl Control {
     /// called again if any object changes meanwhile.
     ///
     /// # Errors
-    /// Those of `decide` and of the log; `upgrade-under-way` while the cluster has processes of an earlier release.
+    /// Those of `decide` and of the log.
     pub(crate) async fn change_stored<T: Send>(
         &self,
         decide: impl Fn(&StoredObjects) -> Result<(Vec<ObjectWrite>, T)> + Send,
@@ -47,23 +46,17 @@ impl Control {
         writes: Vec<ObjectWrite>,
         commands: Vec<Command>,
     ) -> Result<Option<Outcome>> {
-        self.check_objects_supported().await?;
+        self.check_objects_supported()?;
         let command = Command::ChangeObjects { expect_revision: seen.revision, writes, commands };
         Ok(Some(self.propose(command).await?).filter(|done| *done != Outcome::Refused(Refusal::StaleObjects)))
     }
 
-    /// Fails unless all processes of the cluster can read stored objects.
-    pub(super) async fn check_objects_supported(&self) -> Result<()> {
+    /// Fails in a standalone process.
+    pub(super) fn check_objects_supported(&self) -> Result<()> {
         if self.is_standalone() {
             return Err(crate::standalone::not_a_cluster("stores no objects or schemas"));
         }
-        if self.wait_for_level(THIRD).await {
-            return Ok(());
-        }
-        let why = "not all processes of this cluster are known to support stored objects";
-        Err(Error::unavailable(codes::UPGRADE_UNDER_WAY, why).help(
-            "start a sidecar if none is attached, and upgrade those that `conveyorctl cluster status` names",
-        ))
+        Ok(())
     }
 }
 

@@ -41,8 +41,7 @@ impl Control {
         {
             return self.check_pause(id).await.map(|()| false);
         }
-        // Every router that supports these steps can read the command.
-        self.check_settings_supported(&plan).await.map(|()| true)
+        Ok(true)
     }
 
     /// Fails with `windows-open` if the last commit has any, unless a final drain is closing them.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_model::facts::stop::StopCause;
-use conveyor_model::level::THIRD;
 use conveyor_model::listen::PortClaim;
 use conveyor_model::log::{Command, Expected, Log as _, Outcome, Phase};
 use conveyor_model::plan::Plan;
@@ -19,7 +18,7 @@ use super::entry::{Load, Run};
 use crate::assignment::{Assignee, Assignment};
 use crate::codes;
 use crate::listeners::Port;
-use crate::reconcile::{CommitsBefore, Decision, Runner, Situation, decide, wants_run};
+use crate::reconcile::{Decision, Runner, Situation, decide, wants_run};
 use crate::runner::{Event, Job, StartMode};
 
 /// Timeout for loading a plan.
@@ -29,6 +28,10 @@ const HANDOVER_WITHIN: Duration = Duration::from_secs(20);
 
 impl Controller {
     pub(super) fn evaluate_dirty(&mut self) {
+        // They stay dirty until the raise.
+        if self.awaited_raise().is_some() {
+            return;
+        }
         for id in std::mem::take(&mut self.dirty) {
             self.evaluate(&id);
         }
@@ -68,7 +71,7 @@ impl Controller {
             incarnation: run.deployment.as_ref().map(|c| c.incarnation),
             members: &run.members,
             draining: run.drain.is_cancelled(),
-            commits: if self.allows_handover() { entry.commits_before(run) } else { CommitsBefore::Nothing },
+            commits: entry.commits_before(run),
             rebalance: entry.target.is_some(),
             handover_us: run.handover_us,
         });
@@ -255,11 +258,6 @@ impl Controller {
         };
         let span = tracing::error_span!("run", pipeline = %job.plan.pipeline);
         self.spawn(job.run().instrument(span));
-    }
-
-    /// A router of an earlier release that took over during a handover would pause the pipeline.
-    pub(super) fn allows_handover(&self) -> bool {
-        self.world.log.level() >= THIRD
     }
 
     /// Drains a run without changing the pipeline's phase, so that the next one starts when it has ended.

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conveyor_model::connector::Registry;
-use conveyor_model::level::FIRST;
+use conveyor_model::level::PREVIOUS;
 use conveyor_model::manifest::Manifests;
 use conveyor_model::retry::{RetryPolicy, jitter_seed};
 use conveyor_model::{Clock, PipelineId, Result};
@@ -188,6 +188,17 @@ impl Controller {
         self.world.log.set_readers(level);
     }
 
+    /// Why no pipeline can start, while the log is below the previous release's version.
+    fn awaited_raise(&self) -> Option<String> {
+        let level = self.world.log.level();
+        (level < PREVIOUS).then(|| {
+            format!(
+                "the cluster's log is at version {level}, and pipelines start from version {PREVIOUS} on: start, \
+                 upgrade or remove the routers that `conveyorctl cluster status` names"
+            )
+        })
+    }
+
     fn on_time(&mut self, planned_us: u64) {
         let now_us = self.now_us();
         self.report_sidecar_level();
@@ -223,7 +234,8 @@ impl Controller {
     fn next_time(&self) -> u64 {
         let wake = self.wakes.first().map(|(at, _)| *at);
         let idle = self.now_us() + 1_000_000;
-        [self.fleet.next_expiry(), wake].into_iter().flatten().fold(idle, u64::min)
+        let raise = self.awaited_raise().map(|_| self.now_us() + self.us(self.world.settings.log.heartbeat));
+        [self.fleet.next_expiry(), wake, raise].into_iter().flatten().fold(idle, u64::min)
     }
 
     fn wake_at(&mut self, id: &PipelineId, at_us: u64) {
@@ -273,7 +285,7 @@ fn gather(world: &LeaderContext, lease: Lease, entries: &BTreeMap<PipelineId, En
 
 impl Drop for Controller {
     fn drop(&mut self) {
-        self.world.log.set_readers(FIRST);
+        self.world.log.set_readers(PREVIOUS);
         // Nothing started in this term may outlive it.
         self.end.cancel();
         self.boxes.close();

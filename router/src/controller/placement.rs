@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use conveyor_model::level::THIRD;
 use conveyor_model::listen::PortClaim;
 use conveyor_model::plan::{Node, NodeInput, Plan};
 use conveyor_model::{NodeId, PipelineId};
@@ -49,7 +48,7 @@ impl Controller {
             let allowed = |node: &Node, sites: &[&Site]| self.allowed(plan, node, sites, &conflicts);
             let placement = conveyor_planner::place_among(plan, sites, preferred, &grouped, &allowed)?;
             let ports = Port::all(plan, &placement, registry);
-            match listeners::misplaced(&ports, &conflicts, |sidecar| self.can_share_ports(sidecar)) {
+            match listeners::misplaced(&ports, &conflicts) {
                 Some(conflict) => conflicts.push(conflict),
                 None => return Ok(placement),
             }
@@ -73,7 +72,7 @@ impl Controller {
         let ports: Vec<&Port> = others.chain(own).collect();
         for port in &ports {
             let Port { claim: PortClaim { pipeline, source, .. }, sidecar, .. } = port;
-            let Some(why) = port.blocks(&claim, self.can_share_ports(sidecar)) else { continue };
+            let Some(why) = port.claim.conflict(&claim) else { continue };
             if allowed.remove(sidecar) && allowed.is_empty() {
                 return Err(format!(
                     "port {}, which is in use on every sidecar that could run it (on {sidecar} by the source {source} of \
@@ -87,10 +86,6 @@ impl Controller {
             ports.iter().filter(|port| port.claim.shares_with(&claim) && allowed.contains(&port.sidecar));
         let newest = shared.max_by_key(|port| Some(self.entries.get(&port.claim.pipeline)?.run.as_ref()?.id));
         Ok(newest.map_or(allowed, |port| BTreeSet::from([port.sidecar.clone()])))
-    }
-
-    fn can_share_ports(&self, sidecar: &str) -> bool {
-        self.fleet.get(sidecar).is_some_and(|sidecar| sidecar.hello.level >= THIRD)
     }
 
     /// Sets the ports that a pipeline occupies, and re-evaluates those that may wait for its earlier ones.

@@ -78,7 +78,7 @@ impl Controller {
         let entry = self.entries.get(id).filter(|e| e.state.phase == Phase::Running && !e.is_blocked())?;
         let run = entry.run.as_ref().filter(|run| !run.drain.is_cancelled() && !run.stop.is_cancelled())?;
         let deployment = run.deployment.as_ref().filter(|deployment| deployment.has_started())?;
-        self.allows_handover().then_some(deployment.incarnation)
+        Some(deployment.incarnation)
     }
 
     fn better_placement(&self, id: &PipelineId) -> Option<Placement> {

@@ -20,7 +20,7 @@ use crate::control::types::{
 };
 use crate::monitor::{Measured, Reports};
 use crate::services::{Need, RowHosts};
-use crate::sidecars::{Sidecar, levels};
+use crate::sidecars::Sidecar;
 
 /// A status query.
 pub(crate) enum Question {
@@ -99,7 +99,7 @@ impl Controller {
         let (failures, last_failure) = failures(entry, deployment.is_some_and(|c| c.has_committed()));
         let mut view = PipelineView {
             assignment: deployment.map(|c| c.assignment.clone()),
-            waiting: entry.waiting.clone(),
+            waiting: self.awaited_raise().or_else(|| entry.waiting.clone()),
             live: Live { failures, last_failure, ..Live::default() },
             ..PipelineView::default()
         };
@@ -234,7 +234,7 @@ fn status(sidecar: &Sidecar, tasks: u32, now_us: u64) -> SidecarStatus {
         boot: hello.boot.clone(),
         endpoint: hello.endpoint.clone(),
         version: hello.version.clone(),
-        log_version: Some(levels::level(hello)),
+        log_version: Some(hello.level),
         labels: hello.labels.iter().map(|(k, v)| (k.clone(), v.clone())).collect(),
         sources: hello.sources.clone(),
         sinks: hello.sinks.clone(),

@@ -36,7 +36,7 @@ pub(super) fn measure(plan: &Plan, reports: &Reports, earlier: &VecDeque<Reports
     let mut measured = Measured::default();
     measured.figures.waits = waits.collect();
     measured.figures.waits.cold_sort_by(|a, b| b.wait.seconds.total_cmp(&a.wait.seconds));
-    // A sidecar of an earlier release reports no stages, and sums without it would be too low.
+    // Sums without the stages of one member would be too low.
     if reports.values().any(|report| report.stages.is_empty()) {
         return measured;
     }

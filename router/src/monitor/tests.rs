@@ -76,7 +76,7 @@ fn each_member_has_its_own_clock_and_all_must_report() {
     assert_eq!(rate(&[report(1, 501, 7)]), Some(17.0));
     assert_eq!(rate(&[report(1, 500, 0)]), None, "it has been silent");
     assert_eq!(rate(&[]), None, "it has never reported");
-    assert_eq!(rate(&[v1::MemberMetrics::default()]), None, "it is of an earlier release");
+    assert_eq!(rate(&[v1::MemberMetrics::default()]), None, "it has reported no stages");
 }
 
 #[test]

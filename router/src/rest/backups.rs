@@ -40,8 +40,7 @@ pub(super) fn routes() -> OpenApiRouter<Control> {
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct BackupQuery {
-    /// 1 is readable by the first release; 2 holds the complete state of pipelines; 3 adds stored objects, and gives 2 if there are none.
-    /// The default is 3 if there are stored objects, otherwise 1.
+    /// Has no effect: a backup always has format 3, which holds the complete state.
     #[param(required = false, nullable = false, minimum = 1, maximum = 3)]
     format: Option<u64>,
 }
@@ -50,23 +49,19 @@ struct BackupQuery {
 #[utoipa::path(get, path = "/v1/cluster/backup", tag = "cluster", operation_id = "takeBackup", params(BackupQuery),
     security(("bearer" = [])),
     responses((status = 200, description = "The control state with its checksum", body = Backup,
-        headers(("conveyor-omitted-objects" = String, description = "How many stored objects this format leaves out"))), ReadErrors))]
+        headers(("conveyor-omitted-objects" = String, description = "Always 0: a backup leaves out no stored object"))), ReadErrors))]
 async fn backup(
     State(control): State<Control>,
     QueryParams(query): QueryParams<BackupQuery>,
 ) -> Result<Response, Problem> {
-    let format = query.format.unwrap_or(1);
+    let format = query.format.unwrap_or(NEWEST);
     if !(1..=NEWEST).contains(&format) {
         let sentence = format!("there is no format {} of backups", format);
         return Err(
             Problem::bad_request(codes::QUERY_INVALID, sentence).help(format!("{NEWEST} is the newest one"))
         );
     }
-    let has_objects = query.format.is_none() && !control.stored().await?.all.is_empty();
-    let format = if has_objects { NEWEST } else { format };
-    // Readers of the older formats refuse unknown fields, so the document cannot say it.
-    let (backup, omitted) = control.backup_and_omitted(format).await?;
-    Ok(([("conveyor-omitted-objects", omitted.to_string())], Json(backup)).into_response())
+    Ok(([("conveyor-omitted-objects", "0")], Json(control.backup().await?)).into_response())
 }
 
 /// Which pipelines to restore, and whether only to validate.

@@ -54,9 +54,12 @@ async fn summary(control: &Control, name: &str) -> PipelineSummary {
     control.get(&id(name)).await.expect("known").summary
 }
 
-/// Waits until the cluster can store objects.
+/// Waits until the cluster has the newest level.
 async fn upgraded(world: &World) {
-    until("level 3", || world.routers.values().all(|r| r.log().level() >= level::THIRD).then_some(())).await;
+    until("the newest level", || {
+        world.routers.values().all(|r| r.log().level() >= level::NEWEST).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -171,8 +174,7 @@ async fn concurrent_applies_use_the_newest_object_and_a_backup_restores_them() {
     }
     apply(&control, &pipeline("waits", "source: absent")).await;
     let before = control.stored().await.expect("read").all.clone();
-    assert!(control.backup(2).await.expect("a backup").objects.is_empty());
-    let text = serde_json::to_string(&control.backup(3).await.expect("a backup")).expect("JSON");
+    let text = serde_json::to_string(&control.backup().await.expect("a backup")).expect("JSON");
     let damaged = Backup::parse(text.replace("path: old", "path: odd").as_bytes());
     assert_eq!(damaged.expect_err("the checksum covers objects").code(), "backup-damaged");
 

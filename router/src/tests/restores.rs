@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use conveyor_model::PipelineId;
 use conveyor_model::life::Holder;
 use conveyor_model::log::{Command, Log as _, Outcome, PipelineState, RESTORED_AHEAD, What};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::{Mode, NodeOutput, Plan};
-use conveyor_model::{PipelineId, level};
 use futures::{StreamExt as _, stream};
 
 use super::connectors::ASKED;
@@ -15,7 +15,6 @@ use crate::control::backup::Backup;
 use crate::control::restore::Choice;
 use crate::control::restore::under_way::{RestorePhase, RestoreStatus};
 use crate::control::{Accept, Control};
-use crate::testing::until;
 
 /// More than could be asked one after the other in the time that a request has.
 const MANY: usize = 700;
@@ -39,7 +38,7 @@ async fn lost(world: &mut World, count: usize) -> Backup {
     for put in all {
         put.expect("it is applied");
     }
-    let backup = control.backup(2).await.expect("a backup");
+    let backup = control.backup().await.expect("a backup");
     drop(control);
     world.begin_anew().await;
     backup
@@ -128,13 +127,11 @@ async fn start(world: &World, id: &PipelineId) -> PipelineState {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_restore_of_one_backup_fences_the_clusters_before_it() {
     let mut world = World::start(1).await;
-    // Once it has a pipeline, a cluster without sidecars keeps its version.
-    until("life ids", || (world.any().log().level() >= level::SECOND).then_some(())).await;
     let plan = plan("again", Mode::Streaming);
     let id = plan.pipeline.clone();
     world.put(&plan, 0).await;
     let mut before = start(&world, &id).await;
-    let backup = world.any().control().backup(2).await.expect("a backup");
+    let backup = world.any().control().backup().await.expect("a backup");
     for _ in 0..3 {
         world.begin_anew().await;
         world.any().control().restore(backup.clone(), &Choice::default(), false).await.expect("restored");

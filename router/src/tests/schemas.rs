@@ -34,7 +34,7 @@ async fn a_version_is_registered_with_the_change_that_brings_it_or_not_at_all() 
     let world = World::start_steady(1).await;
     let _sidecar = Fake::start("a", world.endpoints());
     let control = world.any().control();
-    until("level 3", || (world.any().log().level() >= level::THIRD).then_some(())).await;
+    until("the newest level", || (world.any().log().level() >= level::NEWEST).then_some(())).await;
     let source = |more: &str| object("Source", "rows", &format!("in: {{path: a}}{more}"));
     let pipeline = object("Pipeline", "p", "source: rows, sink: {out: {path: b}}");
     assert!(is_applied(control, Scope::Objects, source("")).await);

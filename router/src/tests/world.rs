@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arrow_schema::Schema;
+use conveyor_model::level::PREVIOUS;
 use conveyor_model::log::{Command, Expected, Log as _, Outcome, Phase, PipelineState};
 use conveyor_model::plan::{
     Delivery, DlqPlan, Edge, FORMAT, Forget, Mode, Node, NodeInput, NodeOutput, Partition, Plan, Retry,
@@ -102,7 +103,7 @@ impl World {
         for id in 1..=count {
             world.open(id).await;
         }
-        world.leader().await;
+        world.created().await;
         world
     }
 
@@ -160,6 +161,14 @@ impl World {
         for id in ids {
             self.open(id).await;
         }
+        self.created().await;
+    }
+
+    /// Waits for a leader and for the first raise of a new log, which needs all routers.
+    async fn created(&self) {
+        let level = self.settings.log.level.min(PREVIOUS);
+        let is_raised = || self.routers.values().all(|router| router.log().level() >= level);
+        until("the first raise", || is_raised().then_some(())).await;
         self.leader().await;
     }
 

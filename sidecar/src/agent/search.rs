@@ -8,7 +8,7 @@ use conveyor_model::cold_sort::ColdSort as _;
 use conveyor_model::retry::RetryPolicy;
 use tokio::time::Instant;
 
-/// Stagger between the first attempts. Two names may refer to one router, and one of an earlier release accepts the sidecar twice.
+/// Stagger between the first attempts. Two names may refer to one router.
 const APART: Duration = Duration::from_millis(100);
 /// Initial retry delay.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);

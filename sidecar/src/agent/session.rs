@@ -201,7 +201,7 @@ impl Agent {
                     draining = true;
                     Some(ToRouter::Draining(v1::Done {}))
                 }
-                // Routers of the first release may never confirm that nothing runs here.
+                // Nothing has run here for a whole lease, so the router's confirmation is not needed.
                 () = sleep_until(busy + session.lease), if idle => return SessionEnd::Drained,
                 () = sleep_until(silent) => return SessionEnd::Lost(lost("the router is not responding")),
             };

@@ -1,6 +1,6 @@
-//! Routers that support only log version 1 are replaced by current ones, one by one, while pipelines run.
+//! Processes that support only the previous release's formats are replaced by current ones, one by one, while pipelines run.
 //!
-//! `cargo run -p conveyor-tests --bin trials -- upgrade` does the same with the binary of an earlier release.
+//! `cargo run -p conveyor-tests --bin trials -- upgrade` does the same with the binary of that release.
 
 use conveyor_tests::upgrade::{Old, Step, upgrade};
 

@@ -176,17 +176,17 @@ async fn a_directory_has_one_use_one_node_and_one_process() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_leader_keeps_the_level_of_its_readers() {
-    use conveyor_model::level::{FIRST, NEWEST};
+    use conveyor_model::level::{NEWEST, PREVIOUS};
     let (dir, network) = (tempfile::tempdir().expect("a directory"), LocalNetwork::new(1));
     ReplicatedLog::create_dir(dir.path(), &identity(1, "a")).expect("created");
-    let open = || ReplicatedLog::open_with_readers(dir.path(), settings(), network.transport(1), FIRST);
+    let open = || ReplicatedLog::open_with_readers(dir.path(), settings(), network.transport(1), PREVIOUS);
     let log = open().await.expect("opens");
     log.bootstrap(&[member(1)]).await.expect("a cluster of one");
     done(&log, put(0, 0, 1)).await;
     log.shutdown().await;
     let log = open().await.expect("opens again");
     tokio::time::sleep(10 * settings().heartbeat).await;
-    assert_eq!(log.level(), FIRST);
+    assert_eq!(log.level(), PREVIOUS);
     log.set_readers(NEWEST);
     let raised = async {
         while log.level() < NEWEST {

@@ -56,10 +56,10 @@ async fn a_leader_that_is_heard_and_hears_nobody_makes_room_for_another() {
 }
 
 #[tokio::test]
-async fn a_leader_hands_over_to_a_voter_that_knows_the_request() {
+async fn a_leader_hands_over_to_another_voter() {
     // Long timeouts, so that a busy machine does not exhaust the handover's limit.
-    for (voters, level, replaced) in [(3, 3, true), (5, 3, true), (1, 3, false), (3, 2, false)] {
-        let cluster = Cluster::start(voters, 7, Settings { level, ..Settings::default() }).await;
+    for (voters, replaced) in [(3, true), (5, true), (1, false)] {
+        let cluster = Cluster::start(voters, 7, Settings::default()).await;
         let all: Vec<u64> = cluster.nodes.keys().copied().collect();
         let old = cluster.node(cluster.leader_among(&all).await);
         done(old, put(0, 0, 1)).await;
@@ -68,11 +68,7 @@ async fn a_leader_hands_over_to_a_voter_that_knows_the_request() {
             node.raft().runtime_config().elect(false);
         }
         let (handed, proposed) = tokio::join!(old.hand_over(), old.propose(put(1, 0, 1)));
-        assert_eq!(
-            (handed, old.leadership().leads),
-            (replaced, !replaced),
-            "{voters} voters of level {level}"
-        );
+        assert_eq!((handed, old.leadership().leads), (replaced, !replaced), "{voters} voters");
         proposed.expect("a concurrent proposal is applied");
         assert_eq!(old.list().await.expect("a leader answers").len(), 2);
     }

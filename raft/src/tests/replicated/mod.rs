@@ -60,7 +60,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Nodes 1 to `size`, all voters, with a leader.
+    /// Nodes 1 to `size`, all voters, with a leader and at the level of their settings.
     pub(super) async fn start(size: u64, seed: u64, settings: Settings) -> Self {
         let mut cluster = Self {
             network: LocalNetwork::new(seed),
@@ -74,6 +74,7 @@ impl Cluster {
         }
         let members: Vec<NodeAddress> = (1..=size).map(member).collect();
         cluster.nodes[&1].bootstrap(&members).await.expect("made");
+        cluster.reaches_level(cluster.settings.level).await;
         cluster.leader_among(&(1..=size).collect::<Vec<_>>()).await;
         cluster
     }
@@ -140,14 +141,14 @@ impl Cluster {
         }
     }
 
-    /// Waits until all running nodes use the newest forms of the log.
-    pub(super) async fn newest_level(&self) {
+    /// Waits until all running nodes have this level.
+    pub(super) async fn reaches_level(&self, level: u32) {
         let raised = async {
-            while !self.nodes.values().all(|node| node.level() == Settings::default().level) {
+            while !self.nodes.values().all(|node| node.level() == level) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(PATIENCE, raised).await.expect("all members know them");
+        timeout(PATIENCE, raised).await.expect("all members support it");
     }
 
     /// Waits until all running nodes have applied the same entry, and checks that their states are equal.

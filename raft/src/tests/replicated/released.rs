@@ -1,10 +1,11 @@
-//! Mixed clusters of first-release and current nodes. Messages to a first-release node are decoded with that
-//! release's `.proto` files in `testdata/released`, since one unknown field would halt it.
+//! Mixed clusters of nodes of the previous release and current ones. Messages to the former are decoded with that
+//! release's `.proto` files in `testdata/released`, since one unknown field in the log would halt them.
 
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
 use conveyor_model::Incarnation;
+use conveyor_model::level::{NEWEST, PREVIOUS};
 use conveyor_model::log::Log as _;
 use conveyor_proto::{encode, v1};
 use parking_lot::Mutex;
@@ -15,11 +16,11 @@ use protox::prost_reflect::{
 
 use super::*;
 use crate::record::{self, Kind as Record};
-use crate::replicated::types::{batch_from_wire, batch_to_wire};
-use crate::replicated::{level, wire};
+use crate::replicated::types::{Batch, batch_from_wire, batch_to_wire};
+use crate::replicated::wire;
 use crate::{Reply, Rpc, Transport, sealed, segment};
 
-/// The reader of the first release.
+/// The reader of the previous release.
 struct Reader(DescriptorPool);
 
 impl Reader {
@@ -58,7 +59,7 @@ fn strange(message: &DynamicMessage) -> Option<String> {
     })
 }
 
-/// Which nodes are of the first release, and what they were sent that they do not know.
+/// Which nodes are of the previous release, and what they were sent that they do not know.
 #[derive(Clone, Default)]
 pub(in crate::tests) struct Old(Arc<Mutex<Watched>>);
 
@@ -71,7 +72,7 @@ struct Watched {
 }
 
 impl Old {
-    /// The transport of a node, which is looked at on its way to nodes of the first release.
+    /// The transport of a node, which is looked at on its way to nodes of the previous release.
     pub(super) fn watch(&self, from: u64, inner: Arc<dyn Transport>) -> Arc<dyn Transport> {
         Arc::new(Wire { old: self.clone(), from, inner })
     }
@@ -111,7 +112,7 @@ impl Transport for Wire {
 }
 
 impl Cluster {
-    /// Starts a node again as one of the first release, or of today. What is on its disk is looked at as well.
+    /// Starts a node again as one of the previous release, or of today. What is on its disk is looked at as well.
     async fn restart(&mut self, id: u64, released: bool) {
         self.kill(id).await;
         if released {
@@ -120,7 +121,7 @@ impl Cluster {
         } else {
             self.old.0.lock().nodes.remove(&id);
         }
-        let level = if released { 1 } else { Settings::default().level };
+        let level = if released { PREVIOUS } else { NEWEST };
         let before = std::mem::replace(&mut self.settings.level, level);
         self.open(id).await.expect("opens");
         self.settings.level = before;
@@ -146,11 +147,11 @@ impl Cluster {
         }
     }
 
-    /// Starts a pipeline at each node, with a life, which the first release does not know; returns whether the log took it.
-    async fn start_pipelines(&self, n: &mut u8) -> Vec<bool> {
+    /// Starts a pipeline at each node, and returns the level of each.
+    async fn start_pipelines(&self, n: &mut u8) -> Vec<u32> {
         // Those that run may not know yet that the one that led does not.
         self.leader_among(&self.nodes.keys().copied().collect::<Vec<_>>()).await;
-        let mut taken = Vec::new();
+        let mut levels = Vec::new();
         for node in self.nodes.values() {
             *n += 1;
             done(node, put(*n, 0, 1)).await;
@@ -164,15 +165,15 @@ impl Cluster {
             };
             assert_eq!(done(node, start).await, Outcome::Incarnation(Incarnation(1)));
             let state = node.read(&pipeline(*n)).await.expect("read").expect("there");
-            assert!(state.life.is_empty() || state.life == format!("life-{n}"));
-            taken.push(!state.life.is_empty());
+            assert_eq!(state.life, format!("life-{n}"));
+            levels.push(node.level());
         }
-        taken
+        levels
     }
 
     fn nothing_strange(&self) {
         let watched = self.old.0.lock();
-        assert!(watched.strange.is_empty(), "nodes of the first release would end: {:?}", watched.strange);
+        assert!(watched.strange.is_empty(), "nodes of the previous release would end: {:?}", watched.strange);
     }
 }
 
@@ -235,7 +236,10 @@ fn full(kind: &MessageDescriptor, choice: Option<&FieldDescriptor>) -> DynamicMe
         kind.fields().filter(|f| f.containing_oneof().is_none_or(|o| o.is_synthetic()) || choice == Some(f))
     {
         let one = match field.kind() {
-            Kind::Message(inner) => Value::Message(full(&inner, None)),
+            // A command inside another one needs a kind too.
+            Kind::Message(inner) => {
+                Value::Message(full(&inner, inner.get_field_by_name("put_plan").as_ref()))
+            }
             Kind::Enum(known) => {
                 Value::EnumNumber(known.values().map(|v| v.number()).max().expect("a value"))
             }
@@ -252,33 +256,30 @@ fn full(kind: &MessageDescriptor, choice: Option<&FieldDescriptor>) -> DynamicMe
 }
 
 #[test]
-fn no_command_has_a_field_more_for_the_first_release() {
+fn no_command_has_a_field_that_the_previous_release_lacks() {
     let files =
         protox::compile(["conveyor/v1/log.proto"], [concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/proto")]);
     let today =
         DescriptorPool::from_file_descriptor_set(files.expect("today's files")).expect("they fit together");
     let kind = today.get_message_by_name("conveyor.v1.Command").expect("a command");
     let released = Reader::new();
-    // These have no older form: routers propose them only at level 3.
-    for which in kind.fields().filter(|which| !["change_objects", "drain_final"].contains(&which.name())) {
+    for which in kind.fields() {
         let bytes = full(&kind, Some(&which)).encode_to_vec();
-        let mut command = conveyor_proto::decode_command(&bytes).expect("every field is read");
+        let command = conveyor_proto::decode_command(&bytes).expect("every field is read");
         assert_eq!(conveyor_proto::encode_command(&command), bytes, "every field is kept: {}", which.name());
-        level::fit(&mut command, 1);
-        let found = released.strange("Command", &conveyor_proto::encode_command(&command));
-        assert_eq!(found, None, "`fit` leaves it in {}", which.name());
+        assert_eq!(released.strange("Command", &bytes), None, "{}", which.name());
     }
 }
 
 async fn upgraded_in(order: [u64; 3], seed: u64) {
-    let old = Settings { level: 1, ..settings() };
+    let old = Settings { level: PREVIOUS, ..settings() };
     let mut cluster = Cluster::start(3, seed, old).await;
     cluster.old.0.lock().nodes.extend(order);
     let mut n = 0;
-    assert_eq!(cluster.start_pipelines(&mut n).await, [false; 3]);
+    assert_eq!(cluster.start_pipelines(&mut n).await, [PREVIOUS; 3]);
     // The first one there and back.
     cluster.restart(order[0], false).await;
-    assert_eq!(cluster.start_pipelines(&mut n).await, [false; 3]);
+    assert_eq!(cluster.start_pipelines(&mut n).await, [PREVIOUS; 3]);
     cluster.restart(order[0], true).await;
     for (upgraded, id) in (1..).zip(order) {
         cluster.restart(id, false).await;
@@ -289,15 +290,14 @@ async fn upgraded_in(order: [u64; 3], seed: u64) {
         let away = order[2];
         cluster.kill(away).await;
         for _ in 0..8 {
-            assert_eq!(cluster.start_pipelines(&mut n).await, [false; 2]);
+            assert_eq!(cluster.start_pipelines(&mut n).await, [PREVIOUS; 2]);
         }
         cluster.restart(away, true).await;
         cluster.converge().await;
-        assert_eq!(cluster.start_pipelines(&mut n).await, [false; 3]);
-        assert!(cluster.nodes.values().all(|node| node.level() == 1));
+        assert_eq!(cluster.start_pipelines(&mut n).await, [PREVIOUS; 3]);
     }
-    cluster.newest_level().await;
-    assert_eq!(cluster.start_pipelines(&mut n).await, [true; 3]);
+    cluster.reaches_level(NEWEST).await;
+    assert_eq!(cluster.start_pipelines(&mut n).await, [NEWEST; 3]);
     cluster.converge().await;
     cluster.nothing_strange();
     let seen = cluster.old.0.lock().seen.clone();
@@ -307,22 +307,44 @@ async fn upgraded_in(order: [u64; 3], seed: u64) {
         cluster.kill(id).await;
         cluster.open(id).await.expect("opens");
     }
-    assert!(cluster.nodes.values().all(|node| node.level() == level::NEWEST), "the level outlasts a restart");
+    assert!(cluster.nodes.values().all(|node| node.level() == NEWEST), "the level outlasts a restart");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_of_the_first_release_and_of_today_live_together_in_each_order() {
+async fn nodes_of_the_previous_release_and_of_today_live_together_in_each_order() {
     for (order, seed) in [[1, 2, 3], [3, 2, 1], [2, 3, 1]].into_iter().zip(31..) {
         upgraded_in(order, seed).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_older_log_takes_no_command_until_an_absent_member_is_removed() {
+    let mut cluster = Cluster::start(3, 34, Settings { level: PREVIOUS - 1, ..settings() }).await;
+    let leader = cluster.leader_among(&[1, 2, 3]).await;
+    cluster.node(leader).raft().client_write(Batch::of(vec![put(0, 0, 1)])).await.expect("written");
+    for id in 1..=3 {
+        cluster.kill(id).await;
+    }
+    cluster.settings.level = NEWEST;
+    for id in 1..=2 {
+        cluster.open(id).await.expect("opens");
+    }
+    cluster.leader_among(&[1, 2]).await;
+    let propose = |id| cluster.node(id).propose(put(0, 1, 2));
+    for refused in <[_; 2]>::from(tokio::join!(propose(1), propose(2))) {
+        let error = refused.expect_err("node 3 may be of an earlier release");
+        assert_eq!((error.kind(), error.code()), (conveyor_model::Kind::Unavailable, "upgrade-under-way"));
+    }
+    let leader = cluster.leader_among(&[1, 2]).await;
+    cluster.node(leader).remove(3).await.expect("the members can change");
+    assert_eq!(propose(1).await.expect("it waits for the raise"), Outcome::PlanVersion(2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_cannot_read_the_log_is_not_taken() {
     let mut cluster = Cluster::start(3, 35, settings()).await;
     let leader = cluster.leader_among(&[1, 2, 3]).await;
-    cluster.newest_level().await;
-    cluster.settings.level = 1;
+    cluster.settings.level = PREVIOUS;
     cluster.create(4, "disk-4").await;
     let error = cluster.node(leader).add_learner(&member(4)).await.expect_err("it would end");
     assert_eq!(error.code(), "node-too-old", "{error}");

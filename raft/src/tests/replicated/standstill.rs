@@ -33,7 +33,6 @@ async fn until_leads(cluster: &Cluster, wanted: u64) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_was_caught_up_by_a_snapshot_can_lead_again() {
     let cluster = Cluster::start(3, 21, settings()).await;
-    cluster.newest_level().await;
     let old = cluster.leader_among(&[1, 2, 3]).await;
     let rest: Vec<u64> = [1, 2, 3].into_iter().filter(|id| *id != old).collect();
     // Its followers do not hear of these two entries, and it never hears what became of them.

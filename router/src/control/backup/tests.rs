@@ -42,20 +42,17 @@ fn backups_of_all_versions_are_read() {
 }
 
 #[test]
-fn the_forms_are_written_as_they_always_were() {
-    for name in ["first-release", "newest"] {
-        let document = golden(name);
-        let read = Backup::read(document.clone()).expect("read");
-        let pipelines = read.pipelines.iter().map(|p| (p.id(), p.state.clone())).collect();
-        let written =
-            Backup::write(read.format, &read.cluster, read.taken_at_us, pipelines).expect("written");
-        assert_eq!(serde_json::to_string(&written).expect("JSON"), document.to_string(), "{name}");
-    }
-    // The first form has no field more than its readers know, whatever the log knows by now.
-    let newest = Backup::read(golden("newest")).expect("read");
-    let pipelines = newest.pipelines.iter().map(|p| (p.id(), p.state.clone())).collect();
-    let first = Backup::write(1, &newest.cluster, newest.taken_at_us, pipelines).expect("written");
-    assert_eq!(json(&first).expect("JSON"), golden("first-release"));
+fn pipelines_are_written_as_they_always_were() {
+    let mut document = golden("newest");
+    let read = Backup::read(document.clone()).expect("read");
+    let pipelines = read.pipelines.iter().map(|saved| (saved.id(), saved.state.clone())).collect();
+    let written = Backup::write(&read.cluster, read.taken_at_us, pipelines, &StoredObjects::default());
+    document["format"] = NEWEST.into();
+    document["objects"] = json!([]);
+    assert_eq!(
+        serde_json::to_string(&written.expect("written")).expect("JSON"),
+        signed(document).to_string()
+    );
 }
 
 #[test]

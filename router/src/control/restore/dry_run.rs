@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use conveyor_model::log::{Change, Command, Outcome, PipelineState, What};
+use conveyor_model::log::{Change, Outcome, PipelineState, What};
 use conveyor_model::{Error, PipelineId, Result};
 use conveyor_raft::ClusterState;
 
@@ -10,11 +10,12 @@ use super::Choice;
 use super::intent::Entry;
 use crate::codes;
 use crate::control::backup::{Backup, Restored, SavedPipeline};
+use crate::control::refused;
 
 /// The result of a dry run.
 #[derive(Debug)]
 pub(super) struct DryRun {
-    /// The pipelines to add, excluding any that already exist or that the log would refuse.
+    /// The pipelines to add, excluding any that already exist.
     pub(super) entries: Vec<DryRunEntry>,
     /// The expected result.
     pub(super) restored: Restored,
@@ -29,21 +30,21 @@ pub(super) struct DryRunEntry {
 }
 
 impl DryRun {
-    /// Simulates restoring a backup into a log with these pipelines. `fit` adapts a command as the log would.
-    /// Fails with `cluster-not-empty` if the log has pipelines but none from this backup; `name-taken` or `name-used` if
-    /// another pipeline has, or had, the name of a selected one.
+    /// Simulates restoring a backup into a log with these pipelines.
+    /// Fails with `cluster-not-empty` if the log has pipelines but none from this backup; `name-taken` if
+    /// another pipeline has the name of a selected one.
     pub(super) fn new(
         known: Vec<(PipelineId, PipelineState)>,
         backup: Backup,
         choice: &Choice,
-        fit: impl Fn(&mut Command),
     ) -> Result<Self> {
         let name = backup.name();
         let known: BTreeMap<PipelineId, PipelineState> = known.into_iter().collect();
         accepts_backup(&known, &name)?;
         let mut log = ClusterState::new(known.clone());
         let mut restored = Restored { pipelines: Vec::new(), left_out: Vec::new(), backup: name.clone() };
-        let (mut entries, mut taken, mut used) = (Vec::new(), Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut taken = Vec::new();
         for saved in backup.pipelines {
             let id = saved.id();
             let planned = saved.state.plan.is_some();
@@ -63,22 +64,17 @@ impl DryRun {
                 continue;
             }
             let entry = Entry::new(saved, wanted, there);
-            let mut command = entry.command(&name, 0);
-            fit(&mut command);
-            match log.apply(&command) {
-                Outcome::Done => {
-                    let after = log.pipelines()[&id].clone();
-                    // It was left out before, and is so again.
-                    if there != Some(&after) {
-                        entries.push(DryRunEntry { entry, after });
-                    }
-                }
-                // Its name was used here and deleted, so numbering continues from there.
-                _ if !wanted => {}
-                _ => used.push(id.to_string()),
+            let outcome = log.apply(&entry.command(&name, 0));
+            if outcome != Outcome::Done {
+                return Err(refused(&id, "the restore", &outcome));
+            }
+            let after = log.pipelines()[&id].clone();
+            // It was left out before, and is so again.
+            if there != Some(&after) {
+                entries.push(DryRunEntry { entry, after });
             }
         }
-        names_are_free(&taken, &used)?;
+        names_are_free(&taken)?;
         Ok(Self { entries, restored })
     }
 }
@@ -105,23 +101,14 @@ fn descends_from(there: &PipelineState, saved: &PipelineState) -> bool {
     there.plan == saved.plan || there.plans.iter().any(|version| saved.plans.contains(version))
 }
 
-fn names_are_free(taken: &[String], used: &[String]) -> Result<()> {
-    let leave_out =
-        |names: &[String]| names.iter().map(|name| format!("--except {name}")).collect::<Vec<_>>().join(" ");
-    if !taken.is_empty() {
-        let why = format!("the cluster now has other pipelines with these names: {}", taken.join(", "));
-        return Err(Error::fenced(codes::NAME_TAKEN, why)
-            .help(format!("nothing was restored; delete them, or leave them out: {}", leave_out(taken))));
+fn names_are_free(taken: &[String]) -> Result<()> {
+    if taken.is_empty() {
+        return Ok(());
     }
-    if !used.is_empty() {
-        let why = format!("pipelines of these names were deleted in this cluster: {}", used.join(", "));
-        return Err(Error::fenced(codes::NAME_USED, why).help(format!(
-            "nothing was restored; the names are free again once no router of an earlier version is a member, or \
-             leave them out: {}",
-            leave_out(used)
-        )));
-    }
-    Ok(())
+    let flags: Vec<String> = taken.iter().map(|name| format!("--except {name}")).collect();
+    let why = format!("the cluster now has other pipelines with these names: {}", taken.join(", "));
+    Err(Error::fenced(codes::NAME_TAKEN, why)
+        .help(format!("nothing was restored; delete them, or leave them out: {}", flags.join(" "))))
 }
 
 impl Entry {

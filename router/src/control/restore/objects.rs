@@ -80,7 +80,7 @@ impl Control {
         if saved.objects.is_empty() && saved.records.is_empty() {
             return Ok(());
         }
-        self.check_objects_supported().await?;
+        self.check_objects_supported()?;
         let stored = self.stored().await?;
         saved.objects.iter().try_for_each(|object| next_write(&stored, object).map(drop))
     }

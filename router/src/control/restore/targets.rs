@@ -93,9 +93,7 @@ impl Control {
         let ahead = saved.incarnation.0.saturating_add(RESTORED_AHEAD);
         // Data without a life id was written before the restore.
         (saved.life, saved.life_began) = (holder.life, Incarnation(ahead.saturating_add(1)));
-        if self.backend().level() >= super::WHOLE {
-            (after.life, after.life_began) = (saved.life.clone(), saved.life_began);
-        }
+        (after.life, after.life_began) = (saved.life.clone(), saved.life_began);
         Ok(())
     }
 

@@ -25,7 +25,10 @@ impl Rest {
 async fn a_pipeline_is_created_from_stored_objects_and_listed() {
     let rest = Rest::of(World::start_steady(1).await);
     let _sidecar = Fake::start("a", rest.world.endpoints());
-    until("level 3", || (rest.world.any().log().level() >= conveyor_model::level::THIRD).then_some(())).await;
+    until("the newest level", || {
+        (rest.world.any().log().level() >= conveyor_model::level::NEWEST).then_some(())
+    })
+    .await;
     for (kind, name, spec) in [
         ("Source", "kafka-events", "in: {path: a}"),
         ("Transform", "filter", "steps: [{filter: id % 2 = 0}]"),

@@ -42,7 +42,7 @@ async fn create(rest: &Rest) {
 
 async fn with_sidecar(world: &World) -> Fake {
     let sidecar = Fake::start("a", world.endpoints());
-    until("level 3", || (world.any().log().level() >= level::THIRD).then_some(())).await;
+    until("the newest level", || (world.any().log().level() >= level::NEWEST).then_some(())).await;
     sidecar
 }
 
@@ -72,15 +72,17 @@ async fn only_its_manager_changes_a_pipeline_also_after_a_restore() {
     for path in [P, ROWS] {
         assert_eq!(rest.ask("GET", path, &[ADMIN], "").await.1["managedBy"], "kubernetes");
     }
-    for (format, omitted) in [(1, "4"), (2, "4"), (3, "0")] {
-        let (_, headers, _) =
-            rest.ask_all("GET", &format!("/v1/cluster/backup?format={format}"), &[ADMIN], "").await;
-        assert_eq!(headers["conveyor-omitted-objects"], omitted);
+    for query in ["", "?format=1", "?format=2", "?format=3"] {
+        let path = format!("/v1/cluster/backup{query}");
+        assert_eq!(rest.ask_all("GET", &path, &[ADMIN], "").await.1["conveyor-omitted-objects"], "0");
+        let (_, backup) = rest.ask("GET", &path, &[ADMIN], "").await;
+        assert_eq!(backup["format"], 3);
+        assert_eq!(backup["objects"].as_array().map(Vec::len), Some(4));
     }
 
     assert_eq!(send(&rest, "POST", &format!("{P}/pause"), &[MANAGER], Value::Null).await, "ok");
     rest.world.state_when(&id(), "paused", |state| state.phase == Phase::Paused).await;
-    let backup = rest.control().backup(3).await.expect("a backup");
+    let backup = rest.control().backup().await.expect("a backup");
     let Rest { mut world, routes, .. } = rest;
     drop((routes, sidecar));
     world.begin_anew().await;

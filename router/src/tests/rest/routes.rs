@@ -144,10 +144,7 @@ async fn validating_changes_nothing() {
         match path.as_str() {
             // There are pipelines.
             "/v1/cluster/restore" => assert_eq!(answer["code"], "cluster-not-empty"),
-            // Without sidecars, the cluster's version may not have been raised.
-            "/v1/objects" => {
-                assert!(status.is_success() || answer["code"] == "upgrade-under-way", "{answer}")
-            }
+            "/v1/objects" => assert!(status.is_success(), "{answer}"),
             // The pipeline exists, and has no checkpoint.
             "/v1/pipelines/a/one/rewind" => assert_eq!(answer["code"], "unknown-savepoint"),
             "/v1/pipelines/a/one/savepoints" => assert_eq!(answer["code"], "savepoint-refused"),

@@ -1,4 +1,4 @@
-//! Upgrades a cluster of an older version process by process under load, in each order, and compares what its pipelines wrote.
+//! Upgrades a cluster of the previous release process by process under load, in each order, and compares what its pipelines wrote.
 //!
 //! `upgrade --old PROGRAM [--order NAME]`; prints how long pipelines paused at each step. Input and output of an order that failed are kept.
 
@@ -18,7 +18,7 @@ pub(crate) fn run() -> Result<()> {
             other => bail!("unknown option {other}; known: --old PROGRAM --order NAME"),
         }
     }
-    let old = Old::Program(old.context("--old names the program of the older version")?);
+    let old = Old::Program(old.context("--old names the program of the previous release")?);
     say("| order | step | longest pause between two commits |\n|---|---|---|");
     for (name, steps) in ORDERS.iter().filter(|(name, _)| only.as_ref().is_none_or(|o| o == name)) {
         let folder = tempfile::tempdir().context("cannot create a folder")?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use conveyor_model::log::{Committed, Expected, Phase, RESTORED_AHEAD};
+use conveyor_model::log::{Command, Committed, Expected, Phase, RESTORED_AHEAD};
 use conveyor_model::manifest::ManifestRef;
 use conveyor_model::{Epoch, Incarnation};
 
@@ -52,12 +52,12 @@ fn backup() -> Backup {
         });
         (id.clone(), state)
     });
-    Backup::write(2, "here", 9, saved.collect()).expect("written")
+    Backup::write("here", 9, saved.collect(), &Default::default()).expect("written")
 }
 
 fn rehearse(log: &ClusterState, choice: &Choice) -> Result<DryRun> {
     let known = log.pipelines().iter().map(|(id, state)| (id.clone(), state.clone())).collect();
-    DryRun::new(known, backup(), choice, |_| ())
+    DryRun::new(known, backup(), choice)
 }
 
 /// Restores as it was rehearsed, which the log takes as it has said.
@@ -161,19 +161,4 @@ fn what_the_log_would_refuse_is_refused_before_anything_is_changed() {
     assert!(error.help_text().is_some_and(|help| help.contains("--except default/p2")), "{error}");
     restore(&mut taken, &except(&["p2"]));
     assert_eq!(taken.pipelines()[&id("p2")].plan, Some(object("begun again")));
-
-    // Routers of an earlier version cannot follow where a name is taken that was deleted.
-    let mut used = ClusterState::default();
-    put(&mut used, "p2", "a try");
-    delete(&mut used, "p2");
-    let known: Vec<_> = used.pipelines().iter().map(|(id, state)| (id.clone(), state.clone())).collect();
-    let old = |command: &mut Command| {
-        if let Command::RestorePipeline { over_deleted, .. } = command {
-            *over_deleted = None;
-        }
-    };
-    let refused = DryRun::new(known.clone(), backup(), &Choice::default(), old).expect_err("refused");
-    assert_eq!(refused.code(), "name-used");
-    let fits = DryRun::new(known, backup(), &except(&["p2"]), old).expect("the others can be restored");
-    assert!(fits.entries.iter().all(|one| one.entry.id() != id("p2")));
 }

@@ -1,8 +1,7 @@
 """What people and programs rely on, as lines of text: commands, flags, variables, settings of manifests, REST, metrics, JSON output.
 
-Arguments: conveyorctl, and `list`, which prints what it has and no stored list has, or `check`, which compares it with the stored lists.
-Each `surface.txt` was printed by its release's own conveyorctl. Keys of JSON output are in `json-output.txt`, which was a part of its tests.
-The lists of 0.1.0 are in this folder. Those of a later release are in a subfolder, compressed with `xz`, and have only what it added.
+Arguments: conveyorctl, and `list`, which prints what it has, or `check`, which compares it with the lists of the previous release.
+Those are in that release's folder, compressed with `xz`. `surface.txt` is what its conveyorctl has, and `json-output.txt` was a part of its tests.
 """
 
 import json
@@ -19,6 +18,7 @@ from typing import Any
 from small import HTTP, PLACE, Cluster
 
 HERE = pathlib.Path(__file__).parent
+PREVIOUS = HERE / "level-6"
 # Time in which all metrics have shown themselves.
 SHOWN_WITHIN = 20
 
@@ -44,9 +44,8 @@ spec:
 
 
 def released(name: str) -> list[str]:
-    """The lines of all releases' lists of this name."""
-    later = [lzma.decompress(file.read_bytes()).decode() for file in sorted(HERE.glob(f"*/{name}.xz"))]
-    return "".join([(HERE / name).read_text(), *later]).splitlines()
+    """The lines of the previous release's list of this name."""
+    return lzma.decompress((PREVIOUS / f"{name}.xz").read_bytes()).decode().splitlines()
 
 
 def ask(program: str, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -203,7 +202,7 @@ def check(program: str) -> None:
     output = released("json-output.txt")
     gone += [f"JSON output: {line}" for line in output if line not in printed]
     if gone:
-        sys.exit("\n".join([*gone, f"{len(gone)} lines of the releases do not hold"]))
+        sys.exit("\n".join([*gone, f"{len(gone)} lines of the previous release do not hold"]))
     if is_taken(program, "flag run: --no-such-flag") or is_taken(program, "command no-such-command"):
         sys.exit("anything is taken")
     print(len(before) + len(output), "lines hold")
@@ -213,7 +212,7 @@ def main() -> None:
     program, what = sys.argv[1:]
     if what == "check":
         return check(program)
-    print("\n".join(sorted({*commands(program), *documents(program)} - set(released("surface.txt")))))
+    print("\n".join(sorted({*commands(program), *documents(program)})))
 
 
 main()

@@ -131,5 +131,4 @@ nav:
       - repository/SECURITY.md
       - repository/CONTRIBUTING.md
   - Appendix:
-      - editions.md
       - upgrading.md

@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: elasticsearch}
 spec:
-  edition: 2
   mode: job
   delivery: at_least_once
   source: {name: products, file: {path: examples/apis/products.ndjson}}

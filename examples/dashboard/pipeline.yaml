@@ -4,7 +4,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: shop}
 spec:
-  edition: 2
   parallelism: 1
   checkpoint: {interval: 2s}
   source:

@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: kafka-copy}
 spec:
-  edition: 2
   mode: streaming
   source: {name: in, kafka: {brokers: ['127.0.0.1:9092'], topics: [shop.*], format: record}}
   sink: {name: out, kafka: {brokers: ['127.0.0.1:9092'], topic: 'copy.{_topic}', format: record}}

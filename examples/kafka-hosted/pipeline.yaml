@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: kafka-hosted}
 spec:
-  edition: 2
   mode: streaming
   source:
     name: in

@@ -4,7 +4,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: kafka-to-clickhouse}
 spec:
-  edition: 2
   mode: streaming
   checkpoint: {interval: 2s}
   source:

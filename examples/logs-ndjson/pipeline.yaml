@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: access-logs, labels: {example: logs-ndjson}}
 spec:
-  edition: 2
   mode: job
   sources:
     - name: access

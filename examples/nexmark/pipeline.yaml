@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: nexmark, labels: {example: nexmark}}
 spec:
-  edition: 2
   mode: job
   sources:
     - {name: persons, generator: {kind: nexmark-person, rows: 1000}}

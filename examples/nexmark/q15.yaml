@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: q15, labels: {example: nexmark}}
 spec:
-  edition: 2
   mode: job
   checkpoint: {interval: 10s}
   sources:

@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: nexmark-sql, labels: {example: nexmark}}
 spec:
-  edition: 2
   mode: job
   laterRuns: separate
   checkpoint: {interval: 10s}

@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: nightly}
 spec:
-  edition: 2
   mode: job
   laterRuns: incremental
   params: {day: {type: date}, stage: {default: dev}}

@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: order-events}
 spec:
-  edition: 2
   mode: job
   source: {name: events, file: {path: examples/order-events/events.ndjson}, schema: {payload: string}}
   steps:

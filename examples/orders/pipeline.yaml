@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: order-lines, labels: {example: orders}}
 spec:
-  edition: 2
   mode: job
   sources:
     - name: web

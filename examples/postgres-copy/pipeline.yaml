@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: postgres-copy}
 spec:
-  edition: 2
   mode: streaming
   source: {name: shop, postgres: {url: 'postgres://conveyor@127.0.0.1/shop', tables: [public.*]}}
   sink: {name: copy, postgres: {url: 'postgres://conveyor@127.0.0.1/reports', table: '{_table}', mode: changes}}

@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: postgres-to-parquet}
 spec:
-  edition: 2
   mode: streaming
   checkpoint: {interval: 1m}      # each checkpoint writes a file for each changed table
   source: {name: shop, postgres: {url: 'postgres://conveyor@127.0.0.1/shop', tables: [public.*]}}

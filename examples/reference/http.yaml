@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: http}
 spec:
-  edition: 2
   checkpoint: {interval: 500ms}
   source:
     name: orders

@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: to-kafka}
 spec:
-  edition: 2
   mode: job
   source: {name: orders, file: {path: examples/reference/orders.csv}}
   sink:
@@ -15,7 +14,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: from-kafka}
 spec:
-  edition: 2
   mode: job
   source:
     name: paid

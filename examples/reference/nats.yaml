@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: to-nats}
 spec:
-  edition: 2
   mode: job
   source: {name: in, file: {path: examples/reference/orders.csv}}
   sink:
@@ -14,7 +13,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: from-nats}
 spec:
-  edition: 2
   mode: job
   source:
     name: in

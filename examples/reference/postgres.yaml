@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: to-postgres}
 spec:
-  edition: 2
   mode: job
   source: {name: orders, file: {path: examples/reference/orders.csv}}
   sink:
@@ -19,7 +18,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: from-postgres}
 spec:
-  edition: 2
   mode: job
   source:
     name: orders

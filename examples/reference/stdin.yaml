@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: stdin}
 spec:
-  edition: 2
   mode: job
   source:
     name: orders

@@ -2,7 +2,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: top}
 spec:
-  edition: 2
   mode: job
   source: {name: orders, file: {path: examples/reference/orders.csv}}
   steps:

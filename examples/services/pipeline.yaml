@@ -4,7 +4,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: service-flights}
 spec:
-  edition: 2
   mode: job
   delivery: exactly_once
   checkpoint: {interval: 10s}

@@ -4,7 +4,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: sqs-to-postgres}
 spec:
-  edition: 2
   mode: streaming
   checkpoint: {interval: 2s}
   source:

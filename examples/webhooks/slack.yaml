@@ -3,7 +3,6 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: slack}
 spec:
-  edition: 2
   source:
     name: hook
     http:

@@ -15,7 +15,7 @@ from ._calls import awaited, completed
 ROW = "_row"
 """The last column of a transform's input. A function that drops, adds or reorders rows must return it.
 
-Steps of edition 2 get it only with `per: indexed-batch`.
+A `python` step gets it only with `per: indexed-batch`.
 """
 
 Function = Callable[..., Any]

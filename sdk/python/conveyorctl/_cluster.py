@@ -12,7 +12,6 @@ from urllib.parse import quote, urlencode
 import pyarrow as pa
 
 from . import _frames
-from ._edition import edition_of
 from ._errors import InvalidError, RunError
 from ._flight import Access, FlightPipeline
 from ._manifest import Manifest, Manifests, listed, object_name, prepare
@@ -58,13 +57,13 @@ class Cluster:
     ) -> Applied:
         """Creates or changes pipelines and stored objects.
 
-        With `rerun`, an unchanged job that has finished reads what is new. That is the default if each manifest is a `Pipeline` of edition 2.
+        With `rerun`, an unchanged job that has finished reads what is new. That is the default if each manifest is a `Pipeline`, not a file.
         """
         check_keywords(options, Selection.__optional_keys__)
         with tempfile.TemporaryDirectory() as folder:
             files, _ = prepare(manifests, Path(folder), None)
             documents = self._call("apply", *files, reset=reset, accept_state_loss=accept_state_loss, if_version=if_version, **options)
-        if rerun is None and all(isinstance(one, Manifest) and edition_of(one._spec).reruns_on_apply for one in listed(manifests)):
+        if rerun is None and all(isinstance(one, Manifest) for one in listed(manifests)):
             rerun = True
         for one in documents:
             if not reset and one.get("phase") == "finished" and one["version"] == one["fromVersion"]:

@@ -12,7 +12,6 @@ from typing import Any
 import pyarrow as pa
 
 from . import _categories, _frames, _pandas
-from ._edition import edition_of
 from ._errors import InvalidError
 from ._functions import Servers
 from ._manifest import Manifest, Manifests, listed, prepare
@@ -55,7 +54,7 @@ class Command:
     def _write(self, manifests: Sequence[object], inputs: dict[str, Any], stack: ExitStack, may_stream: bool) -> Json:
         built, more = [one for one in manifests if isinstance(one, Manifest)], {}
         paths = {name: self.folder / f"input-{id(frame)}.arrow" for name, frame in inputs.items()}
-        for spec in (one._spec for one in built if edition_of(one._spec).keeps_frame_meaning):
+        for spec in (one._spec for one in built):
             _categories.check_steps(spec, inputs)
             inputs = {name: _pandas.with_named_index(frame) for name, frame in inputs.items()}
             inputs |= {name: _pandas.with_row_labels(frame, spec) for name, frame in inputs.items() if len(inputs) == 1}

@@ -5,8 +5,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from ._dlt import Resource
-from ._dlt_load import DELETED, LOAD, NUMBER, Hints, create
-from ._edition import edition_of
+from ._dlt_load import DELETED, LOAD, NUMBER, Hints
 from ._errors import InvalidError
 from ._process import LOG, Json
 
@@ -29,10 +28,6 @@ def apply_hints(spec: Json, folder: Path | None, replaced: Collection[str]) -> N
             continue
         others = {other["name"] for other in spec["sources"]} - {source["name"]}
         sinks = [sink for sink in spec.get("sinks", ()) if sink["name"] not in replaced and not _reads_only(sink, others)]
-        if resource.columns is not None and not edition_of(spec).always_applies_dlt_hints:
-            if any("file" in sink for sink in sinks) and create(resource.given, resource.table)[1].write_disposition == "merge":
-                LOG.warning("%s: `merge` applies only with `edition=2`, so each update of a record is appended as a new row", source["name"])
-            continue
         if folder is None:
             raise InvalidError(f"the hints of `{source['name']}` apply only in this process", "function-not-importable", "give `from_dlt` a `schema`, and name it in YAML")
         hints = Hints.of(resource.given, resource.table, resource.columns.names if resource.columns else [])

@@ -14,7 +14,6 @@ import pyarrow as pa
 from . import _passwords, _yaml
 from ._dlt_plan import apply_hints
 from ._dlt_tables import by_table
-from ._edition import edition_of
 from ._errors import InvalidError
 from ._first_input import as_mapping, with_first_input
 from ._functions import Servers, locate
@@ -166,7 +165,7 @@ class Manifest:
 
 
 def _prepare_steps(spec: Json) -> None:
-    """To the command, a function of this process is any service. So the defaults of edition 2 for Python steps are set here."""
+    """To the command, a function of this process is any service. So the defaults of Python steps are set here."""
     steps = [step for step in spec.get("steps", ()) if isinstance(step, dict)]
     taken = {part.get("name") for part in (*steps, *spec.get("sources", ()), *spec.get("sinks", ()))}
     for step in steps:
@@ -178,7 +177,7 @@ def _prepare_steps(spec: Json) -> None:
             continue
         if isinstance(python.get("groupBy"), str):
             python["groupBy"] = [python["groupBy"]]
-        if edition_of(spec).has_function_defaults and callable(function := python.get("function")) and not locate(function):
+        if callable(function := python.get("function")) and not locate(function):
             python.setdefault("per", "group" if "groupBy" in python else "auto")
             own = re.sub(r"[^a-z0-9_]", "", getattr(function, "__name__", type(function).__name__).lower())[:50].strip("_") or "function"
             taken.add(step.setdefault("name", next(name for name in (own, *(f"{own}-{n + 2}" for n in range(len(taken)))) if name not in taken)))

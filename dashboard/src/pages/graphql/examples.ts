@@ -22,7 +22,6 @@ export const EXAMPLES = {
 mutation {
   createPipeline(input: {
     name: "my-pipeline"
-    edition: 2
     source: "kafka-events"
     steps: ["filter", "enrich"]
     sink: "s3-archive"

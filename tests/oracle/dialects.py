@@ -1,4 +1,4 @@
-"""Random expressions, each as Conveyor reads it and as DuckDB does, with a test for the rows on which it has to fail.
+"""Random expressions, each for `dialect: datafusion` and for DuckDB, with a test for the rows on which it has to fail.
 
 The two dialects differ in what `docs/dialect.md` names: DuckDB's `/` always divides floats, its casts round where Conveyor's
 cut, numbers with a point are decimals there and floats here unless they meet a decimal or an integer.

@@ -20,6 +20,7 @@ def run(condition: str = "true", out: str = "out/", crash: str = "", *flags: str
     """Runs a job over the folder `in`, and returns what it said if it failed."""
     spec = {
         "mode": "job",
+        "laterRuns": "incremental",
         "source": {"name": "in", "file": {"path": "in"}},
         "steps": [{"filter": condition}],
         "sink": {"name": "out", "file": {"path": out, "format": "ndjson"}},

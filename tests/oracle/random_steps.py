@@ -210,7 +210,7 @@ def together(cases: list[Case], tables: Tables, con: duckdb.DuckDBPyConnection, 
     wrong = {}
     for variant, parallelism in [("one", 1), ("three", 3)]:
         part = f"{name}-{variant}"
-        spec = {"parallelism": parallelism, "sources": [], "steps": [], "sinks": [],
+        spec = {"dialect": "datafusion", "parallelism": parallelism, "sources": [], "steps": [], "sinks": [],
                 "dlq": {"path": f"{part}/dlq", "maxRatio": 1.0, "wholeRows": variant == "three"}}
         for case in cases:
             case.add(spec, part, tables)

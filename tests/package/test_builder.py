@@ -70,6 +70,16 @@ def test_text_stays_text():
     ]
 
 
+def test_the_command_accepts_only_edition_2():
+    def run(edition):
+        return through(pa.table({"id": [7]}), conveyor.Pipeline("p", mode="job", edition=edition).source("in").compute(id="id / 2"))
+
+    assert run(2)["id"].to_pylist() == [3.5]
+    with pytest.raises(conveyor.InvalidError) as refusal:
+        run(1)
+    assert [found.code for found in refusal.value.diagnostics] == ["edition-removed"]
+
+
 def test_a_date_is_not_taken_for_sql():
     with pytest.raises(conveyor.InvalidError, match="SQL text"):
         START.compute(day=date(2026, 3, 1)).to_yaml()
@@ -163,7 +173,7 @@ def test_a_step_can_change_and_yield_the_same_object(parts):
             for part["k"] in 1, 2:
                 yield part
 
-    assert through(pa.table({"id": [1]}), START.python(twice))["k"].to_pylist() == [1, 2]
+    assert through(pa.table({"id": [1]}), START.python(twice, per="batch"))["k"].to_pylist() == [1, 2]
 
 
 def test_a_stored_position_equals_its_tuples():

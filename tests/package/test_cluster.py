@@ -65,14 +65,15 @@ def test_a_cluster(cluster, tmp_path, monkeypatch):
 
 
 def test_a_finished_job_is_applied_again(cluster, tmp_path, caplog):
-    def job(name, edition):
-        return conveyor.Pipeline(name, mode="job", edition=edition).source("in", file={"path": tmp_path / "*.csv"}).sink("out", file={"path": tmp_path / name})
+    def job(name):
+        return conveyor.Pipeline(name, mode="job").source("in", file={"path": tmp_path / "*.csv"}).sink("out", file={"path": tmp_path / name})
 
+    Path("file.yaml").write_text(job("file").to_yaml())
     for number in (1, 2):
         Path(f"{number}.csv").write_text(f"id\n{number}\n")
-        cluster.apply(job("old", 1)).wait("3m")
-        cluster.apply(job("new", 2)).wait("3m")
-    assert written(folder="new") == [1, 2]
-    assert written(folder="old") == [1] and "rerun=True" in caplog.text
-    cluster.apply(job("old", 1), rerun=True).wait("3m")
-    assert written(folder="old") == [1, 2]
+        cluster.apply("file.yaml").wait("3m")
+        cluster.apply(job("built")).wait("3m")
+    assert written(folder="built") == [1, 2]
+    assert written(folder="file") == [1] and "rerun=True" in caplog.text
+    cluster.apply("file.yaml", rerun=True).wait("3m")
+    assert written(folder="file") == [1, 2]

@@ -71,7 +71,7 @@ def test_the_example_of_the_guide_loads_only_new_records():
 @pytest.mark.parametrize("mode", ["job", "streaming"])
 def test_each_record_is_written_once_through_kills(api, mode):
     (records, resource), rng = api, random.Random(1)
-    load = pipeline(resource, {"id": "int64", "at": "timestamp", "user": pa.struct({"name": pa.string()})}, mode)
+    load = pipeline(lambda: resource().apply_hints(write_disposition="append"), {"id": "int64", "at": "timestamp", "user": pa.struct({"name": pa.string()})}, mode)
     for turn in range(6):
         # Three records share a cursor value.
         first = len(records)

@@ -56,7 +56,7 @@ def rows(relation):
 def test_the_rows_are_those_of_dlt(kind, api):  # noqa: F811
     records, rest = api
     source, table = sources(records, rest)[kind]
-    ours = conveyor.Pipeline("p", mode="job", edition=2).source("in", conveyor.from_dlt(source, table=table)).sink("out", file={"path": "out", "format": "parquet"})
+    ours = conveyor.Pipeline("p", mode="job").source("in", conveyor.from_dlt(source, table=table)).sink("out", file={"path": "out", "format": "parquet"})
     for records[:] in DAYS:
         ours.run()
         with duckdb.connect("oracle.duckdb") as db:
@@ -68,7 +68,7 @@ def test_the_rows_are_those_of_dlt(kind, api):  # noqa: F811
 def test_a_declared_schema_takes_the_names_and_hints_of_dlt():
     def load(schema, **hints):
         source = conveyor.from_dlt(lambda: dlt.resource(records, name="issues", **hints), schema=schema)
-        return conveyor.Pipeline("p", mode="job", edition=2, dlq={"maxRatio": 1}).source("in", source).sink("out", file={"path": "out"})
+        return conveyor.Pipeline("p", mode="job", dlq={"maxRatio": 1}).source("in", source).sink("out", file={"path": "out"})
 
     Path("out").mkdir()
     Path("out/theirs.ndjson").write_text('{"user__login": "zoe"}\n')
@@ -89,14 +89,14 @@ def test_a_rejected_record_is_replayed_under_a_wider_schema():
 def test_messages_about_a_merge_name_its_source(caplog):
     for record in ({"id": 1}, {"id": 2, "stars": 3}):
         source = conveyor.from_dlt(lambda: dlt.resource([record], name="issues", **MERGE))
-        conveyor.Pipeline("p", mode="job", edition=2).source("issues", source).sink("out", file={"path": "out"}).run()
+        conveyor.Pipeline("p", mode="job").source("issues", source).sink("out", file={"path": "out"}).run()
     assert written() == [1, 2] and "issues-merge" in caplog.text and "top-" not in caplog.text
 
 
 def test_one_run_loads_all_tables_of_a_source(api):  # noqa: F811
     records, rest = api
     source = sources(records, rest)["deletes"][0]
-    ours = conveyor.Pipeline("p", mode="job", edition=2).source("in", conveyor.from_dlt(source)).sink("out", file={"path": "out/{_table}/", "format": "parquet"})
+    ours = conveyor.Pipeline("p", mode="job").source("in", conveyor.from_dlt(source)).sink("out", file={"path": "out/{_table}/", "format": "parquet"})
     for records[:] in DAYS:
         ours.run()
         dlt.pipeline("theirs", destination=dlt.destinations.duckdb("theirs.db"), dataset_name="d").run(source())

@@ -260,12 +260,12 @@ def test_lists_without_an_order_have_matching_positions():
     compute = {"n": "list(name)", "w": "array_agg(weight)", "own": "list(name ORDER BY name DESC)", "few": "list(weight) FILTER (WHERE weight > 0)"}
     expected = [{"n": list("aabc"), "w": [9, 10, 1, None], "own": list("cbaa"), "few": [1, 9, 10]}]
     query = f"SELECT {', '.join(f'{sql} AS {name}' for name, sql in compute.items())} FROM "
-    new = conveyor.Pipeline("p", mode="job", edition=2).source("in")
-    assert through(frame, new.aggregate(compute=compute)).to_pylist() == expected
-    assert through(frame, new.sql(query + "input")).to_pylist() == expected
+    assert through(frame, START.aggregate(compute=compute)).to_pylist() == expected
+    assert through(frame, START.sql(query + "input")).to_pylist() == expected
     assert conveyor.sql(query + "t", t=frame).to_pylist() == expected
     # The text of a call names its stored state.
-    assert "array_agg(weight)" in str(START.aggregate(compute=compute).sink("out").plan(inputs={"in": frame}).document)
+    datafusion = conveyor.Pipeline("p", mode="job", dialect="datafusion").source("in")
+    assert "array_agg(weight)" in str(datafusion.aggregate(compute=compute).sink("out").plan(inputs={"in": frame}).document)
 
 
 def test_a_result_waits_for_an_import_in_another_thread(tmp_path):
@@ -280,7 +280,7 @@ assert as_rows([{"n": 1}], [], False) == [{"n": 1}]"""
 
 
 def test_each_frame_is_a_new_load():
-    pipeline = conveyor.Pipeline("p", mode="job", edition=2).source("in").sink("out", file={"path": "out", "format": "ndjson"})
+    pipeline = conveyor.Pipeline("p", mode="job").source("in").sink("out", file={"path": "out", "format": "ndjson"})
     for n in (1, 2, 2):
         assert pipeline.run(inputs={"in": pa.table({"id": [n]})}).nodes["out"].rows_out == 1
     assert written() == [1, 2, 2]
@@ -288,5 +288,5 @@ def test_each_frame_is_a_new_load():
 
 def test_hours_of_a_frame_with_an_offset_are_those_of_pandas():
     frame = pd.DataFrame({"t": pd.to_datetime(["2026-03-02T01:00:00+05:30"])})
-    found = through(frame, conveyor.Pipeline("p", mode="job", edition=2).source("in").compute(d="day(t)", h="hour(t)")).to_pylist()
+    found = through(frame, START.compute(d="day(t)", h="hour(t)")).to_pylist()
     assert found == [{"t": frame.t[0], "d": 2, "h": 1}]

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pytest
 from support import through
 
-START = conveyor.Pipeline("p", mode="job", edition=2).source("in")
+START = conveyor.Pipeline("p", mode="job").source("in")
 ROWS = int(os.environ.get("FUNCTION_ROWS", 3000))
 ROW_WISE = {
     "pandas row sum": lambda f: f.assign(y=f.select_dtypes("number").sum(axis=1)),
@@ -110,7 +110,7 @@ def test_columns_that_only_later_rows_have_are_declared_as_printed():
 
 def from_file(text):
     Path("in.csv").write_text(text)
-    return conveyor.Pipeline("p", mode="job", edition=2).source("in", file={"path": "in.csv"})
+    return conveyor.Pipeline("p", mode="job").source("in", file={"path": "in.csv"})
 
 
 @pytest.mark.parametrize("takes", ["pandas", "row"])
@@ -149,7 +149,7 @@ def test_groups_are_whole_and_in_order():
 
 
 def test_a_bad_row_or_group_is_a_dead_letter():
-    rows, start = [{"k": n // 2, "n": n} for n in range(6)], conveyor.Pipeline("p", mode="job", edition=2, dlq={"maxRatio": 1}).source("in")
+    rows, start = [{"k": n // 2, "n": n} for n in range(6)], conveyor.Pipeline("p", mode="job", dlq={"maxRatio": 1}).source("in")
     with pytest.warns(conveyor.ConveyorWarning, match="1 rows"):
         assert through(rows, start.python(lambda row: [{"y": 6 // row["n"]}] * row["k"], per="row"))["y"].to_pylist() == [3, 2, 1, 1, 1, 1]
     with pytest.warns(conveyor.ConveyorWarning, match="2 rows"):
@@ -182,11 +182,11 @@ def test_a_function_that_always_fails_shows_its_traceback(rows):
         through({"s": ["1.5"]}, START.python(lambda frame: frame.assign(n=1)))
 
 
-@pytest.mark.parametrize("edition, edit", [(1, ("+ 0", "+ 28")), (2, ("RATE = 2", "RATE = 30"))])
-def test_an_edited_function_of_a_notebook_is_an_edit(edition, edit):
+@pytest.mark.parametrize("per, edit", [("indexed-batch", ("+ 0", "+ 28")), ("auto", ("RATE = 2", "RATE = 30"))])
+def test_an_edited_function_of_a_notebook_is_an_edit(per, edit):
     def cell(text, **options):
         exec(text, names := {"__name__": "__main__"})
-        report = conveyor.Pipeline("p", mode="job", edition=edition, laterRuns="incremental").source("in", file={"path": "*.ndjson"}).python(names["convert"])
+        report = conveyor.Pipeline("p", mode="job", laterRuns="incremental").source("in", file={"path": "*.ndjson"}).python(names["convert"], per=per)
         report.aggregate(compute={"total": "sum(v)"}).sink("out", file={"path": "report.csv", "existing": "replace"}).run(**options)
         return Path("report.csv").read_text().split()[1]
 
@@ -202,7 +202,7 @@ def test_an_edited_function_of_a_notebook_is_an_edit(edition, edit):
 def test_groups_stay_whole_through_kills():
     Path("sizes.py").write_text("def size(group):\n    return {'rows': len(group)}\n")
     Path("in.csv").write_text("k\n" + "".join(f"{n % 7}\n" for n in range(700)))
-    job = conveyor.Pipeline("p", mode="job", edition=2, checkpoint={"interval": "100ms"}, parallelism=1).source("in", file={"path": "in.csv"})
+    job = conveyor.Pipeline("p", mode="job", checkpoint={"interval": "100ms"}, parallelism=1).source("in", file={"path": "in.csv"})
     job = job.rate_limit(rowsPerSecond=200, burst=10).python(file="sizes.py", function="size", groupBy=["k"]).sink("out", file={"path": "out"})
     for seconds in (0.7, 1.3):
         run = job.start()
@@ -221,7 +221,7 @@ def test_periods_and_intervals_are_text(capfd):
 
 def test_dates_of_a_file_are_datetimes_in_pandas():
     Path("in.csv").write_text("day,due,at\n2024-01-05,2024-01-06,2024-01-07\n2024-02-05,,2024-02-07\n")
-    job = conveyor.Pipeline("p", mode="job", edition=2).source("in", file={"path": "in.csv"})
+    job = conveyor.Pipeline("p", mode="job").source("in", file={"path": "in.csv"})
 
     steps = job.python(lambda f: f.assign(month=f.day.dt.month, at=f["at"] + pd.Timedelta("6h"))[f.day >= "2024-02-01"], takes="pandas")
     steps.sink("out", file={"path": "out.csv"}).run()

@@ -45,7 +45,7 @@ def test_sql_takes_no_option_from_a_comment_or_from_another_source():
 
 
 def test_names_with_underscores_and_frames_in_plans_and_dry_runs():
-    job = conveyor.Pipeline("my_job", mode="job", edition=2).source("raw_orders").lookup(table="all_shops", on=["shop"], name="with_town")
+    job = conveyor.Pipeline("my_job", mode="job").source("raw_orders").lookup(table="all_shops", on=["shop"], name="with_town")
     job, inputs = job.sql("SELECT town FROM with_town").sink("clean_orders"), {"raw_orders": [{"shop": 1}], "all_shops": [{"shop": 1, "town": "x"}]}
     assert "raw_orders" in job.plan(inputs=inputs).text
     assert job.dry_run(inputs=inputs)["sinks"][0]["rows"] == [{"town": "x"}]
@@ -55,7 +55,7 @@ def test_names_with_underscores_and_frames_in_plans_and_dry_runs():
 @pytest.mark.parametrize("later_runs", ["rebuild", "incremental"])
 def test_a_repair_updates_the_report(later_runs):
     Path("in.csv").write_text("id,quantity,price\n1,2,5\n2,-3,5\n3,-1,7\n4,x,100\n")
-    job = conveyor.Pipeline("p", mode="job", edition=2, laterRuns=later_runs, dlq={"maxRatio": 1, "wholeRows": True})
+    job = conveyor.Pipeline("p", mode="job", laterRuns=later_runs, dlq={"maxRatio": 1, "wholeRows": True})
     job = job.source("in", file={"path": "in.csv"}, schema={"quantity": "int64"}).compute(total="quantity * price").validate(rules={"positive": "quantity > 0"})
     job = job.python(lambda row: row, per="row").aggregate(compute={"total": "sum(total)"}).sink("out", file={"path": "report.csv", "existing": "replace"})
     result, total = job.run(), lambda: int(Path("report.csv").read_text().split()[1])
@@ -70,7 +70,7 @@ def test_a_repair_updates_the_report(later_runs):
 @pytest.mark.parametrize("read", [str, pd.read_csv])
 def test_dead_letters_that_pandas_has_saved_as_csv(read):
     Path("in.csv").write_text("name,price,city\nAl,1,Rome\nBo,oops,Köln\nO'Neil,?,a\\b\n")
-    job = conveyor.Pipeline("p", mode="job", edition=2, dlq={"maxRatio": 1}).source("in", file={"path": "in.csv"}, schema={"price": "int64"})
+    job = conveyor.Pipeline("p", mode="job", dlq={"maxRatio": 1}).source("in", file={"path": "in.csv"}, schema={"price": "int64"})
     (job := job.sink("out", file={"path": "out.csv"})).run()
     job.dead_letters(fields=True).to_pandas().assign(price=2).to_csv("failed.csv")
     conveyor.replay(job, edited=read("failed.csv"))
@@ -104,12 +104,12 @@ def test_sql_that_is_refused_has_an_alternative(query, advice):
 def test_ordered_categories_are_not_compared_as_text():
     levels = ["low", "medium", "high"]
     df = pd.DataFrame({"id": range(4), "level": pd.Categorical([*levels, None], levels, ordered=True)})
-    old, new = (conveyor.Pipeline("p", mode="job", edition=edition).source("in") for edition in (1, 2))
+    start = conveyor.Pipeline("p", mode="job").source("in")
     with pytest.raises(conveyor.InvalidError, match="ordered categories") as refusal:
-        through(df, new.filter("level < 'high'"))
+        through(df, start.filter("level < 'high'"))
     ranks, labels = (df.assign(level=eval(code, {"df": df})) for code in refusal.value.help.split("`")[1::2])
-    assert through(ranks, new.filter("level < 2"))["id"].to_pylist() == list(df.id[df.level < "high"])
-    for frame, job in ((labels, new.filter("level = 'low'")), (df, old.filter("level = 'low'")), (df, new.filter("id < 1").select("level"))):
+    assert through(ranks, start.filter("level < 2"))["id"].to_pylist() == list(df.id[df.level < "high"])
+    for frame, job in ((labels, start.filter("level = 'low'")), (df, start.filter("id < 1").select("level"))):
         assert through(frame, job)["level"].to_pylist() == ["low"]
     for frame in (df, pl.DataFrame({"id": range(3), "level": pl.Series(levels, dtype=pl.Enum(levels))})):
         for query in ("SELECT max(Level) FROM t", "SELECT * FROM t ORDER BY 2"):
@@ -161,14 +161,14 @@ def test_lists_and_pivots_are_those_of_duckdb(text, values):
 def test_an_as_of_join_keeps_the_left_one_of_two_times_with_one_name():
     left = pd.DataFrame({"k": [1, 1], "ts": pd.to_datetime(["2026-01-02", "2026-01-04"])})
     right = pd.DataFrame({"k": [1, 1], "ts": pd.to_datetime(["2026-01-01", "2026-01-03"]), "rate": [1, 2]})
-    job = conveyor.Pipeline("p", mode="job", edition=2).source("l").source("r").join(with_="r", on="k", asOf=True, eventTime="ts").sink("out")
+    job = conveyor.Pipeline("p", mode="job").source("l").source("r").join(with_="r", on="k", asOf=True, eventTime="ts").sink("out")
     found = job.run(inputs={"l": left, "r": right}, outputs=["out"]).table("out").sort_by("ts")
     assert found.to_pylist() == pd.merge_asof(left, right, on="ts", by="k").to_dict("records")
 
 
 def test_a_join_numbers_a_column_that_both_inputs_have():
     inputs = {"l": pa.table({"k": [1], "name": ["a"], "name_1": ["b"]}), "r": pa.table({"k": [1], "name": ["c"]})}
-    job = conveyor.Pipeline("p", mode="job", edition=2).source("l").source("r").join(with_="r", on="k").sink("out")
+    job = conveyor.Pipeline("p", mode="job").source("l").source("r").join(with_="r", on="k").sink("out")
     assert job.run(inputs=inputs, outputs=["out"]).table("out").to_pylist() == [{"k": 1, "name": "a", "name_1": "b", "name_2": "c"}]
 
 

@@ -5,6 +5,6 @@
 
 from third import KEY, TIMED
 
-# Half of an odd number has a fraction only in the dialect of edition 2.
+# Half of an odd number has a fraction only in the dialect `duckdb`, which that release selects by `edition: 2`.
 HALVES = "    - aggregate: {key: [k], emit: updates, compute: {n: count(*)}}\n    - filter: (n + 1) / 2 > 1\n    - select: [k]"
 STREAMS = {"edition": (TIMED, KEY + HALVES + "\n  edition: 2", 80)}

@@ -32,6 +32,14 @@ def over(cluster: Cluster) -> bool:
     return all(p["phase"] in ("paused", "finished") for p in json.loads(cluster.run("get", "-o", "json")))
 
 
+def follow_advice(place: Embedded) -> None:
+    """Only `run` compiles the manifests again. A cluster continues its stored plans."""
+    refused = {name for name in PIPELINES if place.follow_advice(f"{name}.yaml", "--data-dir", ".conveyor", "--store", "store")}
+    # The job with a single file would become a rebuild, and the stream would divide in another way.
+    if missed := (PIPELINES.keys() & {"one", "old-dialect"}) - refused:
+        sys.exit(f"not refused: {sorted(missed)}")
+
+
 def main() -> None:
     program, left, what = sys.argv[1:]
     but = [f"router-{n}" for n in (1, 2)] if what == "backup" else []
@@ -43,7 +51,10 @@ def main() -> None:
         if what == "backup":
             [backup] = (PLACE / "backups/backups").iterdir()
             cluster.run("backup", "restore", backup.stem, "--at", "backups")
-        process = cluster.run_all() if isinstance(cluster, Embedded) else None
+        process = None
+        if isinstance(cluster, Embedded):
+            follow_advice(cluster)
+            process = cluster.run_all()
         for name, (_, _, _, output, _) in PIPELINES.items():
             cluster.until(f"the last row of {name}", lambda: len(rows(output)) >= len(expected(name)))
         # What else they would write comes with the last epoch.
@@ -59,6 +70,7 @@ def main() -> None:
             if set(found) != expected(name) or set(found.values()) != {1}:
                 sys.exit(f"{name}: {sorted(found.items())}")
         if "level-" in left:
+            cluster.follow_advice("nightly.txt", "--data-dir", "jobs", watched="jobs")
             third.run_instances(cluster)
             if rows("out/nightly") != collections.Counter(range(2 * ROWS)):
                 sys.exit(f"instances: {sorted(rows('out/nightly').items())}")

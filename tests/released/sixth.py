@@ -1,4 +1,4 @@
-"""The streams that format level 6 added, in the form of `third.STREAMS`, and one whose result needs the dialect of edition 1.
+"""The streams that format level 6 added, in the form of `third.STREAMS`, and one whose result needs `dialect: datafusion`, that release's default.
 
 `tests/scenarios/test_level_6.py` has the trash, repairs, rollbacks, connectors and other defaults of that level.
 """

@@ -11,6 +11,9 @@ import sys
 import time
 from collections.abc import Callable, Iterable
 
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+import advice  # noqa: E402
+
 PLACE = pathlib.Path("/tmp/conveyor-released")
 PROCESSES = 2
 GRPC, HTTP = "27431", "27432"
@@ -68,6 +71,29 @@ class Cluster:
         if done.returncode:
             raise RuntimeError(f"{arguments}: {done.stderr}")
         return done.stdout
+
+    def follow_advice(self, manifest: str, *flags: str, watched: str = ".") -> bool:
+        """Adds the settings that keep the behaviour of the release, if `run` refuses the manifest without them. Returns whether it did.
+
+        The refusal must leave the folder `watched` as it is.
+        """
+
+        def attempt(verb: str) -> subprocess.CompletedProcess[str]:
+            command = [self.program, verb, "-f", manifest, *flags]
+            environment = os.environ | {"CONVEYOR_CONTEXTS": "none.json"}
+            return subprocess.run(command, cwd=PLACE, env=environment, capture_output=True, text=True, timeout=PATIENCE)
+
+        before = advice.contents(PLACE / watched)
+        planned = attempt("plan")
+        if planned.returncode == 0:
+            return False
+        assert planned.returncode == advice.EXIT_CODE and advice.CODE in planned.stderr, planned.stderr
+        settings = advice.advised(planned.stderr)
+        refused = attempt("run")
+        assert refused.returncode == advice.EXIT_CODE and advice.advised(refused.stderr) == settings, refused.stderr
+        advice.assert_unchanged(before, advice.contents(PLACE / watched))
+        advice.follow_in_file(PLACE / manifest, settings)
+        return True
 
     def attached(self) -> bool:
         try:

@@ -17,6 +17,9 @@ from typing import Any
 from unittest import mock
 
 from rigs import PASSWORD, PROGRAM, ROOT, Json, Pipeline, Server, numbered
+
+# Importing `rigs` makes this module of `tests` available.
+import advice
 from servers.common import unprivileged
 
 LEAVES = "LEAVE" in os.environ
@@ -28,10 +31,47 @@ BEFORE_COMMIT = "epoch-manifest-before"
 AFTER_COMMIT = "epoch-committed-not-published"
 
 
+class Advised(Pipeline):
+    """Keeps the behaviour of its release: if a start is refused with `defaults-changed`, it follows the advice and starts again."""
+
+    def run(self, *words: str) -> str:
+        assert self.exit_code(*words) == 0, self.log()
+        return self.log()
+
+    def fails(self, expected: str, *words: str) -> None:
+        assert self.exit_code(*words) != 0 and expected in self.log(), self.log()
+
+    def exit_code(self, *words: str) -> int:
+        before = stored(self)
+        code = self.start(*words).wait(120)
+        if code != advice.EXIT_CODE or advice.CODE not in self.log():
+            return code
+        advice.assert_unchanged(before, stored(self))
+        self.spec = advice.follow(self.spec, advice.advised(self.log()))
+        return self.start(*words).wait(120)
+
+
+def stored(job: Pipeline) -> dict[Path, bytes]:
+    return advice.contents(job.folder, "log", "p.yaml")
+
+
+def refusal(job: Pipeline, code: str, *flags: str) -> str:
+    """The error of a run. `plan` must have the same code and list the same settings, and neither may change anything."""
+    before = stored(job)
+    listed = []
+    for verb in "plan", "run":
+        assert job.start(verb, *flags).wait(120) == advice.EXIT_CODE and code in job.log(), job.log()
+        advice.assert_unchanged(before, stored(job))
+        listed.append(advice.listed(job.log()))
+    assert listed[0] == listed[1]
+    return job.log()
+
+
 class Archives:
     """The cases of one format level. Their folder and port are fixed, because positions hold whole paths, and plans hold addresses."""
 
-    def __init__(self, level: int, port: int) -> None:
+    def __init__(self, level: int, port: int, kind: type[Pipeline] = Pipeline) -> None:
+        self.kind = kind
         self.archives = ROOT / f"tests/released/level-{level}"
         self.folder = Path(f"/tmp/conveyor-level-{level}")
         self.lock = Path(__file__).with_name(f"test_level_{level}.py")
@@ -92,7 +132,7 @@ class Archives:
         server.process.wait(120)
 
     def pipeline(self, name: str, rows: Sequence[Json] = ()) -> Pipeline:
-        job = Pipeline(self.folder / name)
+        job = self.kind(self.folder / name)
         self.running.callback(job.kill)
         if rows:
             job.add(rows)

@@ -118,7 +118,7 @@ class Cluster:
 
 def ticks(path: str = "out/", rate: int = 50, **sink: Any) -> Json:
     """A stream with state, which writes the ids 0, 1, 2 and so on."""
-    return {"edition": 2, "checkpoint": {"interval": "200ms"}, "source": {"name": "in", "generator": {"rowsPerSecond": rate}},
+    return {"checkpoint": {"interval": "200ms"}, "source": {"name": "in", "generator": {"rowsPerSecond": rate}},
             "steps": [{"select": ["id"]}, {"dedupe": {"key": ["id"]}}], "sink": {"name": "out", "file": {"path": path, "format": "ndjson", **sink}}}
 
 

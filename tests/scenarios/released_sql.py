@@ -1,6 +1,6 @@
 """Checks that each query which a released program answers rightly keeps its answer: `python released_sql.py RELEASED PROGRAM FOLDER [SEEDS]`.
 
-Each seed has ten generated queries, which run as the `sql` step of a manifest in both editions. An answer is right if it is DuckDB's.
+Each seed has ten generated queries, which run as the `sql` step of a manifest in each of two dialects. An answer is right if it is DuckDB's.
 The examples of the function reference run too, and there every answer of the released program counts as right.
 """
 
@@ -21,15 +21,17 @@ from queries import Queries
 from sql_tables import NUMBER_TABLES, TIME_TABLES, seeded_queries, varied_tables
 
 EXAMPLES = Path(__file__).resolve().parents[1] / "src/reference/functions.txt"
+# The dialects, each with a kind of job, so that both ways to plan a query are compared.
+LATER_RUNS = {"datafusion": "incremental", "duckdb": "rebuild"}
 
 
-def answer(program: str, edition: int, zone: str, sql: str) -> list[Any] | None:
+def answer(program: str, dialect: str, zone: str, sql: str) -> list[Any] | None:
     """None if the program refuses the query, or fails a row."""
     names = [name for name in NUMBER_TABLES + TIME_TABLES if re.search(rf"\b{name} [xyz]\b", sql)]
     sources = [{"name": name, "file": {"path": f"{name}.table.parquet"}} for name in names]
     spec: dict[str, Any] = {"mode": "job", "sources": sources, "steps": [{"sql": sql}], "dlq": {"maxRatio": 0}}
     spec["sink"] = {"name": "out", "file": {"path": "out/rows.parquet"}}
-    spec |= ({"edition": 2} if edition == 2 else {}) | ({"timeZone": zone} if zone != "UTC" else {})
+    spec |= {"laterRuns": LATER_RUNS[dialect], "dialect": dialect, "timeZone": zone}
     Path("p.yaml").write_text(json.dumps({"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": "query"}, "spec": spec}))
     shutil.rmtree("out", ignore_errors=True)
     done = subprocess.run([program, "run", "p.yaml", "--data-dir", "out/data"], capture_output=True, timeout=600)
@@ -54,17 +56,17 @@ def queries(seeds: int) -> Iterator[tuple[str, str, list[Any] | None]]:
 def main(released: str, program: str, seeds: int) -> bool:
     counts: Counter[str] = Counter()
     for zone, sql, expected in queries(seeds):
-        for edition in 1, 2:
-            kind = f"{'examples' if expected is None else 'queries'} in edition {edition}"
-            before = answer(released, edition, zone, sql)
+        for dialect in LATER_RUNS:
+            kind = f"{'examples' if expected is None else 'queries'} in the dialect {dialect}"
+            before = answer(released, dialect, zone, sql)
             if before is None or expected is not None and difference(before, expected):
                 counts[f"{kind} were refused or wrong"] += 1
                 continue
-            now = answer(program, edition, zone, sql)
+            now = answer(program, dialect, zone, sql)
             why = "refused" if now is None else difference(now, before)
             counts[f"{kind} {'have changed' if why else 'keep their answer'}"] += 1
             if why:
-                print(f"edition {edition}, {zone}: {why}: {sql}", flush=True)
+                print(f"{dialect}, {zone}: {why}: {sql}", flush=True)
     print("\n".join(f"{count} {what}" for what, count in sorted(counts.items())))
     return not any("changed" in what for what in counts)
 

@@ -41,7 +41,7 @@ class Log:
 
 def define(job, out, steps=BRANCHES, **spec):
     source = {"file": {"path": f"{job.folder}/in/*.ndjson"}}
-    return job.define(source, {"from": BOTH, **out.having(mode="changes", key=["n"])}, edition=2, steps=steps, **spec)
+    return job.define(source, {"from": BOTH, **out.having(mode="changes", key=["n"])}, steps=steps, **spec)
 
 
 @pytest.mark.parametrize("out", ["pg", "ch", "lake"], indirect=True)
@@ -89,14 +89,14 @@ def test_a_stream_that_is_killed(out, job, pg, request):
 def test_the_later_input_wins_for_a_record_that_takes_both_branches(order, out, job, request):
     job.add({"n": n, "name": "new"} for n in range(5000))
     query = " UNION ALL ".join(f"SELECT n, name, '{change}' AS _change FROM \"in\"" for change in order)
-    job.define(sink=out.having(mode="changes", key=["n"]), edition=2, steps=[{"sql": query}]).run()
+    job.define(sink=out.having(mode="changes", key=["n"]), steps=[{"sql": query}]).run()
     assert table(out, request) == (dict.fromkeys(range(5000), "new") if order[1] == "update" else {})
 
 
 def test_a_table_step_with_more_input_than_an_epoch_may_hold(job):
     (log := Log(job)).add(3, 3000, "x" * 10_000)
     steps = [*BRANCHES, {"from": BOTH, "table": {"key": ["n"]}}]
-    summary = job.define(edition=2, steps=steps, checkpoint={"interval": "1h"}).run()
+    summary = job.define(steps=steps, checkpoint={"interval": "1h"}).run()
     rows = {(row["n"], row["name"]): 0 for row in job.rows()}
     for row in job.rows():
         rows[row["n"], row["name"]] += 1 if row["_change"] == "insert" else -1
@@ -113,7 +113,7 @@ def test_an_http_api_gets_the_changes_of_a_key_in_order(job):
 
     (log := Log(job)).add()
     sink = {"from": BOTH, "http": {"url": f"http://127.0.0.1:{serve(answer)}/", "key": ["n"]}}
-    job.define(sink=sink, edition=2, steps=BRANCHES, delivery="at_least_once").run()
+    job.define(sink=sink, steps=BRANCHES, delivery="at_least_once").run()
     last = {row["n"]: row for row in received}
     assert len(received) == log.count
     assert {n: row["name"] for n, row in last.items() if row["op"] == "U"} == log.expected
@@ -156,7 +156,7 @@ def test_a_topic_keeps_the_order_of_each_key(delivery, job, server):
     for n in range(30):
         sent[n] = [{"n": n, "op": chance.choice("DU"), "name": f"v{count}"} for count in range(200)]
         source.send_all(sent[n], key=str(n))
-    job.define(source.source(), {"from": BOTH, **target.sink(key="n")}, edition=2, steps=BRANCHES, delivery=delivery).run()
+    job.define(source.source(), {"from": BOTH, **target.sink(key="n")}, steps=BRANCHES, delivery=delivery).run()
     received = [json.loads(record.value()) for record in target.records()]
     for n, changes in sent.items():
         assert [row["name"] for row in received if row["n"] == n] == [row["name"] for row in changes]
@@ -167,7 +167,7 @@ def test_changes_of_a_database(job, pg):
     pg.execute("INSERT INTO s SELECT generate_series(0, 99), 'old'")
     steps = [{"name": "deletes", "from": "in", "filter": "_change = 'delete'"}, {"name": "updates", "from": "in", "filter": "_change <> 'delete'"}]
     sink = {"from": BOTH, "postgres": {"url": pg.url, "password": PASSWORD, "table": "public.t", "mode": "changes", "key": ["n"]}}
-    job.define(pg.changes("public.s"), sink, edition=2, steps=steps).run()
+    job.define(pg.changes("public.s"), sink, steps=steps).run()
     chance = random.Random(SEED)
     with pg.transaction():
         for turn in range(1000):

@@ -50,7 +50,7 @@ def test_a_job_that_was_killed_during_an_insert_can_be_reset(arrives, ch, job):
 
     intercept(ch, "deduplication_token", lambda send: send(), kill)
     job.add(numbered(0, 5))
-    job.define(sink=ch.at(), edition=2).run()
+    job.define(sink=ch.at()).run()
     job.add(numbered(5, 8))
     assert job.start().wait(120) == -9
     assert ch.count() == (8 if arrives else 5)

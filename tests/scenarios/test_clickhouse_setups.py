@@ -185,7 +185,7 @@ def test_text_keeps_its_digits_in_later_runs_without_a_warning(ch, job):
     ch("CREATE TABLE t (n String, p Decimal(9, 2)) ENGINE = MergeTree ORDER BY n")
     for text in "3.10", "4.20":
         (job.folder / f"in/{text}.csv").write_text(f"n,p\n{text},{text}\n")
-        assert "float64" not in job.define({"file": {"path": "in/*.csv"}}, ch.at(), edition=2).run()
+        assert "float64" not in job.define({"file": {"path": "in/*.csv"}}, ch.at()).run()
     assert ch.numbers() == ["3.10", "4.20"]
 
 
@@ -211,6 +211,6 @@ def test_local_times_are_those_of_the_column_and_are_rounded_as_printed(ch, job)
     times = ["2026-01-05 10:00:00", "2026-07-05 10:00:00", "2026-10-25 02:30:00"]
     job.add({"n": n, "ts": f"{time}.250"} for n, time in enumerate(times))
     source = {"file": {"path": "in/*.ndjson"}, "schema": {"ts": "timestamp_local"}}
-    job.define(source, ch.at(), edition=2).run("plan")
-    job.define(source, ch.at(), edition=2, steps=[job.advised_step("ts")]).run()
+    job.define(source, ch.at()).run("plan")
+    job.define(source, ch.at(), steps=[job.advised_step("ts")]).run()
     assert ch("SELECT toString(ts) FROM t ORDER BY n") == [[time] for time in times]

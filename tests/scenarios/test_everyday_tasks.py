@@ -89,5 +89,5 @@ def test_no_advice_removes_a_decimal_comma(job):
 def test_a_failed_rebuild_says_so_and_does_not_name_the_sink(kept, job):
     job.add({"n": n} for n in range(200))
     steps = [{"filter": kept}, {"validate": {"rules": ["n > 100"]}}]
-    job.define(steps=steps, edition=2, laterRuns="rebuild", dlq={"maxRatio": 0.05}).fails("case failed in")
+    job.define(steps=steps, laterRuns="rebuild", dlq={"maxRatio": 0.05}).fails("case failed in")
     assert "finished" not in job.log() and "at out" not in job.log(), job.log()

@@ -72,7 +72,7 @@ def test_a_backfill_beside_another_source_is_not_asked_again(query, pg, job):
 def test_an_overwritten_export_is_upserted_again(seed, pg, job, monkeypatch):
     dice = random.Random(seed)
     exports = [{n: dice.randrange(100) for n in dice.sample(range(8), 5)} for _ in range(3)]
-    job.define({"file": {"path": "in/export.csv"}}, upserts(pg), edition=2)
+    job.define({"file": {"path": "in/export.csv"}}, upserts(pg))
     expected = {}
     # Each export also returns after another one has replaced it.
     for turn in [0, 1, 0, 0, 2, 1, 2, 0]:
@@ -95,7 +95,7 @@ def test_an_overwritten_export_is_upserted_again(seed, pg, job, monkeypatch):
 def test_one_of_several_exports_is_upserted_again_after_the_advice(pg, job):
     def deliver(v, **settings):
         (job.folder / "in/north.csv").write_text(f"n,v\n1,{v}\n")
-        return job.define({"file": {"path": "in/*.csv", **settings}}, upserts(pg), edition=2)
+        return job.define({"file": {"path": "in/*.csv", **settings}}, upserts(pg))
 
     (job.folder / "in/south.csv").write_text("n,v\n2,5\n")
     deliver(1).run()
@@ -109,7 +109,7 @@ def test_a_corrected_file_replaces_its_rows_although_older_input_is_gone(job):
     def deliver(name, n):
         (job.folder / f"in/{name}.ndjson").write_text(json.dumps({"n": n}) + "\n")
 
-    job.define(edition=2)
+    job.define()
     for n, day in enumerate(["monday", "tuesday", "wednesday"]):
         deliver(day, n)
         for _ in range(2):

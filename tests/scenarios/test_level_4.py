@@ -3,11 +3,11 @@
 import shutil
 
 import pytest
-from archives import ALL, END, LEAVES, NEW, REPLACE, Archives, with_fixed_name
+from archives import ALL, END, LEAVES, NEW, REPLACE, Advised, Archives, refusal, with_fixed_name
 from brokers import Nats, RabbitMq, Sqs
 from conftest import ClickHouse
 
-LEVEL = Archives(4, port=27440)
+LEVEL = Archives(4, port=27440, kind=Advised)
 pipeline = LEVEL.pipeline
 
 
@@ -42,6 +42,7 @@ def test_inbox():
     """The release leaves a replayed row that the aggregate has not taken yet."""
     steps = [{"validate": {"rules": {"lucky": "n <> 7"}}}, {"aggregate": {"compute": {"n": "sum(n)"}}}]
     job = pipeline("totals", NEW).define(sink=REPLACE, steps=steps)
+    assert LEAVES or "`laterRuns: incremental`" in refusal(job, "defaults-changed")
     job.run()
     if LEAVES:
         job.run("dlq", "replay", "--correct", "n = 7000")

@@ -10,13 +10,13 @@ import urllib.request
 from xml.etree import ElementTree
 
 import pytest
-from archives import AFTER_COMMIT, ALL, BEFORE_COMMIT, END, LEAVES, NEW, REPLACE, Archives, command, crash, has, has_saved, with_fixed_name
+from archives import AFTER_COMMIT, ALL, BEFORE_COMMIT, END, LEAVES, NEW, REPLACE, Advised, Archives, command, crash, has, has_saved, with_fixed_name
 from brokers import Nats
 from conftest import ClickHouse
 from outputs import output
 from rigs import numbered, serve
 
-LEVEL = Archives(5, port=27460)
+LEVEL = Archives(5, port=27460, kind=Advised)
 API_PORT = 27458
 WEB_PORT = 27459
 pipeline = LEVEL.pipeline

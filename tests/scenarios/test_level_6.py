@@ -2,8 +2,8 @@
 
 Making the data needs a build with crash points. The checks under `if LEAVES` ensure that an archive has the form that its case is about.
 
-The pipelines in the folders `differs-*` have no `edition`, and the defaults of edition 2 would change what they do.
-Those in `same-*` are their nearest neighbours, whose results these defaults would not change.
+The pipelines in the folders `differs-*` rely on a default of that release, so this program refuses them until their manifests name it.
+Those in `same-*` are their nearest neighbours, which continue as they are. With `edition: 2`, that release has the defaults of this program.
 """
 
 import json
@@ -17,10 +17,13 @@ from datetime import UTC, date, datetime, timedelta
 from typing import Any
 
 import pytest
-from archives import ALL, BEFORE_COMMIT, END, LEAVES, NEW, REPLACE, Archives, command, crash, has, has_saved, with_fixed_name
+from archives import ALL, BEFORE_COMMIT, END, LEAVES, NEW, REPLACE, Archives, command, crash, has, has_saved, refusal, with_fixed_name
 from conftest import ClickHouse
 from kafka_topics import Topic
 from rigs import Json, Pipeline, numbered, serve
+
+# Importing `rigs` makes this module of `tests` available.
+import advice
 
 LEVEL = Archives(6, port=27480)
 API_PORT = 27478
@@ -38,11 +41,18 @@ RESET = "run", "--reset"
 DRAIN = "run", "--drain-when-idle", "300ms"
 # The release leaves its windows open.
 DRAIN_WINDOWS = DRAIN if LEAVES else (*DRAIN, "--final")
+# These cases start from the archive of another one.
+SHARED_ARCHIVES = {
+    "test_adopting_a_rebuild": "test_default_later_runs",
+    "test_adopting_the_dialect": "test_default_dialect",
+    "test_edition_1_is_refused": "test_default_dialect",
+}
+shares_an_archive = pytest.mark.skipif(LEAVES, reason="another case makes its archive")
 
 
 @pytest.fixture(autouse=True)
 def archive(request: pytest.FixtureRequest) -> Iterator[None]:
-    with LEVEL.opened(request.node.name):
+    with LEVEL.opened(SHARED_ARCHIVES.get(request.node.name, request.node.name)):
         yield
 
 
@@ -82,7 +92,27 @@ def rebuild_in_part(name: str, sink: Json) -> Pipeline:
     return job
 
 
-# The defaults of edition 1.
+# The defaults of that release.
+
+
+def keep_behaviour(job: Pipeline, keys: set[str], *flags: str) -> Pipeline:
+    """Follows the advice for a pipeline in `differs-*`, which must name exactly these settings. No other pipeline may be refused."""
+    if LEAVES:
+        return job
+    if job.folder.name.startswith("differs-"):
+        settings = advice.advised(refusal(job, advice.CODE, *flags))
+        assert {setting.key for setting in settings} == keys, job.log()
+        job.spec = advice.follow(job.spec, settings)
+    job.run("plan", *flags)
+    return job
+
+
+def adopt_behaviour(job: Pipeline) -> None:
+    job.spec = advice.follow(job.spec, advice.advised(refusal(job, advice.CODE), advice.ADOPT))
+
+
+def totals_of_halves(**spec: Any) -> Pipeline:
+    return pipeline("differs-totals", NEW).define(sink=REPLACE, steps=[{"sql": "SELECT sum(n / 2) AS n FROM input"}], **spec)
 
 
 def test_default_later_runs() -> None:
@@ -94,20 +124,31 @@ def test_default_later_runs() -> None:
         ("same-explicit", CSV, {"laterRuns": "incremental"}),
     ]:
         job = pipeline(name, NEW).define(sink=sink, **spec)
-        job.run()
+        keep_behaviour(job, {"laterRuns"}).run()
         if name == "differs-file" and not LEAVES:
             min(job.folder.glob("in/*")).unlink()
             job.run()
         assert (in_csv(job) if sink == CSV else job.numbers()) == ALL, name
-        assert not has(job, ".conveyor/**/plans/*", "#laterRuns: rebuild"), name
+        assert "the next run is incremental" in job.run("plan"), name
 
     job = pipeline("same-without-commit", NEW).define(sink=CSV)
     if LEAVES:
         crash(job, BEFORE_COMMIT)
         assert has(job, ".conveyor/**/plans/*") and not has_saved(job, "")
     else:
-        job.run()
+        keep_behaviour(job, set()).run()
         assert in_csv(job) == ALL
+
+
+@shares_an_archive
+def test_adopting_a_rebuild() -> None:
+    job = pipeline("differs-file", NEW).define(sink=CSV)
+    adopt_behaviour(job)
+    job.run()
+    assert in_csv(job) == ALL
+    min(job.folder.glob("in/*")).unlink()
+    job.run()
+    assert in_csv(job) == ALL[10:]
 
 
 def test_default_on_reset() -> None:
@@ -121,18 +162,18 @@ def test_default_on_reset() -> None:
             today[:] = NEW[:5]
             job.run()
         today[:] = NEW[5:] if LEAVES else NEW
-        job.run(*RESET)
+        keep_behaviour(job, {"onReset"}, "--reset").run(*RESET)
         assert job.numbers() == ALL, name
 
     job = pipeline("same-without-reset", NEW).define()
-    job.run()
+    keep_behaviour(job, set()).run()
     if LEAVES:
         job.run(*RESET)
     assert job.numbers() == sorted(OLD + ALL)
 
 
 def test_default_dialect() -> None:
-    """Edition 1 drops fractions in casts and divisions, and writes a time with a `T`."""
+    """The dialect `datafusion` drops fractions in casts and divisions, and writes a time with a `T`."""
     timed = FILES | {"schema": {"n": "int64", "x": "float64", "at": "timestamp"}, "eventTime": {"column": "at"}}
     rows = [row | {"x": row["n"] + 0.7, "at": second(row["n"])} for row in NEW]
     total = {"aggregate": {"window": {"size": "1h"}, "compute": {"n": "sum(whole)"}}}
@@ -142,22 +183,46 @@ def test_default_dialect() -> None:
         ("same-explicit", "CAST(x AS INTEGER)", {"dialect": "datafusion"}),
     ]:
         job = pipeline(name, rows).define(timed, steps=[{"compute": {"whole": whole}}, total], **STREAM, **spec)
-        job.run(*DRAIN_WINDOWS)
+        keep_behaviour(job, {"dialect"}).run(*DRAIN_WINDOWS)
         assert job.numbers() == ([] if LEAVES else [sum(ALL)]), name
 
     repeated = [{"n": n, "at": second(n)} for n in ALL]
     steps = [{"compute": {"text": "CAST(at AS VARCHAR)"}}, {"dedupe": {"key": ["text"]}}]
     job = pipeline("differs-key", repeated).define(FILES | {"schema": {"n": "int64", "at": "timestamp"}}, steps=steps)
-    job.run()
+    keep_behaviour(job, {"dialect"}).run()
     assert job.numbers() == ALL
 
-    job = pipeline("differs-totals", NEW).define(sink=REPLACE, steps=[{"sql": "SELECT sum(n / 2) AS n FROM input"}], laterRuns="incremental")
-    job.run()
+    job = totals_of_halves(laterRuns="incremental")
+    keep_behaviour(job, {"dialect"}).run()
     assert job.numbers() == [sum(n // 2 for n in ALL)]
 
     job = pipeline("differs-condition", NEW).define(sink={"file": {"path": "out/", "format": "ndjson"}, "when": "n / 2 * 2 = n"})
-    job.run()
+    keep_behaviour(job, {"dialect"}).run()
     assert job.numbers() == ALL[::2]
+
+
+@shares_an_archive
+def test_adopting_the_dialect() -> None:
+    """The stored totals have no fractions, so only a reset gives the new ones."""
+    job = totals_of_halves(laterRuns="incremental")
+    adopt_behaviour(job)
+    assert "--reset" in job.log()
+    job.fails("state-would-be-lost")
+    job.run(*RESET)
+    assert job.numbers() == [sum(ALL) / 2]
+
+
+@shares_an_archive
+def test_edition_1_is_refused() -> None:
+    """The input is partly gone, so the total is right only if the job stays incremental and keeps its dialect."""
+    job = totals_of_halves(edition=1)
+    min(job.folder.glob("in/*")).unlink()
+    settings = advice.listed(refusal(job, "edition-removed"))
+    assert {"laterRuns", "dialect"} <= {setting.key for setting in settings}, job.log()
+    del job.spec["edition"]
+    job.spec = advice.follow(job.spec, settings)
+    job.run()
+    assert job.numbers() == [sum(n // 2 for n in ALL)]
 
 
 def test_default_dialect_of_instances() -> None:
@@ -166,19 +231,21 @@ def test_default_dialect_of_instances() -> None:
         job = pipeline(name)
         write(job, f"in/{END}.ndjson", NEW)
         job.define({"file": {"path": "in/${params.day}.ndjson"}}, steps=[{"compute": {"n": formula}}], params={"day": {"type": "int64"}})
-        job.run("run", "--set", f"day={END}")
+        values = "--set", f"day={END}"
+        keep_behaviour(job, {"dialect"}, *values).run("run", *values)
         assert job.numbers() == expected, name
 
 
 def test_default_of_python_steps(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Totals follow a step without a name. Its function counts the columns, which include `_row` in edition 1."""
+    """Totals follow a step without a name. Its function counts the columns, which include `_row` with `per: indexed-batch`."""
     monkeypatch.setenv("CONVEYOR_PYTHON", sys.executable)
     code = "import pyarrow\n\ndef widths(batch):\n    return batch.append_column('width', pyarrow.array([batch.num_columns] * len(batch), 'int64'))\n"
     for name, settings, width in ("differs-per", {}, 2), ("same-explicit", {"per": "batch"}, 1):
         job = pipeline(name, NEW)
         (job.folder / "widths.py").write_text(code)
         steps = [{"python": {"file": "widths.py", "function": "widths", **settings}}, {"aggregate": {"compute": {"n": "sum(n * width)"}}}]
-        job.define(sink=REPLACE, steps=steps, laterRuns="incremental", parallelism=1).run()
+        job.define(sink=REPLACE, steps=steps, laterRuns="incremental", parallelism=1)
+        keep_behaviour(job, {"per", "name"}).run()
         assert job.numbers() == [sum(ALL) * width], name
 
 
@@ -396,11 +463,12 @@ def test_clickhouse() -> None:
     _, expected = own_result(ch.at(table="result", mode="changes", key=["k"]))
     assert ch("SELECT k, total FROM result FINAL ORDER BY k") == [list(row) for row in expected]
 
-    # Edition 1 takes a time without a zone for UTC, whatever zone its column has.
+    # That release takes a time without a zone for UTC, whatever zone its column has.
     for name, table, zone in ("differs-column-zone", "berlin", "Europe/Berlin"), ("same-column-zone", "utc", "UTC"):
         ch(f"CREATE TABLE IF NOT EXISTS {table} (n Int64, at DateTime('{zone}')) ORDER BY n SETTINGS non_replicated_deduplication_window = 100")
         job = pipeline(name, [row | {"at": second(row["n"]).removesuffix("Z")} for row in NEW])
-        job.define(FILES | {"schema": {"n": "int64", "at": "timestamp_local"}}, ch.at(table=table)).run()
+        job.define(FILES | {"schema": {"n": "int64", "at": "timestamp_local"}}, ch.at(table=table))
+        keep_behaviour(job, {"useColumnZone"}).run()
         assert ch(f"SELECT n, toUnixTimestamp(at) FROM {table} ORDER BY n") == [[n, START + n] for n in ALL], name
 
 
@@ -426,12 +494,12 @@ def test_postgres(database: Any) -> None:
     for row in NEW:
         database.execute("INSERT INTO orders VALUES (%s, %s, 1, 1)", [row["n"], first + timedelta(days=row["n"])])
 
-    # Edition 1 counts days in UTC, where it is not yet midnight.
+    # That release counts days in UTC, where it is not yet midnight.
     days = [str(date(2026, 1, 1 + n)) for n in ALL]
     for name, formula, values in ("differs-time-zone", "CAST(at AS DATE)", days), ("same-time-zone", "n + 1", [n + 1 for n in ALL]):
         source = database.at(query="SELECT n, at FROM orders", incremental="n")
         job = pipeline(name).define(source, steps=[{"compute": {"value": formula}}], dialect="datafusion")
-        job.run()
+        keep_behaviour(job, {"timeZone"}).run()
         assert sorted(row["value"] for row in job.rows()) == values, name
 
     # The release leaves out two rows that the source rejects, and two that fail in the query. One of each is corrected.

@@ -148,7 +148,7 @@ def test_the_output_equals_that_of_a_plain_program(where, seed, job, start_clust
     limit = {"rate_limit": {"rowsPerSecond": 150, "burst": 10}, "parallelism": 1}
     source = {"file": {"path": "in/*.ndjson"}, "otherFields": "keep", "schema": {"n": "int64", "amount": "int64"}}
     all_steps = [limit, *(step for step, _ in steps), repair[0]]
-    job.define(source, steps=all_steps, edition=2, laterRuns="incremental", parallelism=2, checkpoint={"interval": "100ms"})
+    job.define(source, steps=all_steps, laterRuns="incremental", parallelism=2, checkpoint={"interval": "100ms"})
     replay = "--where", "code = 'validate-failed'", "--correct", "amount = 0"
 
     if where == "run":

@@ -19,7 +19,7 @@ def lines(job, folder="out"):
 
 def run(job, steps, messages=MIXED, source=KEEP, **more):
     (job.folder / "in/all.ndjson").write_text("\n".join(messages) + "\n")
-    return job.define(source, steps=steps, edition=2, **more).run()
+    return job.define(source, steps=steps, **more).run()
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ def test_a_default_that_is_changed_afterwards_is_written(job):
 def test_a_field_that_no_sampled_message_has_gets_advice(declared, field, advised, job):
     steps = [{"filter": f"{field} IS NULL"}]
     job.add([{"id": 1}])
-    job.define(KEEP | ({"schema": declared} if declared else {}), steps=steps, edition=2).fails("as in `schema: ")
+    job.define(KEEP | ({"schema": declared} if declared else {}), steps=steps).fails("as in `schema: ")
     assert all(f"{name}: {of}" in job.log().replace("'", "") for name, of in advised.items())
     run(job, steps, ['{"id":2,"level":"x","meta":{"trace":"t"}}'], KEEP | {"schema": advised})
     assert lines(job) == ['{"id": 1}']
@@ -79,7 +79,7 @@ def test_only_a_used_field_can_fail_a_row(job):
 
 def test_a_typed_sink_gets_the_changed_columns(job):
     steps = [{"mask": {"user.email": "hash"}}, {"drop": ["user.age", "code", "at"]}]
-    job.define(KEEP, steps=steps, edition=2)
+    job.define(KEEP, steps=steps)
     job.spec["sinks"] = [job.spec.pop("sink"), {"name": "table", "file": {"path": "t.parquet"}}]
     (job.folder / "in/all.ndjson").write_text("\n".join(MIXED))
     planned = job.run("plan")
@@ -94,7 +94,7 @@ def test_branches_and_sources_are_united(job):
     (job.folder / "other.ndjson").write_text('{"id":3,"more":1.0}\n')
     (job.folder / "in/all.ndjson").write_text(MIXED[1])
     steps = [{"name": "a", "from": "in", "compute": {"a": "1"}}, {"name": "b", "from": "other", "compute": {"b": "2"}}]
-    job.define(KEEP, {"file": {"path": "out/"}, "from": ["a", "b"], "when": "id > 1"}, steps=steps, edition=2)
+    job.define(KEEP, {"file": {"path": "out/"}, "from": ["a", "b"], "when": "id > 1"}, steps=steps)
     job.spec["sources"] = [job.spec.pop("source"), {"name": "other", "file": {"path": "other.ndjson", "nameColumn": "file"}, "otherFields": "keep"}]
     job.run()
     assert lines(job) == [MIXED[1][:-1] + ',"a":1}', '{"id":3,"more":1.0,"file":"other.ndjson","b":2}']
@@ -108,7 +108,7 @@ def test_a_computed_partition_stays_out_of_the_message(job):
 def test_mistakes_are_reported(job):
     assert "`user.emial` was not seen in any message" in run(job, [{"mask": {"user.emial": "hash"}}])
     (job.folder / "in/all.csv").write_text("id\n1\n")
-    job.define({"file": {"path": "in/all.csv"}, "otherFields": "keep"}, edition=2).fails("needs plain JSON objects")
+    job.define({"file": {"path": "in/all.csv"}, "otherFields": "keep"}).fails("needs plain JSON objects")
 
 
 def test_a_correction_is_masked_and_cannot_replace_the_message(job):
@@ -120,7 +120,7 @@ def test_a_correction_is_masked_and_cannot_replace_the_message(job):
 
 
 def test_a_pipeline_test_compares_columns(job):
-    job.define(KEEP, steps=[{"drop": ["user.email", "unknown"]}, {"compute": {"user.id": "id"}}], edition=2).start("check").wait()
+    job.define(KEEP, steps=[{"drop": ["user.email", "unknown"]}, {"compute": {"user.id": "id"}}]).start("check").wait()
     spec = {"pipeline": "case", "given": {"in": [{"id": 1, "user": {"email": "a", "age": 2}}]}, "expect": {"out": [{"id": 1, "user": {"age": 2, "id": 1}}]}}
     with (job.folder / "p.yaml").open("a") as file:
         file.write("\n---\n" + json.dumps({"apiVersion": "etl.router/v1", "kind": "Test", "metadata": {"name": "t"}, "spec": spec}))
@@ -129,7 +129,7 @@ def test_a_pipeline_test_compares_columns(job):
 
 
 def test_standard_input_needs_no_schema(job):
-    job.define({"stdin": {}, "otherFields": "keep"}, {"stdout": {}}, steps=[{"compute": {"env": "'prod'"}}], edition=2).run("plan")
+    job.define({"stdin": {}, "otherFields": "keep"}, {"stdout": {}}, steps=[{"compute": {"env": "'prod'"}}]).run("plan")
     done = subprocess.run([PROGRAM, "run", "p.yaml"], cwd=job.folder, input="\n".join(MIXED), capture_output=True, text=True, check=True)
     assert done.stdout.splitlines() == [line[:-1] + ',"env":"prod"}' for line in MIXED]
 
@@ -139,7 +139,7 @@ def test_webhooks_are_forwarded(job):
     target = serve(lambda _, body: received.append(body.decode()) or (200, {}, b""))
     source = {"http": {"listen": f"127.0.0.1:{port}"}, "otherFields": "keep", "schema": {"id": "int64"}}
     sink = {"http": {"url": f"http://127.0.0.1:{target}/{{id}}", "format": "object"}}
-    job.define(source, sink, mode="streaming", edition=2, checkpoint={"interval": "100ms"}).start()
+    job.define(source, sink, mode="streaming", checkpoint={"interval": "100ms"}).start()
 
     def post(body):
         try:

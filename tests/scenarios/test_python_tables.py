@@ -10,7 +10,7 @@ from rigs import PASSWORD, PROGRAM, ROOT
 sys.path.append(str(ROOT / "sdk/python"))
 import conveyorctl as conveyor  # noqa: E402
 
-START = conveyor.Pipeline("p", mode="job", edition=2)
+START = conveyor.Pipeline("p", mode="job")
 DAYS = [
     [{"id": 1, "state": "open", "labels": [{"name": "a"}, {"name": "b"}]}, {"id": 2, "state": "open", "labels": [{"name": "c"}]}],
     [{"id": 1, "state": "closed", "by": "ada", "labels": [{"name": "d"}]}, {"id": 3, "state": "closed", "labels": []}],

@@ -26,7 +26,7 @@ def test_corrections_are_applied_again_to_unchanged_rows(source, steps, correcti
 def test_a_used_column_must_be_in_each_csv_file(job):
     (job.folder / "in/a.csv").write_text("n,v,unused\n1,5,x\n")
     (job.folder / "in/b.csv").write_text("n,value\n2,6\n")
-    job.define(CSV, edition=2, laterRuns="rebuild", steps=[{"select": ["n", "v"]}]).fails("optionalColumns: [v]")
+    job.define(CSV, laterRuns="rebuild", steps=[{"select": ["n", "v"]}]).fails("optionalColumns: [v]")
     job.spec["source"]["file"] = CSV["file"] | {"optionalColumns": ["v"]}
     job.run()
     assert job.numbers() == [1, 2]

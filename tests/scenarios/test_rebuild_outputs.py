@@ -27,7 +27,7 @@ def export(job, rows):
 @outputs("csv", *TABLES)
 def test_a_reader_sees_the_old_or_the_new_result(out, job):
     export(job, numbered(0, 5))
-    job.define(sink=out.having(existing="replace"), edition=2).run()
+    job.define(sink=out.having(existing="replace")).run()
     export(job, numbered(10, 310))
     job.spec |= SLOW
     seen, process = [out.numbers()], job.start()
@@ -67,7 +67,7 @@ def test_concurrent_runs_do_not_mix_their_output(out, job, other):
     sink = out.having(existing="replace", **({"path": f"{job.folder}/{out.sink['file']['path']}"} if "file" in out.sink else {}))
     for start, one in (0, job), (100, other):
         export(one, numbered(start, start + 50))
-        one.define(sink=sink, edition=2)
+        one.define(sink=sink)
     for _ in range(3):
         codes = [process.wait(120) for process in [job.start(), other.start()]]
         assert 0 in codes, job.log() + other.log()
@@ -88,7 +88,7 @@ def test_only_the_partitions_that_get_rows_are_replaced(out, job, request):
 @outputs("csv", "folder", *TABLES)
 def test_an_archive_is_not_rebuilt_without_its_input(out, job):
     export(job, numbered(0, 2))
-    job.define(sink=out.sink).run()
+    job.define(sink=out.sink, laterRuns="incremental").run()
     export(job, numbered(2, 3))
     job.define(sink=out.having(existing="replace"), laterRuns="rebuild").fails("reset-loses-rows")
     assert out.numbers() == [0, 1]
@@ -100,15 +100,15 @@ def test_an_archive_is_not_rebuilt_without_its_input(out, job):
 @outputs("csv")
 def test_a_single_file_has_nothing_beside_it_and_is_never_an_input_or_an_archive(out, job):
     export(job, numbered(0, 2))
-    job.define(sink=out.sink).run()
+    job.define(sink=out.sink, laterRuns="incremental").run()
     shutil.rmtree(job.folder / ".conveyor")
     # A result with the same bytes would need no trash.
     export(job, numbered(0, 2)[::-1])
-    job.define(sink=out.sink, edition=2).fails("only copy")
+    job.define(sink=out.sink).fails("only copy")
     entry = job.run("run", "--accept-state-loss").split("trash restore ")[1].split()[0]
     job.run("trash", "purge", entry)
     assert os.listdir(job.folder / "out") == ["t.csv"]
-    job.define({"file": {"path": "out/*.csv"}}, out.sink, edition=2, steps=[{"filter": "n > 0"}]).fails("error")
+    job.define({"file": {"path": "out/*.csv"}}, out.sink, steps=[{"filter": "n > 0"}]).fails("error")
     assert out.numbers() == [0, 1]
 
 
@@ -116,7 +116,7 @@ def test_a_single_file_has_nothing_beside_it_and_is_never_an_input_or_an_archive
 def test_a_table_of_others_keeps_its_key_views_and_types(out, pg, job):
     pg.execute("CREATE TABLE t (n int PRIMARY KEY, version text); CREATE VIEW v AS TABLE t; INSERT INTO t VALUES (1, 'old'), (9, 'old')")
     (job.folder / "in/a.csv").write_text("n,version\n1,3.10\n2,1.5\n2,1.6\n")
-    job.define({"file": {"path": "in/a.csv"}}, out.sink, edition=2, laterRuns="rebuild", parallelism=1).fails("existing: replace")
+    job.define({"file": {"path": "in/a.csv"}}, out.sink, laterRuns="rebuild", parallelism=1).fails("existing: replace")
     job.spec["sink"] |= out.having(existing="replace")
     for _ in range(2):
         job.run()
@@ -147,8 +147,8 @@ def test_a_cluster_rebuilds_at_each_apply_and_resume(out, job, monkeypatch):
 def test_a_reset_keeps_the_rows_of_a_table_that_does_not_fit(out, pg, job):
     export(job, numbered(0, 2))
     pg.execute("CREATE TABLE t (n bigint)")
-    job.define(sink=out.sink, edition=2).run()
-    job.define(sink=out.sink, edition=2, steps=[{"compute": {"more": "n"}}]).fails("misfit", "run", "--reset")
+    job.define(sink=out.sink).run()
+    job.define(sink=out.sink, steps=[{"compute": {"more": "n"}}]).fails("misfit", "run", "--reset")
     assert out.numbers() == [0, 1]
 
 
@@ -157,7 +157,7 @@ def test_a_reset_replaces_a_file_that_a_killed_run_has_not_recorded(out, job, mo
     export(job, numbered(0, 2))
     with monkeypatch.context() as patch:
         patch.setenv("CONVEYOR_CRASH_AT", "file-join-after")
-        assert job.define(sink=out.sink, edition=2, laterRuns="incremental").start().wait(120) != 0
+        assert job.define(sink=out.sink, laterRuns="incremental").start().wait(120) != 0
     job.run("run", "--reset")
     assert out.numbers() == [0, 1]
 
@@ -177,9 +177,9 @@ def test_output_in_a_bucket_is_replaced_without_the_data_directory(path, server,
 
 
 @outputs("csv")
-def test_the_advised_reset_writes_a_deleted_file_again_in_edition_1(out, job):
+def test_the_advised_reset_writes_a_deleted_file_again_although_resets_keep_output(out, job):
     export(job, numbered(0, 2))
-    job.define(sink=out.sink).run()
+    job.define(sink=out.sink, laterRuns="incremental", onReset="keep").run()
     out.delete()
     job.fails("--reset")
     job.run("run", "--reset")

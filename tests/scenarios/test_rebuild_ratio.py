@@ -10,7 +10,7 @@ STEPS = [{"filter": "n % 50 = 0"}, {"name": "positive", "validate": {"rules": ["
 
 
 def define(job, ratio=0.05, steps=STEPS, **spec):
-    return job.define(steps=steps, dlq={"maxRatio": ratio}, **{"edition": 2, **spec})
+    return job.define(steps=steps, dlq={"maxRatio": ratio}, **spec)
 
 
 @pytest.mark.parametrize("way", ["replay", "purge", "raise"])
@@ -32,7 +32,7 @@ def test_an_incremental_job_fails_until_its_rows_are_repaired_or_accepted(way, j
 
 def test_a_rebuild_keeps_its_output_and_a_later_filter_does_not_count(job):
     job.add({"n": n} for n in range(200))
-    define(job, laterRuns="rebuild", edition=1).run()
+    job.define(steps=STEPS, dlq={"maxRatio": 0.05, "ratioOf": "input"}, laterRuns="rebuild").run()
     define(job, laterRuns="rebuild", steps=[{"validate": {"rules": ["n > 2"]}}, STEPS[0]]).run()
     define(job, laterRuns="rebuild").fails("no output was replaced")
     assert job.numbers() == [50, 100, 150]

@@ -81,7 +81,7 @@ class User:
 
     def start(self, *flags):
         steps = [{"sql": self.query.format(self.bound)}]
-        return self.job.define({"file": {"path": "in/*.csv"}}, self.sink, edition=2, laterRuns=self.mode, steps=steps).start("run", *flags)
+        return self.job.define({"file": {"path": "in/*.csv"}}, self.sink, laterRuns=self.mode, steps=steps).start("run", *flags)
 
     def run(self, *flags):
         """Returns the exit code and all that was printed. Sometimes a killed run comes first."""

@@ -205,7 +205,7 @@ def test_corrections_and_exports_lose_no_digit_member_or_byte(job):
     pyarrow.parquet.write_table(pyarrow.table(columns), job.folder / "in/a.parquet")
     job.define({"file": {"path": "in/*.parquet"}}, steps=[{"validate": {"rules": {"positive": "n > 0"}}}]).run()
     assert [(row["f"], row["b"]) for row in csv.DictReader(io.StringIO(dlq(job, "export")))] == [("ff", "6666")]
-    for wrong in "d = d * 1234567890123456.78", "o = named_struct('xx', 4, 'y', 5)":
+    for wrong in "d = d * 1234567890123456.78::DOUBLE", "o = named_struct('xx', 4, 'y', 5)":
         job.fails("correction-unfit", "dlq", "replay", "--correct", wrong)
     job.run("dlq", "replay", "--correct", "n = 1, d = 1234567890123456.78, o = named_struct('y', o.y, 'x', 4)")
     assert '"d":1234567890123456.78,"o":{"x":4,"y":2}' in "".join(file.read_text() for file in job.folder.glob("out/*.ndjson"))

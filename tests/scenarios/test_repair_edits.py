@@ -17,7 +17,7 @@ def test_derived_columns_are_computed_again_or_refused(job):
     job.add({"q": q, "price": 5, "shop": 1} for q in (-3, -4, -6))
     (job.folder / "shops.csv").write_text("shop,town\n1,a\n2,b\n")
     job.lookups["shops"] = {"file": {"path": "shops.csv"}}
-    steps = [{"compute": {"total": "q * price"}}, {"rename": {"q": "n"}}, {"sql": "SELECT *, 60 / total AS part FROM input"}, {"lookup": {"table": "shops", "on": ["shop"]}}]
+    steps = [{"compute": {"total": "q * price"}}, {"rename": {"q": "n"}}, {"sql": "SELECT *, 60 // total AS part FROM input"}, {"lookup": {"table": "shops", "on": ["shop"]}}]
     job.define(steps=[*steps, POSITIVE]).run()
     # A correction of a computed column re-enters at the failed step.
     job.fails("`part` cannot be computed", "dlq", "replay", "--correct", "n = 1, total = 0")
@@ -74,6 +74,7 @@ def test_an_edited_export_is_replayed(form, job):
 def test_a_replay_through_the_api_updates_a_finished_report(job):
     orders(job, ["1,1,AT,x", "-2,1,AT,order-7"], [POSITIVE, {"aggregate": {"compute": {"n": "sum(n)"}}}])
     job.spec["sink"]["file"]["existing"] = "replace"
+    job.spec["laterRuns"] = "incremental"
     apply(job, port := job.cluster(TOKENS))
     until(lambda: json.load(request(port, "status"))["phase"] == "finished")
     listed = json.load(request(port, "dead-letters/rows?fields=true"))

@@ -14,7 +14,7 @@ FLIP = "dlq", "replay", "--correct", "n = -n"
 
 def define(job, lines, *steps, **spec):
     (job.folder / "in/a.csv").write_text("".join(f"{line}\n" for line in ["n,price,mail", *lines]))
-    return job.define({"file": {"path": "in/*.csv"}, "schema": {"n": "int64"}}, steps=list(steps), edition=2, **spec)
+    return job.define({"file": {"path": "in/*.csv"}, "schema": {"n": "int64"}}, steps=list(steps), **spec)
 
 
 def values(job, column="n"):

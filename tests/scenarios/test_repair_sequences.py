@@ -102,7 +102,7 @@ class Shape:
                 steps.append({"name": f"{sink}-{name}", "from": last, **spec})
                 last = f"{sink}-{name}"
             sinks.append({"name": sink, "from": last, "file": {"path": f"{sink}/", "format": "ndjson"}})
-        job.define({"file": {"path": "in/*.csv"}, "schema": {"n": "int64"}}, steps=steps, sinks=sinks, edition=2, laterRuns=mode)
+        job.define({"file": {"path": "in/*.csv"}, "schema": {"n": "int64"}}, steps=steps, sinks=sinks, laterRuns=mode)
         del job.spec["sink"]
 
     def result(self, sink, record):

@@ -37,7 +37,8 @@ def join(job, sink=None, stream=None, **settings):
         {"from": "a", "filter": "side = 0"}, CHECK,
         {"name": "pairs", "join": {"with": "right", "on": ["k"], "select": {"n": "m"}, **settings}},
     ]  # fmt: skip
-    del job.define(sink=sink, sources=sources, steps=steps, mode="streaming" if stream else "job").spec["source"]
+    kind = {"mode": "streaming"} if stream else {"laterRuns": "incremental"}
+    del job.define(sink=sink, sources=sources, steps=steps, **kind).spec["source"]
     return lambda: sorted((row["n"], row.get("m")) for row in job.rows())
 
 
@@ -45,7 +46,7 @@ def join(job, sink=None, stream=None, **settings):
 def test_each_row_counts_once_through_kills_and_rescaling(job, kind):
     dice, expected = random.Random(SEED), Counter()
     run = ("run",) if kind == "report" else IDLE
-    job.define(sink=REPLACE, steps=[CHECK, TOTALS]) if kind == "report" else job.define(STREAM, steps=[CHECK, HOURLY], mode="streaming")
+    job.define(sink=REPLACE, laterRuns="incremental", steps=[CHECK, TOTALS]) if kind == "report" else job.define(STREAM, steps=[CHECK, HOURLY], mode="streaming")
     for turn in range(2 + KILLS):
         rows = [row(dice.randrange(50), dice.choice([1, -1]) * dice.randrange(1, 10**9)) for _ in range(2000)]
         job.add(rows)
@@ -115,7 +116,7 @@ def test_waiting_rows_are_not_lost_in_an_edit_or_doubled_by_a_reset(job, other):
     assert still_open(job) == [("totals", "replay-missed", 2)]
 
     other.add([row("a", 1), row("a", -2)])
-    other.define(sink=REPLACE, steps=[CHECK, TOTALS]).run(), other.run(*REPAIR), other.run("run", "--reset")
+    other.define(sink=REPLACE, laterRuns="incremental", steps=[CHECK, TOTALS]).run(), other.run(*REPAIR), other.run("run", "--reset")
     assert totals(other) == [("a", 1)]
     other.run(*REPAIR), other.run()
     assert totals(other) == [("a", 3)]
@@ -123,7 +124,7 @@ def test_waiting_rows_are_not_lost_in_an_edit_or_doubled_by_a_reset(job, other):
 
 def test_rows_that_missed_an_edited_self_join_can_be_replayed(job):
     job.add([row(1, 1), row(2, -2)])
-    job.define(sink=REPLACE, steps=[CHECK, {"name": "pairs", "join": {"with": "check", "on": ["k"], "select": {"n": "m"}}}]).run()
+    job.define(sink=REPLACE, laterRuns="incremental", steps=[CHECK, {"name": "pairs", "join": {"with": "check", "on": ["k"], "select": {"n": "m"}}}]).run()
     job.run(*REPAIR)
     job.spec["steps"].append({"drop": ["t"]})
     job.run(), job.run("dlq", "replay"), job.run()
@@ -139,7 +140,7 @@ def test_replayed_rows_are_not_taken_for_a_table_that_was_delivered_again(job):
 
 def test_a_row_that_has_passed_an_inbox_is_not_corrected_twice(job):
     job.add([row(1, 1), row(2, -2)])
-    job.define(sink=REPLACE, steps=[CHECK, {"name": "pairs", "join": {"with": "check", "on": ["k"], "select": {"n": "m"}}}]).run()
+    job.define(sink=REPLACE, laterRuns="incremental", steps=[CHECK, {"name": "pairs", "join": {"with": "check", "on": ["k"], "select": {"n": "m"}}}]).run()
     add = "dlq", "replay", "--correct", "n = n + 10"
     # After an edit the replay does not run the job, so the row waits in the inbox.
     job.spec["dlq"]["maxRetries"] = 5

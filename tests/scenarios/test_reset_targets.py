@@ -30,7 +30,7 @@ def remove(job, n):
 
 
 def incremental(job, sink):
-    return job.define(sink=sink, edition=2, laterRuns="incremental")
+    return job.define(sink=sink, laterRuns="incremental")
 
 
 def archive(job, sink):
@@ -51,7 +51,7 @@ def test_a_rebuild_leaves_the_job_of_its_name_alone(out, job):
     archive(job, out.sink)
     assert "Rename the script's file" in script(job, "case.sql").stderr
     assert script(job, "look.sql").stdout == "n\n1\n"
-    job.define(sink=DEBUG, edition=2).fails("Give the rebuild another name")
+    job.define(sink=DEBUG).fails("Give the rebuild another name")
     job.name = "trial"
     job.run()
     job.name = "case"
@@ -63,7 +63,7 @@ def test_a_rebuild_leaves_the_job_of_its_name_alone(out, job):
 @outputs("folder", "csv", "pg")
 def test_a_job_returns_after_a_rebuild_has_taken_its_name(out, job):
     archive(job, out.sink)
-    job.define(sink=DEBUG, edition=2).run(*ACCEPT)
+    job.define(sink=DEBUG).run(*ACCEPT)
     deliver(job, 3)
     incremental(job, out.sink).fails("move the input that they came from away, and add --accept-state-loss")
     job.fails("reset-loses-rows" if "file" in out.sink else "rows-again", *RESET)
@@ -78,7 +78,7 @@ def test_a_job_returns_after_a_rebuild_has_taken_its_name(out, job):
 def test_a_job_replaces_what_it_wrote_as_a_rebuild(out, job):
     for n, kind in enumerate(["incremental", "rebuild", "incremental"]):
         deliver(job, n)
-        job.define(sink=out.having(existing="replace") if kind == "rebuild" else out.sink, edition=2, laterRuns=kind).run()
+        job.define(sink=out.having(existing="replace") if kind == "rebuild" else out.sink, laterRuns=kind).run()
         assert out.numbers() == list(range(n + 1))
 
 
@@ -116,7 +116,7 @@ def test_a_cluster_has_the_same_rules(job, start_cluster):
     deliver(job, 2)
     cluster.apply(incremental(job, folder("out")).spec)
     remove(job, 1)
-    assert "name-of-job" in cluster.apply(job.define(sink=DEBUG, edition=2).spec, fails=True)
+    assert "name-of-job" in cluster.apply(job.define(sink=DEBUG).spec, fails=True)
     cluster.apply(incremental(job, folder("trial")).spec, "--reset")
     deliver(job, 3)
     cluster.apply(incremental(job, folder("out")).spec, "--accept-state-loss")
@@ -136,7 +136,7 @@ def test_a_folder_loses_rows_only_in_its_own_reset(seed, job):
         target = dice.choice("abc")
         act = dice.choice(["run", "run", "reset", "rebuild"])
         if act == "rebuild":
-            job.define(sink=DEBUG, edition=2).run(*ACCEPT)
+            job.define(sink=DEBUG).run(*ACCEPT)
         incremental(job, folder(target)).run(*ACCEPT, *["--reset"] * (act == "reset"))
         if act == "reset":
             expected[target] = []

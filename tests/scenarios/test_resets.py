@@ -14,6 +14,11 @@ REPLACE = {"file": {"path": "out/", "format": "ndjson", "existing": "replace"}}
 RESET = "run", "--reset"
 
 
+def archive(job, source=None, sink=REPLACE, **spec):
+    """A job that adds to its output, and replaces it only at a reset."""
+    return job.define(source, sink, laterRuns="incremental", **spec)
+
+
 def protects(job, lose, left):
     """The job reads the rows 0 to 3. After `lose`, its source has only those in `left`."""
     for words in (), RESET, ():
@@ -28,7 +33,7 @@ def protects(job, lose, left):
 @pytest.mark.parametrize("seed", range(SEED, SEED + int(os.environ.get("RESET_SEEDS", 2))))
 def test_files_are_added_renamed_compressed_and_removed(seed, job):
     dice, files, archived = random.Random(seed), {}, set()
-    job.define({"file": {"path": "in/*"}}, REPLACE, parallelism=1 + seed % 2)
+    archive(job, {"file": {"path": "in/*"}}, parallelism=1 + seed % 2)
     for n in range(8):
         files[n] = job.folder / f"in/{n}.ndjson"
         files[n].write_text(f'{{"n":{n}}}\n')
@@ -62,26 +67,26 @@ def two_files(job):
 
 def test_a_file_that_was_forgotten_still_counts(job):
     first = two_files(job)
-    job.define({"file": {"path": "in/*.ndjson", "forgetAfter": "1ms"}}, REPLACE)
+    archive(job, {"file": {"path": "in/*.ndjson", "forgetAfter": "1ms"}})
     protects(job, lambda: [first.unlink(), job.run(), job.run(), job.run()], [2, 3])
 
 
 def test_new_content_is_a_correction_unless_names_are_reused(job, other):
     first = two_files(job)
-    job.define(sink=REPLACE).run()
+    archive(job).run()
     first.write_text('{"n":9}\n')
     job.run(*RESET)
     assert job.numbers() == [2, 3, 9]
     first = two_files(other)
-    protects(other.define({"file": {"path": "in/*.ndjson", "onReplace": "read"}}, REPLACE), lambda: first.write_text('{"n":9}\n'), [2, 3, 9])
+    protects(archive(other, {"file": {"path": "in/*.ndjson", "onReplace": "read"}}), lambda: first.write_text('{"n":9}\n'), [2, 3, 9])
 
 
 def test_replace_is_added_after_the_reset(job):
     first = two_files(job)
-    job.define().run()
+    job.define(onReset="keep").run()
     first.unlink()
     job.run(*RESET)
-    job.define(sink=REPLACE).fails("reset-loses-rows")
+    archive(job).fails("reset-loses-rows")
     assert job.numbers() == [0, 1, 2, 2, 3, 3]
     job.run(*RESET, "--accept-state-loss")
     job.run(*RESET)
@@ -90,12 +95,12 @@ def test_replace_is_added_after_the_reset(job):
 
 def test_an_emptied_file_counts_after_the_sink_returns_to_its_folder(job):
     first = two_files(job)
-    job.define(sink=REPLACE).run()
+    archive(job).run()
     first.write_text("")
     job.fails("give the sink a new path", *RESET)
     for _ in range(2):
-        job.define(sink={"file": REPLACE["file"] | {"path": "new/"}}).run(*RESET)
-    job.define(sink=REPLACE).fails("reset-loses-rows", *RESET)
+        archive(job, sink={"file": REPLACE["file"] | {"path": "new/"}}).run(*RESET)
+    archive(job).fails("reset-loses-rows", *RESET)
     assert job.numbers() == [0, 1, 2, 3]
 
 
@@ -126,13 +131,13 @@ def test_kafka(how, server, job):
 
     expire(1)
     source = {"brokers": list(client.values()), "topics": [topic]}
-    protects(job.define({"kafka": source}, REPLACE), lambda: expire(3) if how == "retention" else source.update(start={"0": 3}), [2, 3])
+    protects(archive(job, {"kafka": source}), lambda: expire(3) if how == "retention" else source.update(start={"0": 3}), [2, 3])
 
 
 def test_nats(server, job):
     queue = Nats(server("nats"))
     queue.publish(numbered(0, 4))
-    protects(job.define(queue.source(), REPLACE), lambda: queue.api("STREAM.PURGE", {"seq": 3}), [2, 3])
+    protects(archive(job, queue.source()), lambda: queue.api("STREAM.PURGE", {"seq": 3}), [2, 3])
 
 
 @pytest.mark.parametrize("mode", ["query", "changes"])

@@ -32,10 +32,10 @@ def test_kills_and_rescaling(format, job, db):
     assert len([*job.folder.glob("out/part=0/*")]) <= 2 * (KILLS + 2)
 
 
-@pytest.mark.parametrize("edition, limits", [(2, {"rollTime": "2s"}), (2, {"rollTime": "1h", "rollSize": "1KiB"}), (1, {"rollTime": "1h"})])
-def test_a_quiet_stream_publishes(edition, limits, job):
+@pytest.mark.parametrize("limits", [{"rollTime": "2s"}, {"rollTime": "1h", "rollSize": "1KiB"}, {"rollTime": "1h", "publish": "checkpoint"}])
+def test_a_quiet_stream_publishes(limits, job):
     job.add(numbered(0, 5000))
-    job.define(sink={"file": {"path": "out/", "format": "ndjson", **limits}}, mode="streaming", edition=edition, checkpoint={"interval": "200ms"}).start()
+    job.define(sink={"file": {"path": "out/", "format": "ndjson", **limits}}, mode="streaming", checkpoint={"interval": "200ms"}).start()
     job.until(lambda: job.numbers() == [*range(5000)])
 
 
@@ -56,7 +56,7 @@ def test_a_new_column_after_a_kill(job):
 def test_a_reset_after_a_kill_writes_the_rows_of_open_files_once(is_input_gone, job):
     job.add(numbered(0, 3))
     sink = {"file": {"path": "out/", "format": "ndjson", "rollTime": "1h"}}
-    job.define(sink=sink, mode="streaming", edition=2, checkpoint={"interval": "200ms"}).start()
+    job.define(sink=sink, mode="streaming", checkpoint={"interval": "200ms"}).start()
     first = next(job.folder.glob("in/*"))
 
     def with_open_files():
@@ -79,7 +79,7 @@ def test_a_failed_pipeline_publishes_before_a_new_column(job, pg, start_cluster)
     pg.execute("CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (0), (1)")
     cluster = start_cluster()
     sink = {"file": {"path": "out/", "format": "ndjson", "rollTime": "1h"}}
-    spec = job.define(pg.changes("t"), sink, mode="streaming", edition=2, checkpoint={"interval": "200ms"}).spec
+    spec = job.define(pg.changes("t"), sink, mode="streaming", checkpoint={"interval": "200ms"}).spec
     cluster.apply(spec)
     until(lambda: cluster.pipeline().get("epoch"))
     pg.execute("INSERT INTO t VALUES (2)")

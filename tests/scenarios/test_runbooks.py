@@ -49,7 +49,7 @@ def test_a_restore_that_stays_in_the_command_acts_once(place, pg, job, start_clu
 
     def run(night, condition, *flags, **more):
         job.add({"n": 10 * night + n, **more} for n in range(2))
-        job.define(sink={"postgres": {"url": pg.url, "password": PASSWORD, "table": "t"}}, steps=[{"filter": condition}], edition=2)
+        job.define(sink={"postgres": {"url": pg.url, "password": PASSWORD, "table": "t"}}, steps=[{"filter": condition}])
         if not cluster:
             return job.run("run", *flags)
         said = cluster.apply(job.spec, *flags)
@@ -71,7 +71,7 @@ def test_a_restore_that_stays_in_the_command_acts_once(place, pg, job, start_clu
 @pytest.mark.parametrize("place", ["stream", "job", "cluster"])
 def test_offsets_are_set_after_a_preview(place, server, job, start_cluster):
     topic, cluster = Topic(server("kafka").port, 2), place == "cluster" and start_cluster()
-    job.define({**topic.source(), "schema": {"n": "int64"}}, mode="job" if place == "job" else "streaming", checkpoint={"interval": "200ms"}, edition=2)
+    job.define({**topic.source(), "schema": {"n": "int64"}}, mode="job" if place == "job" else "streaming", checkpoint={"interval": "200ms"})
     ctl = cluster.ctl if cluster else lambda *words, fails=False: local(job, *words, fails=fails)
 
     def send(first):
@@ -120,7 +120,7 @@ def test_a_restore_corrects_a_type_although_files_were_open_at_the_savepoint(pla
 
     def define(expression):
         sink = {"file": {"path": "out/", "format": "ndjson", "rollTime": "1h"}}
-        return job.define(sink=sink, steps=[{"compute": {"half": expression}}], mode="streaming", checkpoint={"interval": "200ms"}, edition=2)
+        return job.define(sink=sink, steps=[{"compute": {"half": expression}}], mode="streaming", checkpoint={"interval": "200ms"})
 
     def await_read(rows):
         def has_rows():

@@ -21,7 +21,7 @@ CALLS = {
 def define(job, pg, sql, table="t", key=("k",), **spec):
     sink = {"postgres": {"url": pg.url, "password": PASSWORD, "table": table, "mode": "changes", "key": list(key)}}
     source = {"file": {"path": "in/*.ndjson"}, "schema": {"k": "int64", "v": "int64", "u": "string"}}
-    return job.define(source, sink, steps=[{"name": "q", "sql": sql}], mode="streaming", edition=2, **spec)
+    return job.define(source, sink, steps=[{"name": "q", "sql": sql}], mode="streaming", **spec)
 
 
 def run(job, *flags):

@@ -20,7 +20,7 @@ def write(job, source, keys, name=None, file="1"):
 def spec(job, out, sources, mode, steps=(), **more):
     listed = [{"name": name, "file": {"path": f"{job.folder}/{name}/*.csv"}} for name in sources]
     sink = {"name": "t", **out.having(mode=mode, key=["n"])}
-    return {"edition": 2, "mode": "job", "sources": listed, "steps": list(steps), "sink": sink, **more}
+    return {"mode": "job", "sources": listed, "steps": list(steps), "sink": sink, **more}
 
 
 def changes(job, out, sources, **more):
@@ -69,7 +69,7 @@ def test_a_table_step_keeps_the_row_of_the_later_source(job):
     write(job, "base", MANY)
     write(job, "fixes", [LAST])
     sources = [{"name": name, "file": {"path": f"{name}/*.csv"}} for name in ("base", "fixes")]
-    job.define(edition=2, sources=sources, steps=[{"table": {"key": ["n"]}}])
+    job.define(sources=sources, steps=[{"table": {"key": ["n"]}}])
     del job.spec["source"]
     job.run()
     log = sorted((row["name"], row["_change"]) for row in job.rows() if row["n"] == LAST)
@@ -123,7 +123,6 @@ def test_a_join_decides_between_a_delete_and_a_new_row_of_one_key(job, pg):
         FROM fresh f FULL JOIN gone g ON f.id = g.id"""
     pg.execute("CREATE TABLE t (id bigint PRIMARY KEY, name text); INSERT INTO t SELECT generate_series(1, 5), 'old'")
     job.spec = {
-        "edition": 2,
         "mode": "job",
         "sources": [{"name": name, "file": {"path": f"{name}.csv"}} for name in ("gone", "fresh")],
         "steps": [{"sql": query}],

@@ -75,7 +75,7 @@ def test_later_runs_of_a_manifest_cover_all_input(sql, job, db):
     dice = random.Random(SEED)
     for parallelism in 1, 3, 2:
         job.add({"k": dice.randrange(3 * parallelism), "v": dice.randrange(20)} for _ in range(40))
-        job.define(sink={"file": {"path": "out.parquet", "existing": "replace"}}, steps=[{"sql": sql}], parallelism=parallelism).run()
+        job.define(sink={"file": {"path": "out.parquet", "existing": "replace"}}, steps=[{"sql": sql}], laterRuns="incremental", parallelism=parallelism).run()
         assert not difference(db.sql("FROM 'out.parquet'").fetchall(), db.sql(f"WITH input AS (FROM 'in/*.ndjson') {sql}").fetchall(), True)
 
 

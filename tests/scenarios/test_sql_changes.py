@@ -169,7 +169,7 @@ def test_the_top_of_running_counts_over_the_runs_of_a_job(pg, job):
     assert sorted(table_rows(pg, "best")()) == [("a", 3), ("b", 2), ("c", 4)]
     steps[0]["aggregate"]["compute"]["least"] = "min(k)"
     job.fails("is new and would miss earlier rows")
-    job.define(sink={"file": {"path": "out.csv", "existing": "replace"}}, steps=steps).fails("log of changes")
+    job.define(sink={"file": {"path": "out.csv", "existing": "replace"}}, steps=steps, laterRuns="incremental").fails("log of changes")
 
 
 def test_a_debezium_update_of_the_key_without_a_record_key(server, job):
@@ -194,7 +194,7 @@ def test_an_unreadable_change_removes_the_previous_row(source, job):
 
 
 def test_a_change_or_result_that_would_be_lost_stops_the_run(pg, job):
-    steps = [{"compute": {"v": "10 / v"}}, {"table": {"key": ["id"]}}]
+    steps = [{"compute": {"v": "10 // v"}}, {"table": {"key": ["id"]}}]
     pg.execute("CREATE TABLE small (id bigint PRIMARY KEY, v bigint CHECK (v < 10))")
 
     def change(v):
@@ -331,7 +331,7 @@ def test_days_and_plain_numbers_are_the_databases(job, source):
     source.execute("""INSERT INTO a (id, placed, amount, ratio)
         SELECT i, timestamptz '2026-03-07 00:30+00' + i * interval '1 hour', i * 1.01, i / 7.0 FROM generate_series(1, 72) i""")
     sql = "SELECT placed::date AS day, sum(amount) AS total, round(avg(amount), 2) AS mean, count(ratio) AS n FROM a GROUP BY 1"
-    define(job, source, {"days": (sql, target(source, "days", ["day"]))}, edition=2, mode="job")
+    define(job, source, {"days": (sql, target(source, "days", ["day"]))}, mode="job")
     for _ in range(2):
         job.run()
         assert not difference(table_rows(source, "days")(), source.execute(sql).fetchall())

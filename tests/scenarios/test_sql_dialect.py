@@ -28,7 +28,7 @@ def in_four_forms(job, db, expressions, zone="UTC"):
     steps += [{"name": "query", "from": "in", "sql": f"SELECT id, {', '.join(items)} FROM input ORDER BY id"}]
     steps += [{"name": "computed", "from": "in", "compute": {f"c{n}": one for n, one in enumerate(expressions)}}]
     sinks = [{"name": name, "from": name, "file": {"path": f"{name}.parquet"}} for name in ("single", "query", "computed")]
-    job.spec = {"edition": 2, "mode": "job", "timeZone": zone, "parallelism": 1, "source": {"name": "in", **FILE}, "steps": steps, "sinks": sinks}
+    job.spec = {"mode": "job", "timeZone": zone, "parallelism": 1, "source": {"name": "in", **FILE}, "steps": steps, "sinks": sinks}
     job.run()
     files = [f"'{name}.parquet'" for name in ("script", "single", "query", "computed")]
     assert len({str(db.sql(f"SELECT COLUMNS('^c[0-9]') FROM {file}").types) for file in files}) == 1
@@ -78,12 +78,12 @@ def test_quotients_and_means_of_decimals_are_rounded_exactly(job, db):
         [{"sql": "WITH w AS (SELECT DISTINCT id // 2 AS k, avg(d) OVER (PARTITION BY id // 2) AS a FROM input) SELECT k, round(a, 2) AS m FROM w"}],
         [{"compute": {"k": "id // 2"}}, {"aggregate": {"key": ["k"], "compute": {"m": "round(sum(d) / count(*), 2)"}}}],
     ):
-        job.define(FILE, {"file": {"path": "means.parquet"}}, steps=steps, edition=2).run()
+        job.define(FILE, {"file": {"path": "means.parquet"}}, steps=steps).run()
         assert fractions("SELECT m FROM 'means.parquet' ORDER BY k") == [[rounded(Fraction(a[1] + b[1]) / 2, 2)] for a, b in zip(rows[::2], rows[1::2], strict=True)], steps
 
 
-@pytest.mark.parametrize(("settings", "half", "warns"), [({}, 3, True), ({"dialect": "datafusion", "edition": 2}, 3, False), ({"dialect": "duckdb"}, 3.5, False)])
-def test_every_place_of_a_manifest_has_its_dialect(settings, half, warns, job):
+@pytest.mark.parametrize(("settings", "half"), [({}, 3.5), ({"dialect": "datafusion"}, 3), ({"dialect": "duckdb"}, 3.5)])
+def test_every_place_of_a_manifest_has_its_dialect(settings, half, job):
     job.add([{"n": 7}])
     holds = f"n / 2 = {half}"
     steps = [
@@ -92,20 +92,20 @@ def test_every_place_of_a_manifest_has_its_dialect(settings, half, warns, job):
         {"aggregate": {"key": ["n"], "compute": {"a": "sum(n) / 2"}}}, {"over": {"orderBy": ["n // 2 DESC"], "compute": {"b": "sum(n) / 2"}}},
         {"sql": "SELECT t.N, a, b, t.n / 2 AS c, len('ab') AS d FROM input t"},
     ]
-    said = job.define(sink={"file": {"path": "out/", "format": "ndjson"}, "when": holds}, steps=steps, **settings).run()
-    assert job.rows() == [{"n": 7, "a": half, "b": half, "c": half, "d": 2}] and ("dialect-differs" in said) == warns, said
+    job.define(sink={"file": {"path": "out/", "format": "ndjson"}, "when": holds}, steps=steps, **settings).run()
+    assert job.rows() == [{"n": 7, "a": half, "b": half, "c": half, "d": 2}]
 
 
-def test_nullif_keeps_a_local_time_in_edition_1_with_a_zone(job, db):
+def test_nullif_keeps_a_local_time_in_the_datafusion_dialect_with_a_zone(job, db):
     db.execute("COPY (SELECT TIMESTAMP '2026-03-01' AS t, DATE '2026-03-01' AS day) TO 't.parquet'")
     sql = "SELECT count(*) AS n FROM input x JOIN input y ON nullif(x.t, TIMESTAMPTZ '2026-03-30 23:00:00') = y.day"
-    job.define(FILE, steps=[{"sql": sql}], timeZone="America/New_York").run()
+    job.define(FILE, steps=[{"sql": sql}], dialect="datafusion", timeZone="America/New_York").run()
     assert job.numbers() == [1]
 
 
 def test_a_correction_and_a_window_have_the_rules_of_their_pipeline(job, other):
     job.add([{"n": 7, "x": -1.5, "t": "2026-03-01T23:30:00Z"}])
-    job.define(steps=[{"validate": {"rules": ["x > 0"]}}], edition=2, timeZone="Asia/Tokyo").run()
+    job.define(steps=[{"validate": {"rules": ["x > 0"]}}], timeZone="Asia/Tokyo").run()
     job.run("dlq", "replay", "--correct", "x = n / 2 + day(t)")
     assert [row["x"] for row in job.rows()] == [5.5]
     other.add([{"t": "2026-03-01T23:30:00Z"}])
@@ -153,5 +153,5 @@ def test_deeply_nested_coalesce_plans_and_evaluates_only_what_a_row_needs(job):
     nested = "n"
     for level in range(20):
         nested = f"coalesce(nullif({nested}, {level}), CAST(s AS BIGINT))"
-    job.define(steps=[{"compute": {"n": nested}}], edition=2).run()
+    job.define(steps=[{"compute": {"n": nested}}]).run()
     assert job.numbers() == [40, 77] and [row["code"] for row in job.dead_letters()] == ["cast-failed"]

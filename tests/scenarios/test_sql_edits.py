@@ -79,7 +79,7 @@ def define(job, sql, **spec):
     schema = dict.fromkeys(["id", "k", "g", "v", "w"], "int64") | {"u": "string", "t": "timestamp"}
     sinks = [{"name": name, "from": input, "file": {"path": name + "/", "format": "ndjson"}} for name, input in [("out", "q"), ("seen", "e")]]
     source = {"name": "e", "file": {"path": "in/*.ndjson", "pollInterval": "100ms"}, "schema": schema, "eventTime": {"column": "t"}}
-    job.spec = {"edition": 2, "checkpoint": {"interval": "100ms"}, "source": source, "steps": [{"name": "q", "sql": sql}], "sinks": sinks, **spec}
+    job.spec = {"checkpoint": {"interval": "100ms"}, "source": source, "steps": [{"name": "q", "sql": sql}], "sinks": sinks, **spec}
 
 
 def read(job, rows, *flags):

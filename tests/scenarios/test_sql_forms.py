@@ -51,7 +51,7 @@ def test_a_join_removes_the_rows_whose_cast_would_fail(job):
 
 def test_a_row_that_fails_in_a_lambda_is_a_dead_letter(job):
     job.add([{"n": 1, "l": ["1", "2"]}, {"n": 2, "l": ["x"]}, {"n": 3, "l": []}])
-    job.define(steps=[{"compute": {"l": "list_transform(l, x -> x::INT / 2 + n)"}}], edition=2).run()
+    job.define(steps=[{"compute": {"l": "list_transform(l, x -> x::INT / 2 + n)"}}]).run()
     assert {row["n"]: row["l"] for row in job.rows()} == {1: [1.5, 2], 3: []} and len(job.dead_letters()) == 1
 
 
@@ -85,7 +85,7 @@ def test_a_frame_of_days_in_a_stream_has_the_days_of_the_zone(job, db):
     """Each run ends in or near an hour that Berlin repeats or skips, or a day after it."""
     sql = "SELECT n, sum(n) OVER (ORDER BY t RANGE INTERVAL 1 DAY PRECEDING) AS total FROM input"
     times = [start + timedelta(minutes=20 * step) for start in (datetime(2026, 3, 28), datetime(2026, 10, 24)) for step in range(200)]
-    job.define({"file": {"path": "in/*.ndjson"}, "eventTime": {"column": "t"}}, steps=[{"sql": sql}], mode="streaming", edition=2, timeZone="Europe/Berlin")
+    job.define({"file": {"path": "in/*.ndjson"}, "eventTime": {"column": "t"}}, steps=[{"sql": sql}], mode="streaming", timeZone="Europe/Berlin")
     for first, end in pairwise([0, 148, 150, 276, 277, 279, 350, 400]):
         job.add({"n": n, "t": f"{times[n].isoformat()}Z"} for n in range(first, end))
         job.run("run", "--drain-when-idle", "300ms", *["--final"] * (end == 400))

@@ -123,7 +123,7 @@ def test_kills_between_checkpoints(place, seed, job, db, monkeypatch):
     rows = db.sql(sql).fetchall()
     # The limit keeps the job from ending before its first kill.
     limit = {"rate_limit": {"rowsPerSecond": len(rows) // 4, "burst": 100}, "parallelism": 1, "capacity": 200}
-    job.spec = {"edition": 2, "mode": "job", "laterRuns": "rebuild", "parallelism": 2, "checkpoint": {"interval": "10ms"}, "sources": sources,
+    job.spec = {"mode": "job", "laterRuns": "rebuild", "parallelism": 2, "checkpoint": {"interval": "10ms"}, "sources": sources,
                 "steps": [{"sql": sql}, limit], "sink": {"name": "out", "file": {"path": str(out)}}}
 
     def checkpoints():

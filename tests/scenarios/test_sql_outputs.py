@@ -155,7 +155,7 @@ def test_a_script_that_duckdb_has_run_does_not_double_its_partitions():
 
 def incremental(job, path):
     sink = {"file": {"path": path, "format": "csv", "partitionBy": ["day", "shop"]}}
-    return job.define(sink=sink, edition=2, laterRuns="incremental")
+    return job.define(sink=sink, laterRuns="incremental")
 
 
 def test_an_incremental_job_adds_to_a_partition_in_place_of_append(job):

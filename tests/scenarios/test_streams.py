@@ -41,21 +41,21 @@ def topic(broker):
 def test_a_relative_start_counts_only_once(topic, job):
     for n, minutes in enumerate([90, 30]):
         topic.send({"n": n}, timestamp=int((time.time() - 60 * minutes) * 1000))
-    job.define(topic.source(start="-1h"), edition=2).run()
+    job.define(topic.source(start="-1h")).run()
     assert job.numbers() == [1]
     topic.send({"n": 2}, timestamp=int((time.time() - 7200) * 1000))
     job.run()
     assert job.numbers() == [1, 2]
-    job.define(topic.source(start="-soon"), edition=2).fails("an age such as `-1h`")
+    job.define(topic.source(start="-soon")).fails("an age such as `-1h`")
 
 
 def test_json_functions_read_the_bytes_of_a_record(topic, job):
     for value in {"user": {"id": 7}}, b'{"user": "\xff"}', b"plain":
         topic.send(value)
-    job.define(topic.source(format="raw"), steps=[{"sql": "SELECT CAST(value -> 'user' ->> 'id' AS BIGINT) AS n FROM input"}], edition=2).run()
+    job.define(topic.source(format="raw"), steps=[{"sql": "SELECT CAST(value -> 'user' ->> 'id' AS BIGINT) AS n FROM input"}]).run()
     assert (job.numbers(), len(job.dead_letters())) == ([7], 2)
     job.name = "valid"
-    job.define(topic.source(format="raw"), {"stdout": {"format": "ndjson"}}, steps=[{"sql": "SELECT json_valid(value) AS ok FROM input"}], edition=2)
+    job.define(topic.source(format="raw"), {"stdout": {"format": "ndjson"}}, steps=[{"sql": "SELECT json_valid(value) AS ok FROM input"}])
     assert re.findall(r'"ok":(\w+)', job.run()) == ["true", "false", "false"]
 
 
@@ -70,7 +70,7 @@ def test_a_stalled_connection_holds_the_watermark(broker, topic, job):
     beat(1)
     source = topic.source(brokers=[f"127.0.0.1:{proxy.port}"]) | {"schema": {"ts": "timestamp"}, "eventTime": {"column": "ts", "maxLag": "6s"}}
     steps = [{"aggregate": {"window": {"size": "1s"}, "compute": {"n": "count(*)"}}}]
-    job.define(source, steps=steps, mode="streaming", edition=2, checkpoint={"interval": "200ms"}).start()
+    job.define(source, steps=steps, mode="streaming", checkpoint={"interval": "200ms"}).start()
     # Only the clock can close the last window.
     job.until(lambda: sum(job.numbers()) == 2)
     proxy.delay = None
@@ -111,7 +111,7 @@ def test_the_guide_keeps_an_archive_going_while_a_webhook_fails(topic, job, othe
 )
 def test_the_spellings_of_flink_get_ours_as_advice(query, advice, job):
     job.add([{"n": 1, "ts": "2026-03-01T09:00:00Z"}])
-    job.define(steps=[{"sql": query}], edition=2).fails(advice, "plan")
+    job.define(steps=[{"sql": query}]).fails(advice, "plan")
     assert advice in subprocess.run([PROGRAM, "sql", query], cwd=job.folder, capture_output=True, text=True, check=False).stderr
 
 
@@ -120,17 +120,17 @@ def drain(job, *flags):
 
 
 def stream(job, source, sink=None, **spec):
-    return job.define(source, sink, **{"mode": "streaming", "edition": 2, "parallelism": 2, "checkpoint": {"interval": "200ms"}} | spec)
+    return job.define(source, sink, **{"mode": "streaming", "parallelism": 2, "checkpoint": {"interval": "200ms"}} | spec)
 
 
 def test_a_message_keeps_its_key_and_headers_unless_a_step_hides_values(broker, topic, job):
     out, source = Topic(broker[0]), topic.source(tombstoneColumn="gone") | {"otherFields": "keep"}
     topic.send(b'{"n": 1.0, "to": "x"}', key=b"\xff", headers=[("h", b"1"), ("h", None)], timestamp=1_700_000_000_000)
     topic.send(None, key="k")
-    assert "tombstones pass" in job.define(source, out.sink(tombstoneColumn="gone"), edition=2).run("plan")
+    assert "tombstones pass" in job.define(source, out.sink(tombstoneColumn="gone")).run("plan")
     job.run()
     job.name = "masked"
-    job.define(source, out.sink(), steps=[{"filter": "NOT gone"}, {"drop": ["to", "gone"]}], edition=2).fails("`inherit: []`")
+    job.define(source, out.sink(), steps=[{"filter": "NOT gone"}, {"drop": ["to", "gone"]}]).fails("`inherit: []`")
     job.spec["sink"] |= out.sink(inherit=["timestamp"])
     job.run()
     records = out.records()
@@ -145,7 +145,7 @@ def test_a_message_keeps_its_key_and_headers_unless_a_step_hides_values(broker, 
 def test_a_header_of_the_sink_replaces_the_inherited_one(broker, topic, job):
     out = Topic(broker[0])
     topic.send({"n": 1}, headers=[("via", b"producer"), ("trace", b"7")])
-    job.define(topic.source() | {"otherFields": "keep"}, out.sink(headerColumns={"via": "via"}), steps=[{"compute": {"via": "'router'"}}], edition=2).run()
+    job.define(topic.source() | {"otherFields": "keep"}, out.sink(headerColumns={"via": "via"}), steps=[{"compute": {"via": "'router'"}}]).run()
     assert out.records()[0].headers() == [("trace", b"7"), ("via", b"router")]
 
 
@@ -163,7 +163,7 @@ def test_the_advice_for_a_new_field_keeps_all_fields(topic, job):
 
 def test_columns_are_inferred_where_the_source_starts(topic, job):
     topic.send_all([{"n": n, "note": "x" * 300} for n in range(1000)] + [{"n": 1000, "region": "eu"}])
-    job.define(topic.source(start={"0": 1000}), edition=2).run()
+    job.define(topic.source(start={"0": 1000})).run()
     assert job.rows() == [{"n": 1000, "note": None, "region": "eu"}]
 
 

@@ -12,7 +12,7 @@ from test_views import SHOP, TOTALS, differs, view
 
 def load(job, sink, text, **spec):
     (job.folder / "in/export.csv").write_text(text)
-    return job.define({"file": {"path": "in/export.csv"}}, sink, edition=2, **spec)
+    return job.define({"file": {"path": "in/export.csv"}}, sink, **spec)
 
 
 def table(pg, **more):
@@ -184,7 +184,7 @@ def test_a_rebuild_deletes_no_row_that_it_cannot_read(pg, job):
 def test_a_reset_changes_no_row_that_refers_to_a_partition(pg, job):
     pg.execute(f"{SPLIT} CREATE TABLE lines (id int REFERENCES part ON DELETE CASCADE)")
     job.add([{"id": 1}])
-    job.define(sink=table(pg), edition=2).run()
+    job.define(sink=table(pg)).run()
     pg.execute("INSERT INTO lines VALUES (1)")
     job.fails("would delete or change rows of `lines`", "run", "--reset")
     assert contents(pg, "t", "lines") == [[(1,)], [(1,)]]

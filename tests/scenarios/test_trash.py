@@ -67,7 +67,7 @@ def webhooks(port, rule="n >= 0", token=None):
         source["http"]["token"] = {"secret": {"file": str(token)}}
     sink = {"name": "out", "file": FOLDER["file"] | {"rollTime": "1h"}}
     steps = [{"name": "check", "validate": {"rules": {"rule": rule}}}]
-    return {"edition": 2, "checkpoint": {"interval": "100ms"}, "source": source, "steps": steps, "sink": sink, "dlq": {"maxRatio": 1}}
+    return {"checkpoint": {"interval": "100ms"}, "source": source, "steps": steps, "sink": sink, "dlq": {"maxRatio": 1}}
 
 
 def post(port, *values):
@@ -157,7 +157,7 @@ def test_a_copy_of_a_project_does_not_destroy_the_first_ones_result(job, other):
 @pytest.mark.parametrize("out", ["folder", "csv"], indirect=True)
 def test_a_reset_deletes_only_what_it_writes_again(out, job, monkeypatch):
     job.add(numbered(0, 2))
-    job.define(sink=out.sink, edition=2, laterRuns="incremental").run()
+    job.define(sink=out.sink, laterRuns="incremental").run()
     job.run(*RESET)
     assert entries(job) == []
 
@@ -181,7 +181,7 @@ def test_a_reset_deletes_only_what_it_writes_again(out, job, monkeypatch):
 
 
 def test_a_source_that_cannot_tell_proves_nothing(job):
-    job.define({"stdin": {"format": "ndjson"}, "schema": {"n": "int64"}}, edition=2).run("validate")
+    job.define({"stdin": {"format": "ndjson"}, "schema": {"n": "int64"}}).run("validate")
     ctl(job, "run", "p.yaml", stdin='{"n":1}\n')
     assert numbers(restore(job, ctl(job, "run", "p.yaml", "--reset", stdin='{"n":2}\n'))) == [1]
 
@@ -189,10 +189,10 @@ def test_a_source_that_cannot_tell_proves_nothing(job):
 def test_a_reset_after_a_backfill_was_removed_is_refused(job):
     job.add([{"n": 1}])
     (job.folder / "old.ndjson").write_text('{"n":0}\n')
-    spec = job.define(edition=2).spec
+    spec = job.define().spec
     spec["sources"] = [spec.pop("source"), {"name": "old", "file": {"path": "old.ndjson"}}]
     job.run()
-    job.define(edition=2).run("run", "--accept-state-loss")
+    job.define().run("run", "--accept-state-loss")
     job.fails("the source old was removed", *RESET)
     assert numbers(restore(job, job.run(*RESET, "--accept-state-loss"))) == [0, 1]
 
@@ -200,7 +200,7 @@ def test_a_reset_after_a_backfill_was_removed_is_refused(job):
 def test_later_runs_apply_the_retention(job):
     def reset(**spec):
         only_input(job, [{"n": 1}])
-        return job.define(edition=2, **spec).run(*RESET, "--accept-state-loss")
+        return job.define(**spec).run(*RESET, "--accept-state-loss")
 
     reset()
     assert "for 2h" in reset(trash={"keep": "2h"})
@@ -217,7 +217,7 @@ def test_a_bucket_has_a_trash(server, job, monkeypatch):
     s3.create_dir("lake")
     settings = {"path": "s3://lake/t/", "format": "parquet", "partitionBy": ["shop"], "endpoint": endpoint, "region": "us-east-1", "allowHttp": True}
     job.add([{"n": 1, "shop": "a+é b"}])
-    job.define(sink={"file": settings}, edition=2).run()
+    job.define(sink={"file": settings}).run()
     only_input(job, [{"n": 2, "shop": "c"}])
     back = restore(job, job.run(*RESET, "--accept-state-loss"))
     assert duckdb.sql(f"SELECT n, shop FROM '{back}/*/*.parquet'").fetchall() == [(1, "a+é b")]
@@ -300,7 +300,7 @@ def test_an_edit_and_a_rollback_publish_the_open_files_of_flight_clients(job):
     source = {"flight": {}, "schema": {"n": "int64"}}
     sink = {"file": FOLDER["file"] | {"rollTime": "1h"}}
     for column, rows in ("a", numbered(0, 2)), ("b", numbered(2, 4)):
-        job.define(source, sink, mode="streaming", edition=2, steps=[{"compute": {column: "n"}}]).start("run", "--flight", address)
+        job.define(source, sink, mode="streaming", steps=[{"compute": {column: "n"}}]).start("run", "--flight", address)
         job.until(functools.partial(put, rows))
         job.kill()
     assert job.numbers() == [0, 1]
@@ -346,7 +346,7 @@ def test_a_forced_deletion_publishes_open_files(job, start_cluster):
 
 def test_quiet_does_not_hide_failed_rows_or_partial_totals(job):
     job.add(numbered(0, 3))
-    job.define(steps=[{"validate": {"rules": {"positive": "n > 0"}}}, {"sql": "SELECT count(*) AS n FROM input"}], edition=2)
+    job.define(steps=[{"validate": {"rules": {"positive": "n > 0"}}}, {"sql": "SELECT count(*) AS n FROM input"}])
     assert "dead letters 1 " in job.run("run", "--quiet")
     assert job.run("run", "--quiet") == ""
     job.add(numbered(3, 4))
@@ -366,7 +366,7 @@ def test_an_empty_result_does_not_destroy_a_single_file(job):
 
 @pytest.mark.parametrize("out", ["folder", "csv"], indirect=True)
 def test_a_rebuild_does_not_supersede_earlier_deliveries(out, job):
-    job.define({"file": {"path": "in/today.ndjson", "onReplace": "read"}}, out.sink, edition=2, laterRuns="rebuild")
+    job.define({"file": {"path": "in/today.ndjson", "onReplace": "read"}}, out.sink, laterRuns="rebuild")
     for n in 1, 2:
         (job.folder / "in/today.ndjson").write_text(json.dumps({"n": n}) + "\n")
         printed = job.run()
@@ -393,11 +393,11 @@ def test_plan_lists_removals(job):
         return [(one["order"], one["scope"]) for one in plan["removals"]]
 
     job.add([{"n": 0}])
-    job.define(edition=2).run()
+    job.define().run()
     assert (removals(), removals("--reset")) == ([], [("reset", "ownOutput")])
     job.run(*RESET)
     assert removals() == []
-    job.define(sink={"file": FOLDER["file"] | {"existing": "replace"}}, edition=2)
+    job.define(sink={"file": FOLDER["file"] | {"existing": "replace"}})
     assert removals() == [("rebuild", "allRows")]
     assert "the rebuild replaces all rows; superseded output is deleted, and the trash keeps the rest for 30d" in job.run("plan")
     assert "the rebuild replaces all rows" in job.run()
@@ -418,7 +418,7 @@ def test_plan_shows_a_rollback_without_doing_it(job):
 
 @pytest.mark.parametrize("out", ["folder", "csv", "parquet"], indirect=True)
 def test_a_truncated_download_does_not_supersede_the_result(out, job):
-    job.define({"file": {"path": "in/all.ndjson"}}, out.sink, edition=2, laterRuns="rebuild")
+    job.define({"file": {"path": "in/all.ndjson"}}, out.sink, laterRuns="rebuild")
     for end in 1000, 900, 600:
         (job.folder / "in/all.ndjson").write_text("".join(json.dumps(row) + "\n" for row in numbered(0, end)))
         printed = job.run("run", "--quiet")
@@ -442,7 +442,7 @@ def test_repaired_rows_go_to_the_trash_with_their_partition(job):
     sink = {"file": {"path": "out/", "format": "parquet", "partitionBy": ["day"], "existing": "replacePartitions"}}
     for region, values in ("eu", [1, -2]), ("us", [3]):
         (job.folder / f"in/{region}.ndjson").write_text("".join(json.dumps({"n": n, "day": 1}) + "\n" for n in values))
-    job.define({"file": {"path": "in/eu.ndjson"}}, sink, steps=[{"validate": {"rules": {"natural": "n >= 0"}}}], edition=2).run()
+    job.define({"file": {"path": "in/eu.ndjson"}}, sink, steps=[{"validate": {"rules": {"natural": "n >= 0"}}}]).run()
     job.run("dlq", "replay", "--correct", "n = -n")
     job.spec["source"]["file"]["path"] = "in/us.ndjson"
     assert numbers(restore(job, job.run())) == [1, 2]
@@ -462,7 +462,7 @@ def test_a_run_for_another_target_moves_the_earlier_dead_letters_to_the_trash(jo
 
 def test_a_late_row_moves_its_partition_and_its_dead_letters_to_the_trash(job):
     sink = {"file": {"path": "out/", "format": "parquet", "partitionBy": ["day"], "existing": "replacePartitions"}}
-    job.define(sink=sink, steps=[{"validate": {"rules": {"natural": "n >= 0"}}}], edition=2)
+    job.define(sink=sink, steps=[{"validate": {"rules": {"natural": "n >= 0"}}}])
     for _ in range(2):
         overwrite_input(job, [{"n": n, "day": 1} for n in range(-1, 20)])
         assert "trash" not in job.run("run", "--quiet")
@@ -489,7 +489,7 @@ def test_a_job_does_not_overwrite_the_files_of_a_namesake_whose_ledger_a_rebuild
 @pytest.mark.parametrize("path", ["out/", "out/all.ndjson"])
 @pytest.mark.parametrize("loss", ["deleted", "emptied"])
 def test_a_result_whose_input_file_is_gone_is_kept_even_after_a_failed_run(path, loss, job):
-    job.define(sink={"file": {"path": path, "format": "ndjson"}}, edition=2, laterRuns="rebuild", dlq={"maxRatio": 0})
+    job.define(sink={"file": {"path": path, "format": "ndjson"}}, laterRuns="rebuild", dlq={"maxRatio": 0})
     for day in range(5):
         job.add([{"n": day}])
         assert job.run("run", "--quiet") == ""
@@ -509,7 +509,7 @@ BY_DAY = {"file": FOLDER["file"] | {"partitionBy": ["day"], "existing": "replace
 
 
 def test_a_job_that_recomputes_the_last_days_needs_no_trash(job):
-    job.define(sink=BY_DAY, edition=2)
+    job.define(sink=BY_DAY)
     for day in range(4):
         job.add([{"n": day, "day": day}])
         for old in sorted(job.folder.glob("in/*"))[:-2]:
@@ -520,7 +520,7 @@ def test_a_job_that_recomputes_the_last_days_needs_no_trash(job):
 @pytest.mark.parametrize("runs_between", [0, 1, 17])
 @pytest.mark.parametrize("late", [[5], [5, 6], [5, 6, 7]])
 def test_late_rows_do_not_supersede_a_partition_whose_input_is_archived(runs_between, late, job):
-    job.define(sink=BY_DAY, edition=2)
+    job.define(sink=BY_DAY)
     for day in 1, 2:
         job.add([{"n": n + 2 * day - 2, "day": day} for n in range(2)])
     job.run()
@@ -535,10 +535,10 @@ def test_late_rows_do_not_supersede_a_partition_whose_input_is_archived(runs_bet
 def test_the_single_file_of_a_rebuild_is_kept_when_the_job_becomes_incremental(job):
     sink = {"path": "out/all.ndjson"}
     job.add(numbered(0, 2))
-    job.define(sink={"file": sink}, edition=2).run()
+    job.define(sink={"file": sink}).run()
     only_input(job, numbered(2, 4))
-    job.define(sink={"file": sink}, edition=2, laterRuns="incremental").fails("`replace` removes its rows")
-    printed = job.define(sink={"file": sink | {"existing": "replace"}}, edition=2, laterRuns="incremental").run()
+    job.define(sink={"file": sink}, laterRuns="incremental").fails("`replace` removes its rows")
+    printed = job.define(sink={"file": sink | {"existing": "replace"}}, laterRuns="incremental").run()
     assert numbers(restore(job, printed)) == [0, 1]
 
 
@@ -560,7 +560,7 @@ def published(job):
 @pytest.mark.parametrize("advice", ["name", "move"])
 def test_a_reset_does_not_double_the_rows_of_a_renamed_sink(advice, job):
     job.add(numbered(0, 2))
-    job.define(sink=dict(FOLDER), edition=2).run()
+    job.define(sink=dict(FOLDER)).run()
     job.spec["sink"]["name"] = "lake"
     job.fails("Name the sink `out` again, or move those rows away", *RESET)
     if advice == "name":
@@ -573,7 +573,7 @@ def test_a_reset_does_not_double_the_rows_of_a_renamed_sink(advice, job):
 
 
 def test_a_reset_does_not_double_the_rows_of_a_deleted_ledger(job):
-    job.define(sink=FOLDER, edition=2)
+    job.define(sink=FOLDER)
     for n in range(3):
         job.add([{"n": n}])
         job.run()
@@ -588,7 +588,7 @@ def test_a_reset_does_not_double_the_rows_of_a_deleted_ledger(job):
 def test_output_that_someone_has_edited_goes_to_the_trash(path, later_runs, job):
     again = ("run", "--quiet") if later_runs == "rebuild" else (*RESET, "--quiet")
     job.add(numbered(0, 2))
-    job.define(sink={"file": {"path": path, "format": "ndjson"}}, edition=2, laterRuns=later_runs).run()
+    job.define(sink={"file": {"path": path, "format": "ndjson"}}, laterRuns=later_runs).run()
     assert job.run(*again) == ""
     [file] = job.folder.glob("out/*.ndjson")
     file.write_text(file.read_text() + '{"n": 500}\n')
@@ -606,7 +606,6 @@ def test_a_rebuild_supersedes_only_its_own_single_file(writer, job):
             "kind": "Pipeline",
             "metadata": {"name": name},
             "spec": {
-                "edition": 2,
                 "mode": "job",
                 "params": {"region": {}},
                 "source": {"name": "in", "file": {"path": "in/${params.region}.ndjson"}},
@@ -635,7 +634,7 @@ def test_a_rebuild_supersedes_only_its_own_single_file(writer, job):
 
 @pytest.mark.parametrize("sink", [FOLDER, BY_DAY, {"file": {"path": "out/all.ndjson"}}], ids=["folder", "partitions", "file"])
 def test_a_delivery_that_overwrites_the_last_one_does_not_supersede_its_rows(sink, job):
-    job.define(sink=sink, edition=2, laterRuns="rebuild")
+    job.define(sink=sink, laterRuns="rebuild")
     for export in range(30), [*range(40)][::-1], [0, *range(6, 45)]:
         overwrite_input(job, [{"n": n, "day": 1} for n in export])
         assert job.run("run", "--quiet") == ""
@@ -653,7 +652,7 @@ def test_the_rows_that_a_rolling_export_has_dropped_go_to_the_trash(name, order,
         rows.df().to_csv(path) if name == "pandas.csv" else duckdb.sql(f"COPY rows TO '{path}'")
         return job.run("run", "--quiet")
 
-    job.define(source={"file": {"path": f"in/{name}"}}, steps=[{"select": ["n"]}], sink=FOLDER, edition=2, laterRuns="rebuild")
+    job.define(source={"file": {"path": f"in/{name}"}}, steps=[{"select": ["n"]}], sink=FOLDER, laterRuns="rebuild")
     assert deliver(1, 100) == deliver(1, 101) == ""
     assert numbers(restore(job, deliver(2, 102))) == [*range(1, 101)]
 
@@ -665,7 +664,7 @@ def test_an_overwritten_delivery_is_noticed_in_any_format_and_size(name, rows, j
         duckdb.sql(f"COPY (SELECT range AS n, 'shop' AS kind FROM range({first}, {end})) TO '{job.folder}/in/{name}'")
         return job.run("run", "--quiet")
 
-    job.define(source={"file": {"path": f"in/{name}"}}, sink=FOLDER, edition=2, laterRuns="rebuild")
+    job.define(source={"file": {"path": f"in/{name}"}}, sink=FOLDER, laterRuns="rebuild")
     assert deliver(0, rows) == deliver(0, rows + 1) == ""
     assert numbers(restore(job, deliver(5000, 5001 + rows))) == [*range(rows + 1)]
 
@@ -708,7 +707,7 @@ def test_a_reset_keeps_the_rows_of_others_in_a_single_file(when, job):
         with (job.folder / "out/all.ndjson").open("a") as file:
             file.write('{"n": 500}\n')
 
-    job.define(sink={"file": {"path": "out/all.ndjson", "existing": "append"}}, edition=2, laterRuns="incremental")
+    job.define(sink={"file": {"path": "out/all.ndjson", "existing": "append"}}, laterRuns="incremental")
     for n, moment in enumerate(["before", "between", "later"]):
         if moment == when:
             add_by_hand()
@@ -721,7 +720,7 @@ def test_a_reset_keeps_the_rows_of_others_in_a_single_file(when, job):
 
 
 def test_a_corrected_input_after_a_failed_run_needs_no_trash(job):
-    job.define(sink={"file": {"path": "out/all.ndjson"}}, edition=2, dlq={"maxRatio": 0})
+    job.define(sink={"file": {"path": "out/all.ndjson"}}, dlq={"maxRatio": 0})
     (job.folder / "in/export.ndjson").write_text('{"n": 1}\nbroken\n')
     job.fails("")
     overwrite_input(job, numbered(1, 3))
@@ -729,7 +728,7 @@ def test_a_corrected_input_after_a_failed_run_needs_no_trash(job):
 
 
 def test_a_dead_letter_whose_row_the_next_delivery_lacks_goes_to_the_trash(job):
-    job.define(sink={"file": {"path": "out/all.ndjson"}}, steps=[{"validate": {"rules": {"natural": "n >= 0"}}}], edition=2)
+    job.define(sink={"file": {"path": "out/all.ndjson"}}, steps=[{"validate": {"rules": {"natural": "n >= 0"}}}])
     for rows in [-1, *range(20)], [-2, -1, *range(21)]:
         overwrite_input(job, [{"n": n} for n in rows])
         assert "trash" not in job.run("run", "--quiet")

@@ -14,7 +14,7 @@ def test_the_trash_of_a_pipeline(job, start_cluster):
     cluster = start_cluster()
     for name, n in ("first", 1), ("second", 2):
         only_input(job, [{"n": n}])
-        cluster.apply(job.define(sink={"file": {"path": "out/", "format": "ndjson", "existing": "replace"}}, edition=2).spec, name=name)
+        cluster.apply(job.define(sink={"file": {"path": "out/", "format": "ndjson", "existing": "replace"}}).spec, name=name)
 
     def entries(*selection):
         return json.loads(cluster.ctl("trash", "list", "-o", "json", *selection))
@@ -34,7 +34,7 @@ def test_a_forced_reset_publishes_acknowledged_webhooks(job, start_cluster):
     cluster, port = start_cluster(), reserved_port()
     source = {"http": {"listen": f"127.0.0.1:{port}"}, "schema": {"n": "int64"}}
     sink = {"file": {"path": "out/", "format": "ndjson", "rollTime": "1h"}}
-    spec = job.define(source, sink, mode="streaming", edition=2, checkpoint={"interval": "200ms"}).spec
+    spec = job.define(source, sink, mode="streaming", checkpoint={"interval": "200ms"}).spec
     cluster.apply(spec)
     for n in 0, 1:
         urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{port}/", json.dumps({"n": n}).encode(), {"content-type": "application/json"}))

@@ -147,7 +147,7 @@ class User:
 
     def manifest(self, writer, steps, sink, files="*", **spec):
         steps = [*steps, {"compute": {"writer": f"'{writer}'"}}]
-        spec |= {"edition": 2, "mode": "job", "source": {"name": "in", "file": {"path": f"in/{files}.ndjson"}}, "steps": steps, "sink": {"name": "out", **sink}}
+        spec |= {"mode": "job", "source": {"name": "in", "file": {"path": f"in/{files}.ndjson"}}, "steps": steps, "sink": {"name": "out", **sink}}
         document = {"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": self.name}, "spec": spec}
         (self.project / "job.yaml").write_text(json.dumps(document))
         return "job.yaml"

@@ -35,7 +35,7 @@ def daily(job, sink, day, **spec):
     if any("existing" in settings for settings in sink.values()):
         spec |= {"params": {"day": {"type": "int64"}}, "values": {"day": day}}
         day = "${params.day}"
-    return job.define({"file": {"path": f"in/{day}.ndjson"}}, sink, edition=2, laterRuns="rebuild", **spec).run("run", "--quiet")
+    return job.define({"file": {"path": f"in/{day}.ndjson"}}, sink, laterRuns="rebuild", **spec).run("run", "--quiet")
 
 
 @each_table
@@ -58,7 +58,7 @@ def test_a_run_for_another_day_keeps_the_first(out, more, trashed, job):
 
 @each_table
 def test_a_broken_download_does_not_destroy_the_table(out, trashed, job):
-    job.define(sink=out.having(existing="replace"), edition=2)
+    job.define(sink=out.having(existing="replace"))
     for end in 1, 2:
         overwrite_input(job, numbered(0, end))
         assert job.run("run", "--quiet") == ""
@@ -78,7 +78,7 @@ def test_a_copy_of_a_project_does_not_destroy_the_first_ones_rows(out, more, tra
 @each_table
 def test_a_reset_moves_the_rows_of_a_table_to_the_trash(out, trashed, job):
     job.add(numbered(0, 2))
-    job.define(sink=out.sink, edition=2).run()
+    job.define(sink=out.sink).run()
     assert (trashed(job.run(*RESET)), out.numbers()) == ([0, 1], [0, 1])
     only_input(job, [{"n": 2}])
     job.fails("--accept-state-loss moves them to the trash", *RESET)
@@ -91,17 +91,17 @@ def test_a_reset_keeps_a_partition_that_another_pipeline_has_replaced_with_as_ma
         request.getfixturevalue("ch")("CREATE TABLE t (n Int64) ENGINE = MergeTree PARTITION BY n % 3 ORDER BY n")
     partitions = {"partitionBy": ["truncate(10, n)"]} if "iceberg" in out.sink else {}
     job.add([{"n": 0}, {"n": 10}, {"n": 20}])
-    job.define(sink=out.having(**partitions), edition=2).run()
+    job.define(sink=out.having(**partitions)).run()
     other.add([{"n": 3}])
     other.name = "other"
-    other.define(sink=out.having(existing="replacePartitions", **partitions), edition=2).run()
+    other.define(sink=out.having(existing="replacePartitions", **partitions)).run()
     assert out.numbers() == [3, 10, 20]
     assert (trashed(job.run(*RESET)), out.numbers()) == ([3, 10, 20], [0, 10, 20])
 
 
 def test_a_reset_keeps_a_row_that_was_edited_by_hand(pg, job):
     job.add([{"n": 1}])
-    job.define(sink=in_postgres(pg), edition=2).run()
+    job.define(sink=in_postgres(pg)).run()
     pg.execute("UPDATE t SET n = 2")
     job.run(*RESET)
     [entry] = entries(job)
@@ -284,7 +284,7 @@ def test_a_database_without_room_for_a_trash_warns_unless_the_manifest_asks_for_
 def test_clickhouse_keeps_the_rows_of_any_engine_and_without_a_ttl(storage, ch, job):
     ch(f"CREATE TABLE t (n Int64) ENGINE = {storage}")
     job.add([{"n": 1}])
-    job.define(sink=ch.at(), edition=2).run()
+    job.define(sink=ch.at()).run()
     only_input(job, [{"n": 2}])
     job.run(*RESET, "--accept-state-loss")
     [entry] = entries(job)
@@ -308,10 +308,10 @@ def test_rows_that_a_row_policy_hides_are_rows_too(ch, job, other):
 
     other.name = "other"
     other.add([{"n": 1}])
-    other.define(sink=ch.at(user="tenant", table="tenants.log"), edition=2).run()
+    other.define(sink=ch.at(user="tenant", table="tenants.log")).run()
     other.fails("a row policy hides", *RESET)
     assert ch.numbers("tenants.log") == [1]
-    other.define(sink=ch.at(table="tenants.log"), edition=2).run(*RESET)
+    other.define(sink=ch.at(table="tenants.log")).run(*RESET)
     assert ch.numbers("tenants.log") == [1]
 
 
@@ -336,7 +336,7 @@ def test_a_merged_table_does_not_hide_the_row_of_another_writer(ch, job):
 
 @each_table
 def test_a_truncated_download_does_not_supersede_the_table(out, trashed, job):
-    job.define(sink=out.having(existing="replace"), edition=2)
+    job.define(sink=out.having(existing="replace"))
     for end in 100, 90, 60:
         overwrite_input(job, numbered(0, end))
         printed = job.run("run", "--quiet")
@@ -362,7 +362,7 @@ def test_a_late_row_or_another_pipeline_moves_a_partition_to_the_trash(out, tras
 def test_values_that_someone_else_has_entered_are_not_superseded(later_runs, flags, job, pg):
     pg.execute("CREATE TABLE t (id serial, n int, loaded timestamptz DEFAULT now(), note text)")
     job.add(numbered(0, 3))
-    job.define(sink={"postgres": {"url": pg.url, "password": PASSWORD, "table": "t"}}, edition=2, laterRuns=later_runs).run()
+    job.define(sink={"postgres": {"url": pg.url, "password": PASSWORD, "table": "t"}}, laterRuns=later_runs).run()
     # A reset always uses the trash.
     assert bool(job.run("run", "--quiet", *flags)) == bool(flags)
     pg.execute("UPDATE t SET note = 'checked' WHERE n = 1")
@@ -372,7 +372,7 @@ def test_values_that_someone_else_has_entered_are_not_superseded(later_runs, fla
 
 @each_table
 def test_a_result_whose_input_file_is_gone_is_kept(out, trashed, job):
-    job.define(sink=out.sink, edition=2, laterRuns="rebuild").add([{"n": 1}])
+    job.define(sink=out.sink, laterRuns="rebuild").add([{"n": 1}])
     assert job.run("run", "--quiet") == ""
     only_input(job, [{"n": 2}])
     assert (trashed(job.run("run", "--quiet")), out.numbers()) == ([1], [2])

@@ -165,7 +165,7 @@ class Sequence:
             *({"name": f"{manifest.step}{number}"} | step for number, step in enumerate(self.query.steps)),
             {"select": self.columns}, {"compute": {"tag": "${params.region}"}},
         ]
-        spec = {"mode": "job", "params": {"region": {"default": manifest.default}}, "parallelism": manifest.parallelism,
+        spec = {"mode": "job", "laterRuns": "incremental", "params": {"region": {"default": manifest.default}}, "parallelism": manifest.parallelism,
                 "checkpoint": {"interval": "10ms" if crash_at else "10s"}, "sources": sources, "steps": steps,
                 "sink": {"name": manifest.sink, "file": {"path": self.path, "existing": manifest.existing}}}
         document = {"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": manifest.pipeline}, "spec": spec}

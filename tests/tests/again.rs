@@ -6,17 +6,26 @@ use std::process::{Command, Output};
 
 use conveyor_tests::binary;
 
-struct Folder(tempfile::TempDir);
+struct Folder {
+    root: tempfile::TempDir,
+    /// Further lines of the `spec`.
+    settings: &'static str,
+}
 
 impl Folder {
     fn new() -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        fs::create_dir(folder.path().join("in")).expect("an input folder");
-        Self(folder)
+        let root = tempfile::tempdir().expect("a temporary folder");
+        fs::create_dir(root.path().join("in")).expect("an input folder");
+        Self { root, settings: "" }
+    }
+
+    /// One whose job keeps its earlier output at a reset.
+    fn keeping() -> Self {
+        Self { settings: "  onReset: keep\n", ..Self::new() }
     }
 
     fn path(&self) -> &Path {
-        self.0.path()
+        self.root.path()
     }
 
     fn input(&self, name: &str, ids: std::ops::Range<u32>) {
@@ -25,11 +34,12 @@ impl Folder {
         fs::write(self.path().join("in").join(name), text).expect("an input file");
     }
 
-    /// A job with these steps and sinks.
+    /// An incremental job with these steps and sinks.
     fn command(&self, steps: &str, sinks: &str, flags: &[&str]) -> Command {
-        let here = self.path().display();
+        let (here, settings) = (self.path().display(), self.settings);
         let manifest = format!(
-            "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: again}}\nspec:\n  mode: job\n  sources:\n    \
+            "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: again}}\nspec:\n  mode: job\n  \
+             laterRuns: incremental\n{settings}  sources:\n    \
              - name: events\n      file: {{path: '{here}/in/*.ndjson'}}\n      schema: {{id: int64, t: timestamp}}\n      \
              eventTime: {{column: t}}\n  steps: {steps}\n  sinks:\n{}",
             sinks.replace("OUT", &here.to_string()),
@@ -116,7 +126,7 @@ fn a_finished_job_reads_what_is_new_and_keeps_what_it_wrote() {
 
 #[test]
 fn a_refused_reset_changes_nothing_and_a_reset_touches_no_file_that_is_there() {
-    let folder = Folder::new();
+    let folder = Folder::keeping();
     folder.input("a.ndjson", 0..3);
     folder.ok(KEEP, BOTH, &[]);
     folder.refused(KEEP, BOTH, &["--reset"], "target-exists");
@@ -137,7 +147,7 @@ fn a_refused_reset_changes_nothing_and_a_reset_touches_no_file_that_is_there() {
 
 #[test]
 fn a_reset_is_refused_for_all_pipelines_or_for_none() {
-    let folder = Folder::new();
+    let folder = Folder::keeping();
     folder.input("a.ndjson", 0..3);
     let sink = |name: &str| format!("    - {{name: out, file: {{path: OUT/{name}, format: ndjson}}}}\n");
     folder.ok(KEEP, &sink("all"), &[]);
@@ -184,7 +194,7 @@ fn below(folder: &Path) -> Vec<u32> {
 
 #[test]
 fn a_folder_is_replaced_file_by_file_and_others_stay_also_when_the_run_is_killed() {
-    let folder = Folder::new();
+    let folder = Folder::keeping();
     folder.input("a.ndjson", 0..4);
     folder.ok(PARTS, REPLACED, &[]);
     let all = folder.path().join("all");

@@ -45,13 +45,12 @@ fn ids(place: &TempDir, sink: &str) -> Vec<String> {
     ids
 }
 
-/// Fixes the condition.
-fn mend(place: &TempDir) {
+fn edit(place: &TempDir, from: &str, to: &str) {
     let manifest = place.path().join("pipeline.yaml");
     let text = fs::read_to_string(&manifest).expect("a manifest");
-    let mended = text.replace("12 / (id - 3) < 0", "id < 4");
-    assert_ne!(text, mended);
-    fs::write(manifest, mended).expect("the manifest can be written");
+    let edited = text.replace(from, to);
+    assert_ne!(text, edited);
+    fs::write(manifest, edited).expect("the manifest can be written");
 }
 
 const FIVE: [&str; 5] = ["id:0", "id:1", "id:2", "id:3", "id:4"];
@@ -63,6 +62,7 @@ fn the_other_branches_have_the_row_and_a_replay_brings_it_into_the_one_that_fail
     for made in ["data", "dlq", "out"] {
         fs::remove_dir_all(place.path().join(made)).expect("it can be begun again");
     }
+    edit(&place, "12 / (", "12 // (");
     let (ok, said) = run(&place, "run -f pipeline.yaml --data-dir data");
     assert!(ok && said.contains("division-by-zero 1"), "{said}");
     assert_eq!(
@@ -73,7 +73,7 @@ fn the_other_branches_have_the_row_and_a_replay_brings_it_into_the_one_that_fail
     let (ok, said) = run(&place, REPLAY);
     assert!(ok, "{said}");
     assert_eq!(ids(&place, "some").len(), 3, "it has failed again");
-    mend(&place);
+    edit(&place, "12 // (id - 3) < 0", "id < 4");
     let (ok, said) = run(&place, REPLAY);
     assert!(ok && said.contains("1 dead letters re-enter"), "{said}");
     assert_eq!(
@@ -88,7 +88,10 @@ fn the_other_branches_have_the_row_and_a_replay_brings_it_into_the_one_that_fail
 fn a_letter_of_the_first_release_goes_into_all_branches_for_it_has_taken_none() {
     let place = released();
     assert_eq!((ids(&place, "all").len(), ids(&place, "some").len()), (4, 3));
-    mend(&place);
+    let (ok, said) = run(&place, "run -f pipeline.yaml --data-dir data");
+    assert!(!ok && said.contains("defaults-changed") && said.contains("dialect: datafusion"), "{said}");
+    edit(&place, "spec:\n", "spec:\n  dialect: datafusion\n");
+    edit(&place, "12 / (id - 3) < 0", "id < 4");
     let (ok, said) = run(&place, REPLAY);
     assert!(ok, "{said}");
     assert_eq!(
@@ -103,8 +106,8 @@ fn the_limit_of_dead_letters_counts_rows_that_fail_and_not_how_often() {
     let write = |limit: f64| {
         let text = format!(
             "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: twice}}\nspec:\n  mode: job\n  source:\n    name: numbers\n    \
-             generator: {{rows: 3000}}\n  steps:\n    - select: [id]\n  sinks:\n    - name: a\n      when: 1 / (id % 5 / 3) > 0\n      \
-             blackhole: {{}}\n    - name: b\n      when: 2 / (id % 5 / 3) > 0\n      blackhole: {{}}\n  dlq: {{maxRatio: {limit}}}\n"
+             generator: {{rows: 3000}}\n  steps:\n    - select: [id]\n  sinks:\n    - name: a\n      when: 1 // (id % 5 // 3) > 0\n      \
+             blackhole: {{}}\n    - name: b\n      when: 2 // (id % 5 // 3) > 0\n      blackhole: {{}}\n  dlq: {{maxRatio: {limit}, ratioOf: input}}\n"
         );
         fs::write(place.path().join("p.yaml"), text).expect("the manifest can be written");
     };

@@ -27,7 +27,7 @@ impl Case {
         let at = self.folder.path().display();
         let text = format!(
             "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: p}}\nspec:\n  mode: job\n  parallelism: 2\n  \
-             source:\n    name: in\n    file: {{path: '{at}/in.ndjson'}}\n    \
+             laterRuns: incremental\n  source:\n    name: in\n    file: {{path: '{at}/in.ndjson'}}\n    \
              schema: {{id: int64, t: timestamp, v: string}}\n    eventTime: {{column: t, allowedLateness: 1h}}\n  \
              steps: {steps}\n  sink: {{name: out, file: {{path: '{at}/out.ndjson'}}}}\n  \
              dlq: {{path: '{at}/dlq', maxRatio: 1.0{dlq}}}\n"

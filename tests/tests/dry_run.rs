@@ -18,7 +18,7 @@ pub(crate) fn from_lines(lines: &str, source: &str, keys: &str) -> Rig {
 
 #[test]
 fn it_shows_rows_and_dead_letters_and_leaves_nothing() {
-    let keys = "mode: job\nparallelism: 3\ndlq: {maxRatio: 1.0, path: dead}\nsteps: [{compute: {n: 6 / n}}]";
+    let keys = "mode: job\nparallelism: 3\ndlq: {maxRatio: 1.0, path: dead}\nsteps: [{compute: {n: 6 // n}}]";
     let rig = from_lines("{\"n\":1}\nbroken\n{\"n\":0}\n{\"n\":2}\n", "schema: {n: int64}", keys);
     let all = dry_run_report(&rig, &[]);
     assert_eq!(all["sinks"], json!([{"name": "out", "count": 2, "rows": [{"n": 6}, {"n": 3}]}]));

@@ -1,4 +1,4 @@
-//! Later runs of jobs with joins and reports. `tests/sequences/jobs.py` compares random sequences with DuckDB.
+//! Later runs of incremental jobs with joins and reports. `tests/sequences/jobs.py` compares random sequences with DuckDB.
 
 use std::fs;
 use std::path::Path;
@@ -31,7 +31,8 @@ impl Job {
 
     fn edit(&self, spec: &str) {
         let head = "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {name: p}";
-        self.put("p.yaml", &format!("{head}\nspec: {{mode: job, {spec}}}\n"));
+        let later_runs = if spec.contains("laterRuns") { "" } else { "laterRuns: incremental, " };
+        self.put("p.yaml", &format!("{head}\nspec: {{mode: job, {later_runs}{spec}}}\n"));
     }
 
     fn rows(&self) -> String {
@@ -102,6 +103,9 @@ fn a_job_of_an_earlier_release_keeps_its_report_until_a_reset() -> Result<()> {
             .status()?
             .success()
     );
+    job.run(&[], "defaults-changed", ",2 Oslo,1");
+    let manifest = fs::read_to_string(job.0.path().join("p.yaml"))?;
+    job.put("p.yaml", &manifest.replace("spec:\n", "spec:\n  laterRuns: incremental\n"));
     job.run(&[], "", ",2 Oslo,1");
     job.put("sales-2.csv", "shop,n\na,4\n");
     job.run(&[], "later-run-refused", ",2 Oslo,1");
@@ -152,7 +156,7 @@ fn a_late_match_of_an_appended_row_stops_the_job_unless_it_is_lenient() {
 #[test]
 fn failed_results_count_as_a_share_of_the_results() {
     let later = format!("{TOTALS}, {{validate: {{rules: {{small: total < 9}}}}, parallelism: 3}}");
-    for steps in [TOTALS.replace("sum(n)", "sum(n) / (max(n) - 1)"), later] {
+    for steps in [TOTALS.replace("sum(n)", "sum(n) // (max(n) - 1)"), later] {
         let job = Job::new(&report(APPEND).replace(TOTALS, &steps));
         job.put("sales-2.csv", &format!("shop,n\n{}", "a,1\n".repeat(200)));
         job.run(&[], "1 of 2 results failed", "b,2");
@@ -209,6 +213,7 @@ fn no_row_is_replayed_apart_into_a_report_that_the_next_run_replaces() {
 #[test]
 fn an_edit_of_the_source_erases_no_value_that_a_step_holds() {
     let spec = report(REPLACE).replace(TOTALS, "{top: {key: [shop], orderBy: [shop], limit: 1}}");
+    let spec = spec.replace("*.csv'", "*.csv', requireColumns: false");
     let job = Job::new(&spec);
     job.run(&[], "", "a,1 b,2");
     fs::remove_file(job.0.path().join("sales-1.csv")).expect("it is deleted");

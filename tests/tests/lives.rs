@@ -321,7 +321,8 @@ fn a_renamed_pipeline_is_warned_of_and_starting_over_works_as_advised() {
     }
     assert!(!place.ok("run renamed.yaml").contains("rows-again"), "only before its first commit");
 
-    place.manifest(9, "single/all.ndjson");
+    let single = text.replace("path: out,", "path: single/all.ndjson,") + "  laterRuns: incremental\n";
+    fs::write(place.path("p.yaml"), single).expect("the manifest can be written");
     place.ok("run p.yaml --data-dir lost");
     fs::remove_dir_all(place.path("lost")).expect("the data directory");
     fs::remove_file(place.path("single/all.ndjson")).expect("the output");

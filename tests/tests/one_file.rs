@@ -32,7 +32,8 @@ impl Job {
     fn command(&self, verb: &str, steps: &str, path: &str, flags: &[&str]) -> Command {
         let text = format!(
             "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: one}}\nspec:\n  mode: job\n  parallelism: 1\n  \
-             checkpoint: {{interval: 100ms}}\n  source: {{name: rows, generator: {{rows: {ROWS}, rowsPerSecond: 2000}}}}\n  \
+             laterRuns: incremental\n  checkpoint: {{interval: 100ms}}\n  \
+             source: {{name: rows, generator: {{rows: {ROWS}, rowsPerSecond: 2000}}}}\n  \
              steps: [{steps}]\n  sink: {{name: out, file: {{path: '{}'}}}}\n",
             self.path(path).display()
         );

@@ -71,7 +71,7 @@ fn the_rest_of_a_split_is_what_no_branch_takes() {
 fn a_row_that_fails_in_a_condition_is_not_taken_for_the_rest() {
     let folder = tempfile::tempdir().expect("a folder");
     let here = folder.path();
-    let fails = "    - {name: a, when: 10 / (n - 4) > 4, file: {path: out/a.csv}}\n";
+    let fails = "    - {name: a, when: 10 // (n - 4) > 4, file: {path: out/a.csv}}\n";
     let (code, said) = run(here, "[]", &format!("{fails}{REST}"));
     assert_eq!(code, Some(0), "{said}");
     assert_eq!((numbers(here, "a.csv"), numbers(here, "rest.csv")), (vec![5, 6], vec![0, 1, 2, 3, 7, 8, 9]));

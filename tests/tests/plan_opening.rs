@@ -9,7 +9,7 @@ const NO_REMOVAL: &str = "No removal of earlier output is planned.";
 
 fn define(folder: &Path, spec: &str) {
     let manifest = format!(
-        "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: p}}\nspec:\n  edition: 2\n  \
+        "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: p}}\nspec:\n  \
          source: {{name: sales, file: {{path: sales.csv}}}}\n  \
          sink: {{name: out, file: {{path: archive, format: csv}}}}\n  {spec}\n"
     );

@@ -62,7 +62,7 @@ fn joining_every_source_asks_for_from() {
 #[test]
 fn only_a_source_that_declares_local_times_gets_them() {
     let text = pipeline("    - filter: placed >= TIMESTAMP '2026-01-15 00:00:00'")
-        .replace("mode: job", "mode: job\n  laterRuns: rebuild")
+        .replace("mode: job", "mode: job\n  laterRuns: rebuild\n  dialect: datafusion")
         .replace("out.csv", "out.csv, options: {existing: replace}");
     let objects = parse(&text).objects;
     let pushed = |catalog: &Catalog| {

@@ -122,7 +122,7 @@ impl Manifest {
         let (root, extension) = (root.display(), self.format.extension());
         // Back-to-back epochs would take one file each.
         let interval = if self.busy { interval * 20 } else { *interval };
-        let mode = if self.kind == Kind::Job { "job" } else { "streaming" };
+        let mode = if self.kind == Kind::Job { "job\n  laterRuns: incremental" } else { "streaming" };
         let follow = self.kind == Kind::Follow;
         let event_time =
             if self.remembers { "\n      eventTime: {column: t, idleTimeout: 100ms}" } else { "" };

@@ -11,8 +11,8 @@ use conveyor_expr::Expr;
 use conveyor_expr::dialect::{Dialect, Translator};
 use conveyor_model::facts::SqlDialect;
 
-const START: &str = "# Functions\n\nEvery step, condition, query and correction can call these functions, in both editions. The results are those of scripts and of\n\
-    edition 2. See also the [aggregate functions](steps/aggregate.md), and [`now()` and `current_date`](../sql.md#days-and-times).\n";
+const START: &str = "# Functions\n\nEvery step, condition, query and correction can call these functions. The results are those of the default dialect.\n\
+    See also the [aggregate functions](steps/aggregate.md), and [`now()` and `current_date`](../sql.md#days-and-times).\n";
 
 pub(super) fn page() -> Result<String> {
     let (mut text, mut left) = (START.to_owned(), conveyor_expr::function_list());

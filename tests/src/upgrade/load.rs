@@ -25,6 +25,8 @@ const PACE: usize = 400;
 const COMMITS: u64 = 3;
 
 /// Applies all of them, and waits until each has committed something.
+///
+/// `edition: 2` gives the previous release the same defaults.
 pub(super) fn apply(cluster: &Cluster, folder: &Path) -> Result<()> {
     for name in PIPELINES {
         let output = folder.join(name).display().to_string();
@@ -37,11 +39,16 @@ pub(super) fn apply(cluster: &Cluster, folder: &Path) -> Result<()> {
                 &format!("    - rate_limit: {{rowsPerSecond: {PACE}, burst: 100}}\n    - validate:"),
                 1,
             )
-            .replacen("spec:\n", &format!("spec:\n  placement: {{spread: {}}}\n", *name == "spread"), 1);
+            .replacen(
+                "spec:\n",
+                &format!("spec:\n  edition: 2\n  placement: {{spread: {}}}\n", *name == "spread"),
+                1,
+            );
         write_and_apply(cluster, folder, name, &text)?;
     }
     let steady = format!(
-        "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: {STEADY}}}\nspec:\n  checkpoint: {{interval: 100ms}}\n  \
+        "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: {STEADY}}}\nspec:\n  edition: 2\n  \
+         checkpoint: {{interval: 100ms}}\n  \
          sources: [{{name: bids, generator: {{kind: nexmark-bid, rows: 100000000, rowsPerSecond: 200, seed: 1}}}}]\n  \
          sinks: [{{name: out, blackhole: {{}}}}]\n"
     );

@@ -144,7 +144,8 @@ fn a_job_that_has_finished_tells_what_it_did_and_its_name_is_remembered() {
         Cluster::start(&Options { routers: 1, sidecars: 1, ..Options::default() }, at).expect("a cluster");
     let text = std::fs::read_to_string(manifest(at, 3)).expect("a manifest");
     let job = at.join("job.yaml");
-    std::fs::write(&job, text.replace("spec:\n", "spec:\n  mode: job\n")).expect("a manifest");
+    std::fs::write(&job, text.replace("spec:\n", "spec:\n  mode: job\n  onReset: keep\n"))
+        .expect("a manifest");
     cluster.apply(&job).expect("the pipeline is taken");
     cluster.wait_phase("strict", "finished").expect("it ends");
     let counted = |c: &Cluster| {
@@ -366,7 +367,9 @@ fn whoever_waits_is_told_once_it_is_so_or_why_it_is_not() {
     let taken = manifest(at, 1);
     std::fs::write(at.join("taken.ndjson"), "somebody's\n").expect("a file");
     let text = std::fs::read_to_string(&taken).expect("a manifest");
-    let job = text.replace("spec:\n", "spec:\n  mode: job\n").replace("/out'", "/taken.ndjson'");
+    let job = text
+        .replace("spec:\n", "spec:\n  mode: job\n  laterRuns: incremental\n")
+        .replace("/out'", "/taken.ndjson'");
     std::fs::write(&taken, job).expect("a manifest");
     let line = ["apply", "--reset", "--wait", "1m", "-f", &apply(taken)];
     refused(&cluster, &line, 2, &["target-exists", "nothing was reset"]);

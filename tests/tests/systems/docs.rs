@@ -21,23 +21,6 @@ fn every_command_of_the_docs_runs_as_it_stands() {
 }
 
 #[test]
-fn every_example_pipeline_has_edition_2() {
-    let about_edition_1 = ["docs/editions.md", "docs/upgrading.md"];
-    let mut lacking = Vec::new();
-    for file in files(&["md", "yaml"]).expect("the tree can be listed") {
-        let name = short(&file);
-        let is_example = name.ends_with(".md") || name.starts_with("examples/");
-        if is_example && !about_edition_1.contains(&name.as_str()) {
-            let text = std::fs::read_to_string(&file).expect("a file of text");
-            if text.matches("\nkind: Pipeline\n").count() > text.matches("edition: 2").count() {
-                lacking.push(name);
-            }
-        }
-    }
-    assert!(lacking.is_empty(), "a pipeline lacks `edition: 2` in {lacking:?}");
-}
-
-#[test]
 fn every_example_has_a_test_that_passes() {
     let all = files(&["yaml"]).expect("the tree can be listed");
     let is_example =

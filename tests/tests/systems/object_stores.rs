@@ -377,7 +377,7 @@ fn what_is_too_large_to_be_copied_in_one_request_is_published_all_the_same() {
                 "",
                 &format!("s3://flow/{name}"),
                 "",
-            );
+            ) + "  laterRuns: incremental\n";
             let done = run(&write(&data, "p.yaml", &text), |command| {
                 server.reach_at(command, &endpoint);
             });

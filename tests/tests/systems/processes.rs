@@ -37,7 +37,7 @@ fn a_python_step_is_restarted_and_does_not_outlive_conveyor() {
     std::fs::write(rig.path("note.py"), FUNCTION).expect("a file");
     rig.manifest(
         "source: {name: in, generator: {rows: 100000000, rowsPerSecond: 5000}}
-steps: [{python: {file: note.py, function: note}, parallelism: 2}]
+steps: [{python: {file: note.py, function: note, per: indexed-batch}, parallelism: 2}]
 sink: {name: out, blackhole: {}}",
     );
     let at_least = |count: usize| {
@@ -84,7 +84,6 @@ def first(row):
 kind: Pipeline
 metadata: {name: piped}
 spec:
-  edition: 2
   mode: job
   source: {name: in, stdin: {format: csv}, schema: {id: int64}}
   steps: [{python: {file: first.py, function: first, per: row}}]

@@ -81,7 +81,8 @@ fn after_a_reset_the_letters_of_the_new_life_are_replayed_and_no_others() {
         let text = format!(
             "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: numbers}}\nspec:\n  mode: job\n  source:\n    name: numbers\n    \
              file: {{path: '{folder}/numbers.csv', format: csv}}\n    schema: {{n: int64}}\n  steps:\n    - {{name: large, validate: {{rules: \
-             {{large: n > {least}}}}}}}\n  sink:\n    name: out\n    file: {{path: '{folder}/{sink}.ndjson'}}\n  dlq: {{maxRatio: 1.0}}\n"
+             {{large: n > {least}}}}}}}\n  sink:\n    name: out\n    file: {{path: '{folder}/{sink}.ndjson'}}\n  dlq: {{maxRatio: 1.0}}\n  \
+             laterRuns: incremental\n"
         );
         std::fs::write(&manifest, text).expect("the manifest can be written");
     };

@@ -30,7 +30,7 @@ fn manifest(folder: &Path) -> std::path::PathBuf {
     let text = format!(
         "apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: guarded}}\nspec:\n  mode: job\n  source:\n    \
          name: in\n    file: {{path: '{0}/in.csv', format: csv}}\n    schema: {{a: int64}}\n  \
-         steps: [{{filter: 6 / a > 1}}]\n  dlq: {{maxRatio: 1}}\n  sink:\n    name: out\n    \
+         steps: [{{filter: 6 // a > 1}}]\n  dlq: {{maxRatio: 1}}\n  sink:\n    name: out\n    \
          file: {{path: '{0}/out', format: ndjson}}\n",
         folder.display()
     );

@@ -208,7 +208,7 @@ fn check_sql(cluster: &Cluster) {
 }
 
 fn check_taps_and_permissions(cluster: &Cluster) {
-    let spec = "mode: job, source: {name: in, generator: {rows: 100000000, rowsPerSecond: 50}}, \
+    let spec = "mode: job, laterRuns: incremental, source: {name: in, generator: {rows: 100000000, rowsPerSecond: 50}}, \
                 steps: [{name: check, validate: {rules: {even: id % 2 = 0}}}], sink: {name: out, file: {path: one.csv}}";
     apply(cluster, "live", spec);
     let graph = send(cluster, "admin", "live/graph", None).expect("a graph");

@@ -18,7 +18,7 @@ use crate::start::Caller;
 pub(super) const LAST: Epoch = Epoch(5);
 pub(super) const LIFE: &str = "ours";
 
-/// By default, the job `orders` has published ten rows in the folder `archive`, and `run` starts it again unchanged.
+/// By default, the incremental job `orders` has published ten rows in the folder `archive`, and `run` starts it again unchanged.
 pub(super) struct Case {
     /// The `spec` of the stored plan.
     pub(super) old: Value,
@@ -43,6 +43,8 @@ impl Default for Case {
     fn default() -> Self {
         let spec = json!({
             "mode": "job",
+            "laterRuns": "incremental",
+            "onReset": "keep",
             "source": {"name": "in", "origin": {"path": "inbox"}},
             "sink": {"name": "out", "target": {"url": "primary", "path": "archive"}},
         });

@@ -25,6 +25,7 @@ ENDLESS = """apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: endless}
 spec:
+  edition: 2
   mode: streaming
   placement: {spread: true}
   checkpoint: {interval: 100ms}
@@ -129,6 +130,7 @@ HOPS = """apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: hops}
 spec:
+  edition: 2
   mode: streaming
   delivery: at_least_once
   placement: {spread: true}
@@ -168,6 +170,7 @@ MANY = """apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: %s}
 spec:
+  edition: 2
   mode: streaming
   sources:
     - name: numbers

@@ -29,7 +29,7 @@ def request(cluster: Cluster, router: int, path: str, body: dict[str, str] | Non
 
 
 def manifest(number: int, streams: bool) -> str:
-    spec = {"mode": "streaming" if streams else "job",
+    spec = {"edition": 2, "mode": "streaming" if streams else "job",
             "source": {"name": "in", "generator": {"rowsPerSecond": 100} if streams else {"rows": 10}},
             "steps": [{"filter": "amount > 10"}, {"compute": {"cents": "amount * 100"}}, {"mask": {"url": "hash"}}],
             "sink": {"name": "out", "blackhole": {}}}

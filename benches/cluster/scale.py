@@ -33,7 +33,7 @@ Json = dict[str, Any]
 
 
 def manifest(name: str, **spec: Any) -> str:
-    return json.dumps({"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": name}, "spec": spec})
+    return json.dumps({"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": name}, "spec": {"edition": 2, **spec}})
 
 
 class Cluster:

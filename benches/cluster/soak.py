@@ -77,7 +77,7 @@ def main() -> None:
 
         def apply(n: int) -> str:
             roll = args.roll or ("2m" if args.what == "faults" and n % 2 else None)
-            cluster.apply(ticks(f"s3://soak/out/p{n}/", 1, **({"rollTime": roll} if roll else {})) | {"checkpoint": {}}, name=f"p{n}")
+            cluster.apply(ticks(f"s3://soak/out/p{n}/", 1, **({"rollTime": roll} if roll else {})) | {"edition": 2, "checkpoint": {}}, name=f"p{n}")
             return f"p{n}"
 
         def check(name: str) -> int:

@@ -47,6 +47,7 @@ def manifest(job: Job, folder: pathlib.Path, out: pathlib.Path) -> str:
 kind: Pipeline
 metadata: {{name: job}}
 spec:
+  edition: 2
   mode: job
   sources: [{sources}]
   sink: {{name: out, file: {{path: '{out}/rows', format: {job.format}{partition}}}}}

@@ -25,6 +25,7 @@ class Pipeline:
     def __init__(self, program: Path, rows: int) -> None:
         self.folder, self.rows, self.most, names = fresh(f"changes-{rows}"), rows, 10**9, ["orders", "shops"]
         spec = {
+            "edition": 2,
             "checkpoint": {"interval": "200ms"},
             "sources": [{"name": f"{name}-files", "file": {"path": f"{name}-*.csv"}} for name in names],
             "steps": [*({"name": name, "from": f"{name}-files", "table": {"key": ["id"]}} for name in names), {"sql": QUERY}],

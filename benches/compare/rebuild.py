@@ -29,8 +29,8 @@ def run(program: pathlib.Path, data: pathlib.Path, workload: str, *, rebuilds: b
         shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(exist_ok=True)
     sink = {"name": "out", "file": {"path": f"{folder}/{target}", "format": "parquet"}}
-    spec = {"mode": "job", "source": {"name": "in", "file": {"path": str(data)}}, "steps": [{"sql": query}], "sink": sink}
-    spec |= {"laterRuns": "rebuild"} if rebuilds else {}
+    spec = {"edition": 2, "mode": "job", "source": {"name": "in", "file": {"path": str(data)}}, "steps": [{"sql": query}], "sink": sink}
+    spec |= {"laterRuns": "rebuild" if rebuilds else "incremental"}
     (folder / "p.yaml").write_text(json.dumps({"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": "job"}, "spec": spec}))
     return dict(measure([program, "run", folder / "p.yaml", "--quiet", "--data-dir", folder / "data"]))
 

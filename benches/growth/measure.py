@@ -53,7 +53,7 @@ class Bench:
 
     def pipeline(self, name: str, body: str, mode: str = "job") -> pathlib.Path:
         """Writes a manifest; `body` is YAML below `spec`, with paths relative to the folder."""
-        text = f"apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: {name}}}\nspec:\n  mode: {mode}\n"
+        text = f"apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: {name}}}\nspec:\n  edition: 2\n  mode: {mode}\n"
         path = self.path(f"{name}.yaml")
         path.write_text(text + "".join(f"  {line}\n" for line in body.strip().splitlines()))
         return path

@@ -3,6 +3,7 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: memory}
 spec:
+  edition: 2
   mode: job
   checkpoint: {interval: 1s}
   sources:

@@ -43,7 +43,7 @@ def running(options: argparse.Namespace, manifest: str) -> Iterator[tuple[subpro
 
 def job(options: argparse.Namespace, name: str, step: Step) -> list[str]:
     rows, began = 10 * options.budget * MIB // KEY_BYTES, time.monotonic()
-    with running(options, workload(step, KEY_BYTES, {"rows": rows}, mode="job")) as (child, _):
+    with running(options, workload(step, KEY_BYTES, {"rows": rows}, edition=2, mode="job")) as (child, _):
         assert child.stdout
         summary = child.stdout.read()
         _, status, usage = os.wait4(child.pid, 0)
@@ -56,7 +56,7 @@ def job(options: argparse.Namespace, name: str, step: Step) -> list[str]:
 
 
 def stream(options: argparse.Namespace, name: str, step: Step) -> list[str]:
-    manifest = workload(step, KEY_BYTES, {"rowsPerSecond": 10_000}, mode="streaming", checkpoint={"interval": "10ms"})
+    manifest = workload(step, KEY_BYTES, {"rowsPerSecond": 10_000}, edition=2, mode="streaming", checkpoint={"interval": "10ms"})
     tenths: dict[int, list[tuple[int, int]]] = {}
     with running(options, manifest) as (child, store):
         epoch = 0

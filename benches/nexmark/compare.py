@@ -72,6 +72,8 @@ def referee(*arguments: str | Path) -> str:
 
 
 def run_manifest(options: argparse.Namespace, text: str, out: Path) -> Measured:
+    # The first document is the pipeline.
+    text = text.replace("\nspec:\n", "\nspec:\n  edition: 2\n", 1)
     (out / "pipeline.yaml").write_text(text.replace("path: out/nexmark", f"path: {out}"))
     command = [options.conveyorctl, "run", out / "pipeline.yaml", "--data-dir", out / "state", "--parallelism", options.parallelism]
     used = harness.measure(["sh", "-c", 'exec "$@" -q -o json > "$0"', out / "summary.json", *command])

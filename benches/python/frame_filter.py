@@ -36,7 +36,7 @@ def seconds(work: Callable[[], object]) -> float:
 
 def command(file: Path) -> float:
     with tempfile.TemporaryDirectory() as folder:
-        pipeline = conveyor.Pipeline("p", mode="job").source("in", file={"path": file}).filter(CONDITION)
+        pipeline = conveyor.Pipeline("p", edition=2, mode="job").source("in", file={"path": file}).filter(CONDITION)
         Path(folder, "p.yaml").write_text(pipeline.sink("out", file={"path": "out", "format": "ipc"}).to_yaml())
         return seconds(lambda: subprocess.run([conveyor.binary(), "run", "-q", "p.yaml"], cwd=folder, check=True))
 
@@ -45,7 +45,7 @@ def package(frame: object, expected: int, parallelism: int) -> tuple[float, floa
     """The seconds of `run`, those including `table`, and how far the peak of resident memory rose during `run`."""
     Path("/proc/self/clear_refs").write_text("5")
     before, start = mebibytes("VmRSS"), time.perf_counter()
-    result = conveyor.Pipeline("p", mode="job").source("in").filter(CONDITION).sink("out").run(inputs={"in": frame}, outputs=["out"], parallelism=parallelism)
+    result = conveyor.Pipeline("p", edition=2, mode="job").source("in").filter(CONDITION).sink("out").run(inputs={"in": frame}, outputs=["out"], parallelism=parallelism)
     ran, rise = time.perf_counter() - start, mebibytes("VmHWM") - before
     assert len(result.table("out")) == expected
     return ran, time.perf_counter() - start, rise

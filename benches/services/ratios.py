@@ -25,7 +25,7 @@ KERNELS = pathlib.Path(__file__).resolve().parent / "kernels.py"
 
 def run(conveyorctl: pathlib.Path, folder: pathlib.Path, **spec: Any) -> float:
     """Runs a job from the beginning, and returns its seconds."""
-    manifest = {"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": "bench"}, "spec": {"mode": "job", **spec}}
+    manifest = {"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": "bench"}, "spec": {"edition": 2, "mode": "job", **spec}}
     (folder / "pipeline.yaml").write_text(json.dumps(manifest))
     shutil.rmtree(folder / "data", ignore_errors=True)
     wall = measure([conveyorctl, "run", folder / "pipeline.yaml", "--data-dir", folder / "data"])["wall"]

@@ -43,7 +43,7 @@ def measure(port: int, folder: Path, query: str, key: str, rounds: int) -> list[
         client.command(f"CREATE TABLE t ENGINE = MergeTree ORDER BY {key} SETTINGS non_replicated_deduplication_window = 10000 EMPTY AS {query}")
         job, began = rigs.Pipeline(folder / str(turn)), time.monotonic()
         if turn % 2:
-            job.define({"file": {"path": str(file)}}, {"clickhouse": {"url": f"http://127.0.0.1:{port}", "table": "t"}}).run()
+            job.define({"file": {"path": str(file)}}, {"clickhouse": {"url": f"http://127.0.0.1:{port}", "table": "t"}}, edition=2).run()
         else:
             client.insert_arrow("t", pyarrow.ipc.open_file(pyarrow.memory_map(str(file))).read_all())
         times.append(time.monotonic() - began)

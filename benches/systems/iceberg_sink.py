@@ -53,7 +53,7 @@ def append(port: int, folder: Path, options: argparse.Namespace) -> Iterator[str
         for turn in range(3 * options.rounds):
             job, lake, began = rigs.Pipeline(folder / f"{name}{turn}"), Lake(port), cpu_seconds()
             if turn % 3 < 2:
-                job.define(source, lake.at() if turn % 3 else {"file": {"path": "out/", "format": "parquet", "compression": "zstd"}}).run()
+                job.define(source, lake.at() if turn % 3 else {"file": {"path": "out/", "format": "parquet", "compression": "zstd"}}, edition=2).run()
             else:
                 rows = pyarrow.ipc.open_file(pyarrow.memory_map(str(file))).read_all()
                 lake.create(rows.schema).append(rows)
@@ -70,7 +70,7 @@ class Stream:
         self.lake, self.job, self.times, self.loaded, self.count = lake, rigs.Pipeline(folder), list[float](), 0.0, 0
         lake.intercept(self.note)
         sink = lake.at(mode="upsert", key=["id"], maintenance={"keepSnapshots": "5s"})
-        self.job.define({"file": {"path": "in/*.ndjson", "pollInterval": "10ms"}}, sink, mode="streaming", checkpoint={"interval": "20ms"}, parallelism=1)
+        self.job.define({"file": {"path": "in/*.ndjson", "pollInterval": "10ms"}}, sink, edition=2, mode="streaming", checkpoint={"interval": "20ms"}, parallelism=1)
 
     def note(self, request: Any, body: bytes) -> Any:
         self.loaded = time.monotonic() if request.command == "GET" else self.loaded
@@ -108,7 +108,7 @@ def commit(port: int, folder: Path, options: argparse.Namespace) -> Iterator[str
     yield "| rows in the table | random keys, ms | the newest keys, ms |\n|---|---|---|"
     for rows in options.rows // 10, options.rows:
         lake, dice, medians = Lake(port), random.Random(1), []
-        rigs.Pipeline(folder / f"load{rows}").define(write_input(folder / "rows.arrow", WORKLOADS["numbers"], rows), lake.at()).run()
+        rigs.Pipeline(folder / f"load{rows}").define(write_input(folder / "rows.arrow", WORKLOADS["numbers"], rows), lake.at(), edition=2).run()
         lake.table().transaction().remove_properties("conveyor.default/case/out").commit_transaction()
         stream = Stream(lake, folder / f"commit{rows}")
         with contextlib.ExitStack() as stack:

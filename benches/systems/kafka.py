@@ -47,6 +47,7 @@ def conveyor(program: Path, folder: Path, brokers: str, target: str, delivery: s
 kind: Pipeline
 metadata: {{name: {target}}}
 spec:
+  edition: 2
   mode: job
   delivery: {delivery}
   checkpoint: {{interval: 1s}}

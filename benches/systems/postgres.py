@@ -63,7 +63,7 @@ class Bench:
 
     def job(self, source: dict[str, object], sink: dict[str, object]) -> Sample:
         manifest, data = self.folder / "bench.yaml", self.folder / "conveyor"
-        spec = {"mode": "job", "source": {"name": "in", **source}, "sink": {"name": "out", **sink}}
+        spec = {"edition": 2, "mode": "job", "source": {"name": "in", **source}, "sink": {"name": "out", **sink}}
         manifest.write_text(json.dumps({"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": "bench"}, "spec": spec}))
         shutil.rmtree(data, ignore_errors=True)
         return harness.measure([self.conveyorctl, "run", manifest, "--data-dir", data])

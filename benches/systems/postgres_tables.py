@@ -23,7 +23,7 @@ def measure(conveyorctl: Path, folder: Path, url: str, tables: int, rows: int) -
     """Runs one job for the snapshot, and one for an update of every row."""
     source = {"url": url, "password": {"secret": {"env": "PGPASSWORD"}}, "tables": ["public.*"]}
     sink = {"path": f"{folder}/out/", "format": "ndjson"}
-    spec = {"mode": "job", "source": {"name": "in", "postgres": source}, "sink": {"name": "out", "file": sink}}
+    spec = {"edition": 2, "mode": "job", "source": {"name": "in", "postgres": source}, "sink": {"name": "out", "file": sink}}
     manifest = folder / "bench.yaml"
     manifest.write_text(json.dumps({"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": "bench"}, "spec": spec}))
     create = f"CREATE TABLE {{table}} ({COLUMNS}, PRIMARY KEY (id)); INSERT INTO {{table}} {ROWS.format(rows)}"

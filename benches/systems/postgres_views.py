@@ -44,7 +44,7 @@ class Bench:
         """Starts from nothing. By default the query is a result."""
         shutil.rmtree(self.folder / "run", ignore_errors=True)
         self.database.execute("DROP TABLE IF EXISTS result, conveyor_ledger; SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
-        spec = {"sources": [{"name": "in", **self.postgres()}], "steps": [{"sql": query}],
+        spec = {"edition": 2, "sources": [{"name": "in", **self.postgres()}], "steps": [{"sql": query}],
                 "sink": self.postgres(table="result", mode="changes", key=["k"]), **spec}
         manifest = self.folder / "bench.yaml"
         manifest.write_text(json.dumps({"apiVersion": "etl.router/v1", "kind": "Pipeline", "metadata": {"name": "bench"}, "spec": spec}))

@@ -35,7 +35,7 @@ def one_side(queue: Any, file: Path, rows: int, bare: str | None) -> dict[str, f
     }
     for verb, (words, *ends) in work.items():
         job, began = rigs.Pipeline(file.parent / f"{queue.name}-{verb}"), time.monotonic()
-        running = subprocess.Popen([bare, source["url"], queue.name, *words]) if bare else job.define(*ends).start()
+        running = subprocess.Popen([bare, source["url"], queue.name, *words]) if bare else job.define(*ends, edition=2).start()
         assert running.wait() == 0
         seconds[verb] = time.monotonic() - began
         assert bare or f" {rows} " in job.log(), job.log()

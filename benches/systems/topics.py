@@ -9,7 +9,7 @@ from pathlib import Path
 
 
 def run(folder: Path, name: str, source: str, sink: str) -> str:
-    spec = f"{{mode: job, source: {{name: in, {source}}}, sink: {{name: out, {sink}}}}}"
+    spec = f"{{edition: 2, mode: job, source: {{name: in, {source}}}, sink: {{name: out, {sink}}}}}"
     (folder / "job.yaml").write_text(f"apiVersion: etl.router/v1\nkind: Pipeline\nmetadata: {{name: {name}}}\nspec: {spec}\n")
     began = time.monotonic()
     process = subprocess.Popen([Path(sys.argv[1]).resolve(), "run", "job.yaml"], cwd=folder)

@@ -3,6 +3,7 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: w1}
 spec:
+  edition: 2
   mode: job
   checkpoint: {interval: {interval}}
   sources:

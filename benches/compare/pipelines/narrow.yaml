@@ -3,6 +3,7 @@ apiVersion: etl.router/v1
 kind: Pipeline
 metadata: {name: narrow}
 spec:
+  edition: 2
   mode: job
   checkpoint: {interval: {interval}}
   source: {file: {path: '{events}'}}

@@ -140,6 +140,11 @@ impl Node {
         conveyor_store::dlq::place(&data.store_place()?, plan)
     }
 
+    /// The location of its store.
+    pub fn store_place(&self) -> &StoreLocation {
+        &self.place
+    }
+
     /// The location of a plan's dead letters.
     pub fn letters_place(&self, plan: &Plan) -> Result<StoreLocation> {
         conveyor_store::dlq::place(&self.place, plan)
@@ -278,17 +283,7 @@ impl Node {
     /// the same manifest, and is not needed for a reset.
     pub async fn known(&self, new: &Plan, reset: bool) -> Result<(PipelineState, Option<Plan>)> {
         let state = self.log.read(&new.pipeline).await?.unwrap_or_default();
-        let Some(reference) = &state.plan else { return Ok((state, None)) };
-        let old = match self.store.get_plan(reference).await {
-            Err(lost) if lost.kind() == Kind::Corrupt => {
-                let same = self.store.is_same_plan(Some(reference), new).await?;
-                if !same && !reset {
-                    return Err(lost.in_pipeline(&new.pipeline));
-                }
-                same.then(|| new.clone())
-            }
-            old => Some(old?),
-        };
+        let old = self.store.plan_to_replace(state.plan.as_ref(), new, reset).await?;
         Ok((state, old))
     }
 
@@ -297,30 +292,24 @@ impl Node {
     /// # Errors
     /// If another process registered one in between.
     pub async fn put_plan(&self, plan: &Plan, expect_version: u64) -> Result<u64> {
-        self.propose_plan(plan, expect_version, false).await
-    }
-
-    /// Registers a plan that differs from the current one, and resets the pipeline in the same entry of the log.
-    /// So the reset never holds for the targets of the earlier plan, not even after a crash.
-    ///
-    /// # Errors
-    /// As [`Node::put_plan`].
-    pub async fn put_plan_and_reset(&self, plan: &Plan, expect_version: u64) -> Result<u64> {
-        self.propose_plan(plan, expect_version, true).await
-    }
-
-    async fn propose_plan(&self, plan: &Plan, expect_version: u64, reset: bool) -> Result<u64> {
         let current = self.log.read(&plan.pipeline).await?.and_then(|state| state.plan);
         let reference = self.store.replace_plan(current.as_ref(), plan).await?;
         let at_us = SystemClock::new().wall_us();
         let pipeline = plan.pipeline.clone();
-        let command =
-            Command::PutPlan { pipeline, plan: reference, expect_version, expect_epoch: None, reset, at_us };
-        match self.log.propose(command).await? {
+        let command = Command::PutPlan { pipeline, plan: reference, expect_version, expect_epoch: None, reset: false, at_us };
+        self.propose_plan(&plan.pipeline, command).await
+    }
+
+    /// Proposes a `PutPlan`, and returns the plan's version.
+    ///
+    /// # Errors
+    /// If the log refuses it.
+    pub async fn propose_plan(&self, id: &PipelineId, put: Command) -> Result<u64> {
+        match self.log.propose(put).await? {
             Outcome::PlanVersion(version) => Ok(version),
             Outcome::Refused(why) => {
                 Err(Error::runtime(codes::PLAN_REFUSED, format!("the log refused the plan: {why}"))
-                    .in_pipeline(&plan.pipeline))
+                    .in_pipeline(id))
             }
             other => {
                 Err(Error::runtime(codes::LOG_ANSWER, format!("the log answered PutPlan with {other:?}")))

@@ -47,6 +47,22 @@ impl Store {
         Ok(!matches!(self.compare_plan(current, plan).await?, Replacement::Edited))
     }
 
+    /// The plan at `current`, which `new` is to replace. If it is lost or damaged, `new` stands for it if it is the same plan. A reset needs none.
+    ///
+    /// # Errors
+    /// Otherwise those of [`Self::get_plan`].
+    pub async fn plan_to_replace(&self, current: Option<&ManifestRef>, new: &Plan, is_reset: bool) -> Result<Option<Plan>> {
+        let Some(reference) = current else { return Ok(None) };
+        match self.get_plan(reference).await {
+            Err(lost) if lost.kind() == Kind::Corrupt => match self.is_same_plan(current, new).await? {
+                true => Ok(Some(new.clone())),
+                false if is_reset => Ok(None),
+                false => Err(lost.in_pipeline(&new.pipeline)),
+            },
+            read => read.map(Some),
+        }
+    }
+
     /// Reads a plan and checks its hash.
     ///
     /// # Errors

@@ -119,7 +119,10 @@ async fn in_cluster(
     storage.check_store()?;
     check_folder(&storage, plan, registry)?;
     let stored = conveyor_store::plan_from_json(client.plan(&plan.pipeline).await?.value.plan).ok();
-    let plan = &aligned(stored.as_ref(), plan.clone());
+    let mut plan = aligned(stored.as_ref(), plan.clone());
+    // The cluster may have processes that read no newer format.
+    plan.format = stored.map_or(plan.format, |stored| stored.format);
+    let plan = &plan;
     let name = client.cluster().await?.value.cluster;
     let folder: String = name.chars().map(|c| if c.is_alphanumeric() { c } else { '_' }).collect();
     let own = storage.own();

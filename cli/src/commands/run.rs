@@ -92,7 +92,7 @@ pub(super) async fn run_job(options: Options<'_>, registry: &Registry) -> Result
         }
         accepted.push(Accepted::check(&node, registry, compiled.plan.clone(), accept).await?);
     }
-    let mut warnings = accept::check_identities(&node, &loaded, registry, args).await?;
+    let mut warnings = accept::check_identities(&node, &loaded, registry, accept).await?;
     options.hide_temporary_file(&mut warnings);
     // These warnings assume that another run may have read the same sources.
     if given.is_none_or(|given| given.frame_in.is_empty()) {

@@ -2,6 +2,8 @@
 
 pub(crate) use conveyor_model::codes::*;
 
+/// A reset reads rows again without the corrections with which they were replayed. (warning)
+pub(crate) const CORRECTIONS_LOST: &str = "corrections-lost";
 /// The job read its input with another parameter default. Run it once with the previous default. (input)
 pub(crate) const DEFAULT_CHANGED: &str = "default-changed";
 /// An earlier release has stored data with other defaults than the manifest has now. Add the settings that the error lists. (input)

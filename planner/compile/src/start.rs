@@ -3,12 +3,14 @@
 //! Each check gathers facts through [`Checks`], and passes them to a pure function that decides. The checks run in order, so a
 //! target is asked only what the earlier decisions have left open.
 
+mod corrections;
 mod input;
 mod redelivery;
 mod removals;
 mod request;
 mod results;
 pub mod savepoint;
+mod sequence;
 mod sink_edits;
 mod stale_targets;
 mod warnings;
@@ -21,11 +23,12 @@ use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{Mode, Plan};
 use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::{Epoch, PipelineId, Result};
-use conveyor_store::Store;
+use conveyor_store::{Store, StoreLocation};
 use futures::future::join_all;
 
 use self::removals::{Orders, Removals};
 use self::request::Request;
+pub use self::sequence::{Checked, Commands, Host, may_be_outdated};
 use crate::answer::if_usable;
 pub use crate::codes::RUN_UNFINISHED;
 use crate::migration::Accept;
@@ -44,7 +47,7 @@ pub enum Caller {
     Server,
 }
 
-/// What the checks need. Only [`Checks::prepare`] changes anything.
+/// What the checks need. Only the sequence of a start and a rollback change anything.
 pub struct Checks<'a> {
     store: &'a Store,
     targets: Targets<'a>,
@@ -65,7 +68,7 @@ pub struct Admitted {
 
 impl Admitted {
     /// Whether the reset is limited to some targets. That record names the last epoch, so the log must refuse the plan after another commit.
-    pub fn has_limited_reset(&self) -> bool {
+    fn has_limited_reset(&self) -> bool {
         self.accept.reset && self.removals.limits_reset()
     }
 }
@@ -167,7 +170,7 @@ impl<'a> Checks<'a> {
     ///
     /// # Errors
     /// Those of the targets and the store.
-    pub async fn prepare(&self, state: &PipelineState, admitted: &Admitted) -> Result<()> {
+    pub(crate) async fn prepare(&self, state: &PipelineState, admitted: &Admitted) -> Result<()> {
         admitted.removals.apply(self, state, &admitted.plan, admitted.accept.reset).await
     }
 
@@ -175,7 +178,7 @@ impl<'a> Checks<'a> {
     ///
     /// # Errors
     /// Those of the log and the store.
-    pub async fn save_before_edit(&self, log: &dyn Log, Admitted { plan, .. }: &Admitted) -> Result<()> {
+    async fn save_before_edit(&self, log: &dyn Log, Admitted { plan, .. }: &Admitted) -> Result<()> {
         let id = &plan.pipeline;
         let mut tried = None;
         while !is_rebuild(plan)
@@ -225,18 +228,27 @@ impl<'a> Checks<'a> {
         redelivery::check(self, request).await
     }
 
-    /// The warnings for a start of `plan`: rows that a reset writes twice, or that an edit does not reach.
+    /// The warnings for a start of `plan`: rows that a reset writes twice, or that an edit does not reach. `place` is that of the store.
     ///
     /// # Errors
     /// The store's errors.
     pub async fn warnings(
         &self,
+        place: &StoreLocation,
         state: &PipelineState,
         old: Option<&Plan>,
         plan: &Plan,
         accept: Accept,
     ) -> Result<Vec<Warning>> {
-        warnings::list(self, self.request(state, old, plan, accept)).await
+        let mut all = Vec::new();
+        if let Some(stored) = old.filter(|stored| !is_rebuild(stored) && state.committed.is_some())
+            && accept.for_plan(self.store, state, old, plan).await?.reset
+        {
+            // Dead letters that cannot be read must not stop a reset.
+            all.extend(corrections::lost_by_reset(place, stored, state).await.ok().flatten());
+        }
+        all.extend(warnings::list(self, self.request(state, old, plan, accept)).await?);
+        Ok(all)
     }
 
     /// The last checkpoint and its plan. `old` is the current plan.

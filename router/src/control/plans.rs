@@ -5,15 +5,16 @@ mod warnings;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use conveyor_api::removals::Removal;
 use conveyor_compile::changed_defaults::EarlierRuns;
-use conveyor_compile::start::Admitted;
+use conveyor_compile::start::{Admitted, Commands, Host, may_be_outdated};
 use conveyor_model::facts::stop::StopCause;
-use conveyor_model::log::{Command, Outcome, Phase, PipelineState, Refusal};
+use conveyor_model::log::{Command, Log, Outcome, Phase, PipelineState, Refusal};
 use conveyor_model::manifest::Manifests as _;
 use conveyor_model::plan::Plan;
 use conveyor_model::rebuild::is_rebuild;
-use conveyor_model::{Epoch, Error, Kind, PipelineId, Positions, Result};
+use conveyor_model::{Error, PipelineId, Positions, Result};
 use conveyor_planner::schemas::Version;
 use conveyor_planner::{Compiled, Diagnostic, Document, PlanDiff};
 use conveyor_store::Store;
@@ -219,7 +220,7 @@ impl Control {
     ) -> Result<(PlanProposal, PipelineState)> {
         let mut retries = 0..3;
         let (state, old, diff) = loop {
-            let (state, old) = self.known(&compiled.plan, accept).await?;
+            let (state, old) = self.checks().current(self.log(), &compiled.plan, accept).await?;
             match migration::diff(&self.0.store, &self.0.registry, &state, old.as_ref(), &compiled.plan).await
             {
                 Err(error) if may_be_outdated(&error) && retries.next().is_some() => {}
@@ -337,71 +338,23 @@ impl Control {
         accept: Accept,
         validate_only: bool,
     ) -> Result<Option<Prepared>> {
-        let id = plan.pipeline.clone();
         if let Some(isolation) = &self.0.isolation {
             isolation.check_plan(&plan, &self.0.registry)?;
         }
         self.set_stored_format(&mut plan).await?;
-        let mut retries = 0..3;
-        let mut may_close_files = !validate_only;
-        let (state, old, admitted, checkpoint_version) = loop {
-            let (state, old) = self.known(&plan, accept).await?;
-            let current = if state.plan.is_some() { state.version } else { 0 };
-            if expect != current {
-                return Err(stale(expect, current).in_pipeline(&id));
-            }
-            // A reset works without that checkpoint, so its error waits until the version is needed.
-            let checkpoint_version = self.checkpoint_version(&id, &state).await;
-            if checkpoint_version.as_ref().is_err_and(may_be_outdated) && retries.next().is_some() {
-                continue;
-            }
-            match self.checks().admit(&state, old.as_ref(), plan.clone(), accept).await {
-                Err(error) if may_be_outdated(&error) && retries.next().is_some() => {}
-                Err(error) => return Err(error),
-                Ok(admitted) => {
-                    // The drain commits a checkpoint, so the checks are repeated.
-                    if let Some(old) = old.as_ref().filter(|_| std::mem::take(&mut may_close_files))
-                        && self.close_files(old, &admitted, &state).await?
-                    {
-                        continue;
-                    }
-                    break (state, old, admitted, checkpoint_version);
-                }
-            }
-        };
-        let (plan, accept) = (&admitted.plan, admitted.accept);
+        let host = Server { control: self, id: &plan.pipeline, expect };
+        let checked = self.checks().check_start(&host, &plan, accept, !validate_only).await?;
         if validate_only {
             return Ok(None);
         }
-        self.checks().prepare(&state, &admitted).await?;
-        self.checks().save_before_edit(self.log(), &admitted).await?;
-        let state = match old.filter(|_| accept.reset) {
-            Some(old) => self.drain_for_reset(&old, state, accept).await?,
-            None => state,
-        };
-        let reference = self.0.store.replace_plan(state.plan.as_ref(), plan).await?;
-        let same = state.plan.as_ref() == Some(&reference);
-        let at_us = self.0.clock.wall_us();
-        let reset = (same && accept.reset).then(|| Command::Reset {
-            pipeline: id.clone(),
-            expect: state.incarnation,
-            expect_version: Some(state.version),
-            at_us,
-        });
-        let put = Command::PutPlan {
-            pipeline: id.clone(),
-            plan: reference,
-            expect_version: if state.plan.is_some() { expect } else { state.version },
-            expect_epoch: Self::plan_for_state(&state, checkpoint_version, &admitted)?,
-            reset: accept.reset && !same,
-            at_us,
-        };
-        let applied = match (same, admitted.stale_targets.is_empty()) {
+        let has_lost_rows = !checked.admitted.stale_targets.is_empty();
+        let Commands { reset, put, version, is_same_plan } = self.checks().commands(&host, checked).await?;
+        let applied = match (is_same_plan, has_lost_rows) {
             (false, _) => Applied::NewPlan,
-            (true, true) => Applied::SamePlan,
-            (true, false) => Applied::AcceptedLoss,
+            (true, false) => Applied::SamePlan,
+            (true, true) => Applied::AcceptedLoss,
         };
-        Ok(Some(Prepared { reset, put, version: state.version + u64::from(!same), applied }))
+        Ok(Some(Prepared { reset, put, version, applied }))
     }
 
     /// Starts a stopped pipeline again after `version` was applied.
@@ -422,29 +375,6 @@ impl Control {
             .await
     }
 
-    /// The committed epoch that determines what a new plan inherits: none, or one from an earlier version.
-    /// Later epochs do not affect that.
-    fn plan_for_state(
-        state: &PipelineState,
-        checkpoint_version: Result<Option<u64>>,
-        admitted: &Admitted,
-    ) -> Result<Option<Epoch>> {
-        if admitted.has_limited_reset() {
-            return Ok(Some(state.committed.as_ref().map_or(Epoch(0), |last| last.epoch)));
-        }
-        if state.plan.is_none() || admitted.accept.reset {
-            return Ok(None);
-        }
-        let Some(committed) = &state.committed else { return Ok(Some(Epoch(0))) };
-        Ok((checkpoint_version? < Some(state.version)).then_some(committed.epoch))
-    }
-
-    /// The plan version of the last checkpoint. Read it before any slow check, because a running pipeline soon deletes that checkpoint.
-    async fn checkpoint_version(&self, id: &PipelineId, state: &PipelineState) -> Result<Option<u64>> {
-        let Some(committed) = &state.committed else { return Ok(None) };
-        Ok(Some(self.0.store.read(id, &committed.manifest).await?.plan_version))
-    }
-
     /// Rolls back to an earlier version's plan, as a new version, and returns that version.
     ///
     /// # Errors
@@ -463,30 +393,41 @@ impl Control {
         plan.forget = Default::default();
         self.put(plan, expect.unwrap_or(current), accept, validate_only).await
     }
+}
 
-    /// A pipeline's state and current plan. A lost or damaged plan object is recreated from the same
-    /// manifest, and is not needed for a reset.
-    async fn known(&self, new: &Plan, accept: Accept) -> Result<(PipelineState, Option<Plan>)> {
-        let mut retries = 0..3;
-        let state = loop {
-            let state = self.log().read(&new.pipeline).await?.unwrap_or_default();
-            // Its first start would be refused.
-            match conveyor_epoch::check_holder(self.0.store.as_ref(), &new.pipeline, &state).await {
-                Err(error) if may_be_outdated(&error) && retries.next().is_some() => {}
-                checked => break checked.map(|()| state)?,
-            }
-        };
-        let old = match self.current_plan(&state).await {
-            Err(lost) if lost.kind() == Kind::Corrupt => {
-                let same = self.0.store.is_same_plan(state.plan.as_ref(), new).await?;
-                if !same && !accept.reset {
-                    return Err(lost);
-                }
-                same.then(|| new.clone())
-            }
-            old => old?,
-        };
-        Ok((state, old))
+/// A server as the host of a start.
+struct Server<'a> {
+    control: &'a Control,
+    id: &'a PipelineId,
+    /// The version that the request expects to be current; 0 for none.
+    expect: u64,
+}
+
+impl Server<'_> {
+    fn check_version(&self, state: &PipelineState) -> Result<()> {
+        let current = if state.plan.is_some() { state.version } else { 0 };
+        if self.expect == current { Ok(()) } else { Err(stale(self.expect, current).in_pipeline(self.id)) }
+    }
+}
+
+#[async_trait]
+impl Host for Server<'_> {
+    fn log(&self) -> &dyn Log {
+        self.control.log()
+    }
+
+    fn check_state(&self, state: &PipelineState) -> Result<()> {
+        self.check_version(state)
+    }
+
+    async fn close_files(&self, stored: &Plan, next: &Admitted, state: &PipelineState) -> Result<bool> {
+        self.control.close_files(stored, next, state).await
+    }
+
+    async fn stop_for_reset(&self, stored: &Plan, state: PipelineState, accept: Accept) -> Result<PipelineState> {
+        let stopped = self.control.drain_for_reset(stored, state, accept).await?;
+        // Another change may have come during the drain.
+        self.check_version(&stopped).map(|()| stopped)
     }
 }
 
@@ -495,9 +436,4 @@ pub(super) fn plan_mismatch(id: &PipelineId) -> Error {
     let why = "the plan no longer matches the saved one: a source or lookup has different columns, or the routers have \
      different settings";
     Error::fenced(codes::PLAN_DIFFERS, why).in_pipeline(id).help("plan again, and review the differences")
-}
-
-/// After its state was read, a pipeline may have deleted that checkpoint, or have started and so claimed its store.
-fn may_be_outdated(error: &Error) -> bool {
-    error.code() == codes::OBJECT_MISSING || error.kind() == Kind::Fenced
 }

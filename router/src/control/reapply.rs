@@ -6,7 +6,7 @@ use conveyor_planner::{Diagnostic, Document, Objects};
 
 use super::Control;
 use super::plans::{Accept, PlanProposal};
-use crate::{instances, renamed};
+use crate::instances;
 
 impl Control {
     /// See [`instances::resolve`].
@@ -22,11 +22,8 @@ impl Control {
         accept: Accept,
     ) -> Result<()> {
         let objects = conveyor_planner::parse_partial(documents, &self.0.registry).objects;
-        let (known, is_accepted) = ((self.log(), self.0.store.as_ref()), accept.state_loss || accept.reset);
-        if planned.version == 0 && !is_accepted {
-            renamed::check(&self.targets(), known, &objects, &planned.plan).await?;
-        }
-        instances::record(known, &self.0.registry, (&objects, &planned.plan), is_accepted).await
+        // The proposal has the warnings already.
+        self.checks().check_identity(self.log(), &objects, &planned.plan, accept).await.map(drop)
     }
 
     /// Warnings about an existing pipeline. Best effort: read errors never block the apply.
@@ -39,7 +36,7 @@ impl Control {
     ) -> Vec<Diagnostic> {
         // A reset is also the way out of a plan that cannot be read.
         let old = self.current_plan(state).await.ok().flatten();
-        let found = self.checks().warnings(state, old.as_ref(), &planned.plan, accept).await.unwrap_or_else(
+        let found = self.checks().warnings(&self.0.place, state, old.as_ref(), &planned.plan, accept).await.unwrap_or_else(
             |error| {
                 tracing::debug!(%error, "the effect of an edit on rows cannot be determined");
                 Vec::new()

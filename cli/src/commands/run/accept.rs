@@ -1,29 +1,25 @@
 //! Checks that plans can take over from earlier runs, and reports the effect on rows, before any change.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use conveyor_api::removals::Removal;
-use conveyor_compile::start::{Admitted, Caller, Checks};
+use conveyor_compile::start::{Admitted, Caller, Checked, Checks, Host};
 use conveyor_compile::targets::Targets;
-use conveyor_compile::{instances, migration, renamed};
+use conveyor_compile::migration;
 use conveyor_engine::{Summary, SystemClock};
 use conveyor_model::connector::Registry;
 use conveyor_model::facts::NodeFact;
-use conveyor_model::log::{Command, Outcome, PipelineState};
+use conveyor_model::log::{Log, Outcome, PipelineState};
 use conveyor_model::manifest::{Manifest, Manifests as _};
 use conveyor_model::plan::{Mode, Plan, SinkPlan};
-use conveyor_model::rebuild::is_rebuild;
 use conveyor_model::sink::Holdings;
-use conveyor_model::{Clock, Epoch, Error, Life, PipelineId, Result};
+use conveyor_model::{Clock, Error, Result};
 use conveyor_planner::{Diagnostic, ObjectKind, StateVerdict};
 use conveyor_router::control::Accept;
-use conveyor_store::dlq::Era;
-use conveyor_store::{DeadLetterReader, Store};
 use futures::future::join_all;
 
 use super::open_files;
-use crate::args::RunArgs;
 use crate::codes;
 use crate::commands::with_flags;
 use crate::manifests::Loaded;
@@ -32,11 +28,7 @@ use crate::output::talk;
 
 /// A plan that may run.
 pub(super) struct Accepted {
-    admitted: Admitted,
-    /// The state that it follows.
-    state: PipelineState,
-    /// Whether committed progress is to be discarded.
-    reset: bool,
+    checked: Checked,
     /// Notes for the user about rows read earlier.
     warnings: Vec<String>,
     effects: Effects,
@@ -65,61 +57,48 @@ impl Accepted {
     /// Checks whether the plan can take over. Its only change is to publish open files that this plan would lose.
     /// Fails if another log owns the store, state would be lost without consent, or a target would refuse a reset.
     pub(super) async fn check(node: &Node, registry: &Registry, plan: Plan, accept: Accept) -> Result<Self> {
-        let id = plan.pipeline.clone();
-        let (mut state, old) = node.known(&plan, accept.reset).await?;
-        let (old, clock) = (old.as_ref(), Arc::new(SystemClock::new()) as Arc<dyn Clock>);
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let targets = Targets { registry, clock: &clock };
         let checks = Checks::new(&node.store, targets, Caller::Run);
+        let host = Local { node, registry, checks: &checks };
+        let checked = checks.check_start(&host, &plan, accept, true).await.map_err(with_flags)?;
 
-        let mut admitted = checks.admit(&state, old, plan.clone(), accept).await.map_err(with_flags)?;
-        if let Some(stored) = old
-            && checks.must_close_files(&state, stored, &admitted).await?
-        {
-            open_files::publish(node, registry, stored, state.version, accept).await?;
-            state = node.current(&id).await?.0;
-            admitted = checks.admit(&state, old, plan, accept).await.map_err(with_flags)?;
-        }
-        let reset = admitted.accept.reset && state.committed.is_some();
-        let effects = Effects {
+        let Checked { state, admitted, .. } = &checked;
+        let old = checked.old.as_ref();
+        let mut effects = Effects {
             missing: Vec::new(),
-            removals: checks.removals(&state, old, &admitted.plan, accept).await?,
+            removals: checks.removals(state, old, &admitted.plan, accept).await?,
             follows_a_run: state.newest_published().is_some(),
         };
-        let mut accepted = Self { state: state.clone(), reset, warnings: Vec::new(), effects, admitted };
-        if !reset && let Some((manifest, before)) = checks.checkpoint(&state, old).await? {
-            let diff = migration::diff(&node.store, registry, &state, old, &accepted.admitted.plan).await?;
-            let changed =
-                diff.states.iter().filter(|s| s.of == ObjectKind::Step && s.verdict != StateVerdict::Keep);
-            accepted.warnings.extend(changed.map(|s| format!("warning: {id}: {}: {}", s.what, s.reason)));
-            accepted.find_missing_outputs(node, &targets, &before, &manifest, &state).await;
-        }
-        if let Some(old) = old.filter(|old| reset && !is_rebuild(old)) {
-            // Dead letters that cannot be read must not stop a reset.
-            accepted.warnings.extend(lost_corrections(node, old, &state).await.ok().flatten());
+        let mut warnings = Vec::new();
+        if !admitted.accept.reset && let Some((manifest, before)) = checks.checkpoint(state, old).await? {
+            // `apply` shows these as part of its diff.
+            let diff = migration::diff(&node.store, registry, state, old, &admitted.plan).await?;
+            let changed = diff.states.iter().filter(|s| s.of == ObjectKind::Step && s.verdict != StateVerdict::Keep);
+            warnings.extend(changed.map(|s| format!("warning: {}: {}: {}", plan.pipeline, s.what, s.reason)));
+            effects.missing = Self::missing_outputs(&admitted.plan, node, &targets, &before, &manifest, state).await;
         }
         if state.committed.is_some() {
-            let Admitted { plan, accept, stale_targets, .. } = &accepted.admitted;
-            let found = checks.warnings(&state, old, plan, *accept).await?;
-            accepted
-                .warnings
-                .extend(found.iter().map(|one| format!("warning: {}\n  = help: {}", one.message, one.help)));
-            accepted.warnings.extend(stale_targets.iter().map(|why| format!("warning: {why}")));
+            let found = checks.warnings(node.store_place(), state, old, &admitted.plan, admitted.accept).await?;
+            warnings.extend(found.iter().map(|one| format!("warning: {}\n  = help: {}", one.message, one.help)));
+            warnings.extend(admitted.stale_targets.iter().map(|why| format!("warning: {why}")));
         }
-        Ok(accepted)
+        Ok(Self { checked, warnings, effects })
     }
 
-    /// Checks what a finished job's targets still hold.
-    async fn find_missing_outputs(
-        &mut self,
+    /// The outputs of a finished job that its targets no longer hold.
+    async fn missing_outputs(
+        plan: &Plan,
         data: &Node,
         targets: &Targets<'_>,
         before: &Plan,
         manifest: &Manifest,
         state: &PipelineState,
-    ) {
+    ) -> Vec<Output> {
+        let mut missing = Vec::new();
         // Unpublished output is published at the next start.
-        if self.admitted.plan.mode != Mode::Job || !is_complete(data, manifest, state).await {
-            return;
+        if plan.mode != Mode::Job || !is_complete(data, manifest, state).await {
+            return missing;
         }
         for (node, mut held) in targets.holdings(before, state).await {
             // The run writes a report again.
@@ -128,7 +107,7 @@ impl Accepted {
             }
             let sink =
                 |plan: &Plan| plan.nodes.iter().find(|n| n.name == node).and_then(|n| n.sink().cloned());
-            let Some(now) = sink(&self.admitted.plan) else { continue };
+            let Some(now) = sink(plan) else { continue };
             let same = sink(before).is_some_and(|old| targets.registry.same_target(&now, &old));
             let written = manifest.totals.get(&node).map_or(0, |counters| counters.rows_out);
             if held.rows + held.gone == 0 && written > 0 {
@@ -150,9 +129,10 @@ impl Accepted {
                         .get(&*of.connector)
                         .is_none_or(|connector| connector.can_read_again(&of.config))
                 });
-                self.effects.missing.push(Output { node, held, is_rereadable });
+                missing.push(Output { node, held, is_rereadable });
             }
         }
+        missing
     }
 
     /// Prints what the start means for rows that were read earlier.
@@ -165,37 +145,48 @@ impl Accepted {
     pub(super) async fn register(self, node: &Node, registry: &Registry) -> Result<(Plan, u64, Effects)> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let checks = Checks::new(&node.store, Targets { registry, clock: &clock }, Caller::Run);
-        checks.prepare(&self.state, &self.admitted).await?;
-        checks.save_before_edit(node.log.as_ref(), &self.admitted).await?;
-        let plan = &self.admitted.plan;
-        let version = if self.reset && !node.store.is_same_plan(self.state.plan.as_ref(), plan).await? {
-            node.put_plan_and_reset(plan, self.state.version).await?
-        } else {
-            if self.reset {
-                reset(node, &plan.pipeline).await?;
+        let plan = self.checked.admitted.plan.clone();
+        let commands = checks.commands(&Local { node, registry, checks: &checks }, self.checked).await?;
+        if let Some(reset) = commands.reset {
+            let outcome = node.log.propose(reset).await?;
+            if outcome != Outcome::Done {
+                let why = format!("the log refused the reset: {outcome:?}");
+                return Err(Error::runtime(codes::RESET_REFUSED, why).in_pipeline(&plan.pipeline));
             }
-            node.put_plan(plan, self.state.version).await?
-        };
-        Ok((self.admitted.plan, version, self.effects))
+        }
+        let version = node.propose_plan(&plan.pipeline, commands.put).await?;
+        Ok((plan, version, self.effects))
     }
 }
 
-/// Warns that a reset reads rows again without the corrections with which they were replayed.
-async fn lost_corrections(node: &Node, plan: &Plan, state: &PipelineState) -> Result<Option<String>> {
-    let reader = DeadLetterReader::open_existing(node.letters_place(plan)?)?;
-    let era = Era::new(&Life::from(state).id, state.forgotten.unwrap_or(Epoch(0)));
-    let all = reader.replayed_corrections(&plan.pipeline, Some(&era)).await?;
-    let rows: u64 = all.iter().map(|(_, rows)| rows).sum();
-    let name =
-        |sql: &Option<String>| sql.as_ref().map_or("edits by hand".to_owned(), |sql| format!("`{sql}`"));
-    let names = Vec::from_iter(BTreeSet::from_iter(all.iter().map(|(note, _)| name(&note.sql)))).join(", ");
-    Ok((rows > 0).then(|| {
-        format!(
-            "warning: {}: the reset reads {rows} corrected rows again without their corrections: {names}\n  \
-             = help: if the input still has the wrong values, those rows fail again; then repeat `dlq replay --correct`",
-            plan.pipeline
-        )
-    }))
+/// This process as the host of a start. It has locked the data directory, so the pipeline is not running.
+struct Local<'a> {
+    node: &'a Node,
+    registry: &'a Registry,
+    checks: &'a Checks<'a>,
+}
+
+#[async_trait]
+impl Host for Local<'_> {
+    fn log(&self) -> &dyn Log {
+        self.node.log.as_ref()
+    }
+
+    fn check_state(&self, _: &PipelineState) -> Result<()> {
+        Ok(())
+    }
+
+    async fn close_files(&self, stored: &Plan, next: &Admitted, state: &PipelineState) -> Result<bool> {
+        let has_rows = self.checks.must_close_files(state, stored, next).await?;
+        if has_rows {
+            open_files::publish(self.node, self.registry, stored, state.version, next.accept).await?;
+        }
+        Ok(has_rows)
+    }
+
+    async fn stop_for_reset(&self, _: &Plan, state: PipelineState, _: Accept) -> Result<PipelineState> {
+        Ok(state)
+    }
 }
 
 /// Whether a run has finished and published all rows. Later runs may have been interrupted before they wrote any.
@@ -215,19 +206,13 @@ pub(super) async fn check_identities(
     node: &Node,
     loaded: &Loaded,
     registry: &Registry,
-    args: &RunArgs,
+    accept: Accept,
 ) -> Result<Vec<Diagnostic>> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    let (targets, known) = (Targets { registry, clock: &clock }, (node.log.as_ref(), node.store.as_ref()));
-    let (is_accepted, mut warnings) = (args.accept_state_loss || args.reset, Vec::new());
-    for plan in loaded.compiled.iter().map(|compiled| &compiled.plan) {
-        // Such a reset is expected to double nothing, but it would not replace the rows of an earlier name.
-        let replaces = is_rebuild(plan) || plan.facts.reset_replaces;
-        warnings.extend(match args.accept_state_loss || args.reset && !replaces {
-            true => renamed::warnings(&targets, Some(known), &loaded.objects, plan).await,
-            false => renamed::check(&targets, known, &loaded.objects, plan).await?,
-        });
-        instances::record(known, registry, (&loaded.objects, plan), is_accepted).await?;
+    let checks = Checks::new(&node.store, Targets { registry, clock: &clock }, Caller::Run);
+    let mut warnings = Vec::new();
+    for compiled in &loaded.compiled {
+        warnings.extend(checks.check_identity(node.log.as_ref(), &loaded.objects, &compiled.plan, accept).await?);
     }
     Ok(warnings)
 }
@@ -240,18 +225,6 @@ pub(super) async fn with_advice(node: &Node, registry: &Registry, plan: &Plan, e
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let checks = Checks::new(&node.store, Targets { registry, clock: &clock }, Caller::Run);
     checks.advise_on_changed_file(node.log.as_ref(), plan, error).await
-}
-
-async fn reset(node: &Node, id: &PipelineId) -> Result<()> {
-    let state = node.log.read(id).await?.unwrap_or_default();
-    let at_us = SystemClock::new().wall_us();
-    let command =
-        Command::Reset { pipeline: id.clone(), expect: state.incarnation, expect_version: None, at_us };
-    match node.log.propose(command).await? {
-        Outcome::Done => Ok(()),
-        other => Err(Error::runtime(codes::RESET_REFUSED, format!("the log refused the reset: {other:?}"))
-            .in_pipeline(id)),
-    }
 }
 
 /// Checks outputs that were missing before a job ran again. One that still has no rows at all is an error.

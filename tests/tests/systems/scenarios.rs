@@ -150,6 +150,11 @@ fn repairs() {
 }
 
 #[test]
+fn starts_under_run_and_apply() {
+    pytest(&["test_starts.py"]);
+}
+
+#[test]
 fn data_of_level_4() {
     pytest(&["test_level_4.py"]);
 }

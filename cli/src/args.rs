@@ -1,6 +1,5 @@
 //! The command line.
 
-pub(crate) mod added;
 mod backup;
 mod cluster;
 pub(crate) mod dlq;
@@ -18,10 +17,12 @@ mod schema;
 mod security;
 mod settings;
 mod sidecar;
+mod sql;
 mod store;
 mod test;
 mod test_service;
 pub(crate) mod trash;
+mod verify;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -44,14 +45,18 @@ pub use self::plan::{
     DoctorArgs, GraphArgs, GraphFormat, LineageArgs, LineageFormat, PlanArgs, PlanFormat, ValidateArgs,
 };
 pub use self::router::RouterArgs;
+use self::savepoint::{OffsetsArgs, SavepointCommand};
 pub use self::schema::SchemaCommand;
 pub use self::security::TlsArgs;
 pub use self::settings::SettingsFile;
 pub use self::sidecar::{Ports, SidecarArgs};
+pub use self::sql::SqlArgs;
 use self::store::parse_store_setting;
 pub use self::store::{StoreSetting, place};
 pub use self::test::TestArgs;
 pub use self::test_service::TestServiceArgs;
+use self::trash::TrashCommand;
+pub use self::verify::{CutoverArgs, VerifyArgs};
 
 /// Moves rows between files, object stores, Kafka, databases, Iceberg, queues and HTTP, and keeps the rows that fail.
 #[derive(Debug, Parser)]
@@ -126,7 +131,7 @@ pub enum Command {
     Doctor(DoctorArgs),
     /// Verifies a copied database, and prepares it for writes.
     #[command(override_usage = "conveyorctl cutover <MANIFEST>... [OPTIONS]")]
-    Cutover(Files),
+    Cutover(CutoverArgs),
     /// Checks that a running service follows Conveyor's service protocol.
     TestService(TestServiceArgs),
     /// Draws a pipeline.
@@ -197,6 +202,25 @@ pub enum Command {
     },
     /// Runs a sidecar: a process that moves a cluster's rows.
     Sidecar(SidecarArgs),
+    /// Runs SQL over files, and prints a table on a terminal or CSV in a pipe.
+    Sql(SqlArgs),
+    /// Compares copied tables and results with their source, and names the keys that differ.
+    #[command(override_usage = "conveyorctl verify <MANIFEST>... [OPTIONS]")]
+    Verify(VerifyArgs),
+    /// Prints the manifest for a pipeline file of Conduit or flow-pipe.
+    Import {
+        /// The file, a folder of such files, or `-` for standard input.
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
+    /// Creates, lists and deletes checkpoints to which a pipeline can return.
+    #[command(subcommand, arg_required_else_help = false)]
+    Savepoint(SavepointCommand),
+    /// Sets the Kafka offsets of a stopped pipeline, after a preview.
+    Offsets(OffsetsArgs),
+    /// Lists, restores and purges the output that rebuilds, resets and rollbacks have removed.
+    #[command(subcommand, arg_required_else_help = false)]
+    Trash(TrashCommand),
     /// Writes manual pages, one for each command.
     #[command(hide = true)]
     Man {
@@ -466,6 +490,35 @@ mod tests {
         assert_eq!(get(&["sources", "--all-namespaces"]), (true, None));
         assert_eq!(get(&["pipelines", "a/b"]), (true, Some("a/b".into())));
         assert_eq!(get(&["orders"]), (false, Some("default/orders".into())));
+    }
+
+    #[test]
+    fn a_rollback_names_either_a_version_or_a_savepoint() {
+        let target = |options: &str| {
+            let line = ["conveyorctl", "rollback", "orders"].into_iter().chain(options.split_whitespace());
+            match Args::try_parse_from(line).ok()?.command {
+                Command::Rollback(args) => Some((args.to, args.rewind.savepoint)),
+                _ => panic!("not a rollback"),
+            }
+        };
+        assert_eq!(target("--to 2 --reset"), Some((Some(2), None)));
+        assert_eq!(target("--savepoint a --accept-duplicates"), Some((None, Some("a".into()))));
+        for wrong in
+            ["", "--reset", "--to 2 --savepoint a", "--accept-duplicates", "--accept-duplicates --reset"]
+        {
+            assert_eq!(target(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn only_a_query_prints_dead_letters_as_csv() {
+        let parse = |line: &str| Args::try_parse_from(line.split(' ')).map(|args| args.command);
+        for (format, expected) in [("csv", (true, Format::Text)), ("json", (false, Format::Json))] {
+            let parsed = parse(&format!("conveyorctl dlq query SQL -o {format}"));
+            let Ok(Command::Dlq(DlqCommand::Query { csv, dlq, .. })) = parsed else { panic!("{parsed:?}") };
+            assert_eq!((csv.is_chosen, dlq.output), expected);
+        }
+        assert!(parse("conveyorctl dlq ls -o csv").is_err());
     }
 
     #[test]

@@ -52,23 +52,18 @@ use conveyor_model::{Clock, Error, Result};
 use conveyor_planner::Diagnostic;
 use conveyor_telemetry::Telemetry;
 
-use crate::args::added::{AddedCommand, CutoverArgs, SqlArgs};
 use crate::args::embedding::Embedding;
-use crate::args::{Args, ClusterArgs, Command, Global};
+use crate::args::{Args, ClusterArgs, Command, Global, SqlArgs};
 use crate::cluster::{Client, context as contexts};
 use crate::manifests::{Failure, Loaded};
 use crate::node::Node;
 use crate::{codes, crash, events, exit, output};
 
 /// Runs the command with these connectors and returns the process's exit code.
-pub async fn execute(args: Args, registry: &Registry) -> u8 {
-    execute_with(args, Embedding::default(), registry).await
-}
-
-pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registry) -> u8 {
+pub(crate) async fn execute(args: Args, more: Embedding, registry: &Registry) -> u8 {
     let global = &args.global;
     let telemetry = telemetry(&args.command);
-    let is_run = matches!(args.command, Command::Run(_));
+    let is_run = is_run(&args.command);
     let done = match args.command {
         Command::New(args) => new::run(global, &args).map_err(Failure::from),
         Command::Run(args) => run::run(global, &args, &more, registry).await,
@@ -76,7 +71,7 @@ pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registr
         Command::Test(args) => test::run(global, args, registry).await,
         Command::Plan(args) => return plan::run(global, &args, &more, registry).await,
         Command::Doctor(args) => doctor::run(&args, registry).await,
-        Command::Cutover(files) => cutover::run(&files, &CutoverArgs::default(), registry).await,
+        Command::Cutover(args) => cutover::run(&args, registry).await,
         Command::TestService(args) => test_service::run(args).await.map_err(Failure::from),
         Command::Graph(args) => graph::run(&args, registry).await,
         Command::Lineage(args) => lineage::run(&args, registry).await,
@@ -95,7 +90,10 @@ pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registr
         Command::Resume(args) => remote::act(global, &args, Action::Resume).await,
         Command::Drain(args) => remote::act(global, &args, Action::Drain).await,
         Command::History(args) => remote::history(&args).await,
-        Command::Rollback(args) => remote::rollback(global, &args).await,
+        Command::Rollback(args) => match args.to {
+            Some(version) => remote::rollback(global, &args, version).await,
+            None => savepoint::rollback(global, &args, registry).await.map_err(Failure::from),
+        },
         Command::Logs(args) => logs::run(&args).await,
         Command::Top(args) => top::run(&args).await,
         Command::Tap(args) => tap::run(global, &args).await,
@@ -108,6 +106,17 @@ pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registr
         Command::Man { out } => completion::man(&out),
         Command::Router(args) => router::run(&args, more.election_timeout, registry).await,
         Command::Sidecar(args) => sidecar::run(&args, registry).await,
+        Command::Sql(SqlArgs { saved_as: Some(script), values, .. }) => {
+            Box::pin(sql::job::run(global, &script, values, registry)).await
+        }
+        Command::Sql(args) => {
+            return sql::run(global, args).await.unwrap_or_else(|error| exit::report(&error));
+        }
+        Command::Verify(args) => verify::run(&args, registry).await,
+        Command::Import { file } => import::run(file, global.quiet),
+        Command::Savepoint(command) => savepoint::run(global, &command).await.map_err(Failure::from),
+        Command::Offsets(args) => savepoint::offsets(&args, registry).await.map_err(Failure::from),
+        Command::Trash(command) => trash::run(global, &command, registry).await,
         Command::Failpoints => failpoints(),
     };
     if let Some(telemetry) = telemetry {
@@ -120,48 +129,15 @@ pub(crate) async fn execute_with(args: Args, more: Embedding, registry: &Registr
     }
 }
 
-/// Like [`execute`].
-pub(crate) async fn execute_added(global: Global, command: AddedCommand, registry: &Registry) -> u8 {
-    let done = match command {
-        AddedCommand::Sql(SqlArgs { saved_as: Some(script), values, .. }) => {
-            let telemetry = Telemetry::start(RUN_SERVICE, Arc::new(SystemClock::new()));
-            let done = Box::pin(sql::job::run(&global, &script, values, registry)).await;
-            if let Some(telemetry) = telemetry {
-                telemetry.finish().await;
-            }
-            if let Err(Failure::Error(error)) = &done {
-                return exit::report_in_lines(error);
-            }
-            done
-        }
-        AddedCommand::Sql(args) => {
-            return sql::run(&global, args).await.unwrap_or_else(|error| exit::report(&error));
-        }
-        AddedCommand::Savepoint(command) => savepoint::run(&global, &command).await.map_err(Failure::from),
-        AddedCommand::Rewind(args) => {
-            savepoint::rollback(&global, &args, registry).await.map_err(Failure::from)
-        }
-        AddedCommand::Offsets(args) => savepoint::offsets(&args, registry).await.map_err(Failure::from),
-        AddedCommand::Trash(command) => trash::run(&global, &command, registry).await,
-        AddedCommand::Import(args) => import::run(args.file, global.quiet),
-        AddedCommand::Verify(args) => verify::run(&args, registry).await,
-        AddedCommand::Export(args) => dlq::export::run(&args, registry).await.map_err(Failure::from),
-        AddedCommand::CsvQuery(args) => dlq::query_as_csv(&args, registry).await.map_err(Failure::from),
-        AddedCommand::Corrections(args) => {
-            dlq::corrections::run(&args, registry).await.map_err(Failure::from)
-        }
-        AddedCommand::Cutover(files, args) => cutover::run(&files, &args, registry).await,
-    };
-    done.map_or_else(|failure| report(&global, failure), |()| exit::OK)
+/// Whether the command runs pipelines in this process.
+fn is_run(command: &Command) -> bool {
+    matches!(command, Command::Run(_) | Command::Sql(SqlArgs { saved_as: Some(_), .. }))
 }
-
-/// The service name of a run in OTLP.
-const RUN_SERVICE: &str = "conveyor-run";
 
 /// Starts the export over OTLP, for the commands that have metrics.
 fn telemetry(command: &Command) -> Option<Telemetry> {
     let service = match command {
-        Command::Run(_) => RUN_SERVICE,
+        _ if is_run(command) => "conveyor-run",
         Command::Router(_) => "conveyor-router",
         Command::Sidecar(_) => "conveyor-sidecar",
         _ => return None,

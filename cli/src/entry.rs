@@ -3,9 +3,7 @@
 use std::process::ExitCode;
 
 use conveyor_model::connector::Registry;
-use futures::FutureExt as _;
 
-use crate::args::added::AddedCommand;
 use crate::args::objects::join_kind_and_name;
 use crate::machine::{self, Machine};
 use crate::output::talk;
@@ -26,19 +24,12 @@ pub fn main(registry: Registry) -> ExitCode {
             usual(panic);
         }
     }));
-    let line = Vec::from_iter(join_kind_and_name(std::env::args_os()));
-    let (mut global, process, command) = match AddedCommand::parse(&line) {
-        Some((global, process, command)) => {
-            (global.clone(), process, commands::execute_added(global, command, &registry).boxed_local())
-        }
-        None => match settings::parse_all(line) {
-            Ok((args, mut more)) => {
-                let (global, process) = (args.global.clone(), std::mem::take(&mut more.process));
-                (global, process, commands::execute_with(args, more, &registry).boxed_local())
-            }
-            Err(code) => return ExitCode::from(code),
-        },
+    let (args, mut more) = match settings::parse(join_kind_and_name(std::env::args_os())) {
+        Ok(parsed) => parsed,
+        Err(code) => return ExitCode::from(code),
     };
+    let mut global = args.global.clone();
+    let process = std::mem::take(&mut more.process);
     if process.events {
         events::turn_on();
         global.log_json = true;
@@ -58,7 +49,7 @@ pub fn main(registry: Registry) -> ExitCode {
             return ExitCode::from(1);
         }
     };
-    let code = runtime.block_on(command);
+    let code = runtime.block_on(Box::pin(commands::execute(args, more, &registry)));
     // Readers of standard input and other blocking calls must not hold up the exit.
     conveyor_engine::shut_down(runtime);
     ExitCode::from(code)

@@ -39,11 +39,7 @@ enum EarlyExit {
 ///
 /// # Errors
 /// The exit code, also if help was requested.
-pub fn parse(line: impl IntoIterator<Item = OsString>) -> Result<Args, u8> {
-    parse_all(line.into_iter().collect()).map(|(args, _)| args)
-}
-
-pub(crate) fn parse_all(line: Vec<OsString>) -> Result<(Args, Embedding), u8> {
+pub(crate) fn parse(line: Vec<OsString>) -> Result<(Args, Embedding), u8> {
     resolve(&line).map_err(|refused| match refused {
         EarlyExit::Usage(mut error) => {
             help::suggest(&mut error, &line);

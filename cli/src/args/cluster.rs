@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args as ClapArgs, Subcommand};
 
+use super::savepoint::ToSavepoint;
 use super::{Files, Flags, Format, NAMESPACE, parse_duration};
 
 /// Selects a cluster.
@@ -199,8 +200,8 @@ pub struct RollbackArgs {
     #[command(flatten)]
     pub act: ActArgs,
     /// The version to roll back to, as listed by `history`.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    pub to: u64,
+    #[arg(long, value_name = "N", required = true, value_parser = clap::value_parser!(u64).range(1..))]
+    pub to: Option<u64>,
     /// Continues even if that discards state. With `--reset` or a savepoint, it also moves output whose input is gone
     /// to the trash. It discards rows that a failing target has not taken. Without this flag, the error says what would be lost.
     #[arg(long)]
@@ -208,6 +209,9 @@ pub struct RollbackArgs {
     /// Discards positions and state, starts from the beginning, and may remove earlier output.
     #[arg(long, help = super::RESET_HELP)]
     pub reset: bool,
+    /// A savepoint, which takes the place of `to`.
+    #[command(flatten)]
+    pub rewind: ToSavepoint,
 }
 
 /// Arguments of a command that inspects one pipeline.

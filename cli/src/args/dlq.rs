@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
-use clap::{ArgMatches, Args as ClapArgs, Command, Subcommand, ValueEnum as _};
+use clap::{Arg, ArgMatches, Args as ClapArgs, Command, FromArgMatches, Subcommand, ValueEnum as _};
 pub use conveyor_control::letters::Lives;
 
 use super::{ClusterArgs, DataDir, Files, Format};
@@ -29,9 +29,12 @@ pub enum DlqCommand {
         limit: Option<usize>,
     },
     /// Runs a SQL query over the table `dead_letters`.
+    #[command(mut_arg("output", CsvOutput::add_to))]
     Query {
         /// The query.
         sql: String,
+        #[command(flatten)]
+        csv: CsvOutput,
         /// Which.
         #[command(flatten)]
         dlq: DlqArgs,
@@ -79,6 +82,10 @@ pub enum DlqCommand {
         #[arg(long)]
         yes: bool,
     },
+    /// Writes dead letters with the fields of their rows as CSV, NDJSON or Parquet.
+    Export(ExportArgs),
+    /// Lists the corrections of dead letters, and undoes those that a rebuild applies in each run.
+    Corrections(CorrectionsArgs),
 }
 
 /// Which dead letters.
@@ -108,28 +115,45 @@ pub struct DlqArgs {
     pub output: Format,
 }
 
-/// `dlq query -o csv`. The released [`Format`] cannot get a variant for it.
-#[derive(ClapArgs)]
-pub(crate) struct CsvQueryArgs {
-    pub(crate) sql: String,
-    #[command(flatten)]
-    pub(crate) dlq: DlqArgs,
+/// `-o csv`, which no other command has. It must be declared before [`DlqArgs`], because parsing those consumes the option.
+#[derive(Debug)]
+pub(crate) struct CsvOutput {
+    pub(crate) is_chosen: bool,
 }
 
-impl CsvQueryArgs {
+impl CsvOutput {
     const FORMAT: &str = "csv";
 
-    /// Lets `--output` of this command accept `csv`. [`DlqArgs::output`] then has its default.
-    pub(super) fn add_format(query: Command) -> Command {
+    /// Lets `--output` accept `csv`. [`DlqArgs::output`] then has its default.
+    fn add_to(output: Arg) -> Arg {
         let csv = PossibleValue::new(Self::FORMAT).help("CSV with a header");
         let formats = Format::value_variants().iter().filter_map(Format::to_possible_value).chain([csv]);
         let parser = PossibleValuesParser::new(formats)
             .map(|name| Format::from_str(&name, false).unwrap_or(Format::Text));
-        query.mut_arg("output", |output| output.value_parser(parser))
+        output.value_parser(parser)
+    }
+}
+
+impl FromArgMatches for CsvOutput {
+    fn from_arg_matches(query: &ArgMatches) -> Result<Self, clap::Error> {
+        let is_chosen =
+            query.get_raw("output").is_some_and(|mut given| given.any(|name| name == Self::FORMAT));
+        Ok(Self { is_chosen })
     }
 
-    pub(super) fn is_requested(query: &ArgMatches) -> bool {
-        query.get_raw("output").is_some_and(|mut given| given.any(|name| name == Self::FORMAT))
+    fn update_from_arg_matches(&mut self, query: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(query)?;
+        Ok(())
+    }
+}
+
+impl ClapArgs for CsvOutput {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
     }
 }
 
@@ -140,7 +164,7 @@ pub(crate) struct CorrectArgs {
     pub(crate) correct: Vec<String>,
 }
 
-#[derive(ClapArgs)]
+#[derive(Debug, ClapArgs)]
 pub(crate) struct CorrectionsArgs {
     /// Discards this correction or purge of a rebuild, so that later runs no longer apply it. Give an id from the list.
     #[arg(long, value_name = "ID")]
@@ -149,7 +173,7 @@ pub(crate) struct CorrectionsArgs {
     pub(crate) dlq: DlqArgs,
 }
 
-#[derive(ClapArgs)]
+#[derive(Debug, ClapArgs)]
 #[command(mut_arg("output", |arg| arg.hide(true)))]
 pub(crate) struct ExportArgs {
     /// The file to write. Defaults to standard output.

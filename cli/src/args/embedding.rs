@@ -7,7 +7,7 @@ use clap::{ArgMatches, Args as ClapArgs, Command, FromArgMatches as _};
 use super::dlq::CorrectArgs;
 use super::savepoint::FromSavepoint;
 
-/// They are apart from [`Args`](super::Args), since a new field there would break programs that build it.
+/// The options that [`Embedding::add_to`] adds to those of [`Args`](super::Args).
 #[derive(Default)]
 pub(crate) struct Embedding {
     pub(crate) process: ProcessArgs,

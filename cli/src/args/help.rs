@@ -98,7 +98,6 @@ pub fn command() -> Command {
     let named = SchemaCommand::augment_subcommands(Command::new("schema"));
     let command =
         Args::command().mut_subcommand("schema", |verb| verb.subcommands(named.get_subcommands().cloned()));
-    let command = super::added::AddedCommand::add_to(command);
     let command = super::embedding::Embedding::add_to(command);
     let command = with_usage(command.term_width(WIDTH), "conveyorctl").mut_args(under_heading);
     let command = short_run::shorten(examples::add_to(command));

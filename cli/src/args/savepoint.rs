@@ -2,9 +2,9 @@
 
 use clap::{Args as ClapArgs, Subcommand};
 
-use super::{ActArgs, DataDir, OnePipelineArgs};
+use super::{DataDir, OnePipelineArgs};
 
-#[derive(Subcommand)]
+#[derive(Debug, Subcommand)]
 pub(crate) enum SavepointCommand {
     /// Keeps the newest checkpoint of a pipeline as a savepoint.
     Create {
@@ -26,7 +26,7 @@ pub(crate) enum SavepointCommand {
     },
 }
 
-#[derive(ClapArgs)]
+#[derive(Debug, ClapArgs)]
 pub(crate) struct SavepointsOf {
     #[command(flatten)]
     pub(crate) one: OnePipelineArgs,
@@ -34,7 +34,7 @@ pub(crate) struct SavepointsOf {
     pub(crate) data: DataDir,
 }
 
-#[derive(ClapArgs)]
+#[derive(Debug, ClapArgs)]
 pub(crate) struct OffsetsArgs {
     #[command(flatten)]
     pub(crate) of: SavepointsOf,
@@ -49,23 +49,16 @@ pub(crate) struct OffsetsArgs {
     pub(crate) yes: bool,
 }
 
-#[derive(ClapArgs)]
+#[derive(Debug, ClapArgs)]
 pub(crate) struct ToSavepoint {
     /// Instead of `--to`: restores the plan, state and positions of this savepoint.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["to", "reset"])]
     pub(crate) savepoint: Option<String>,
     /// With `--savepoint`: continues even though a target gets rows a second time.
-    #[arg(long, conflicts_with = "to")]
+    #[arg(long, requires = "savepoint", conflicts_with_all = ["to", "reset"])]
     pub(crate) accept_duplicates: bool,
     #[command(flatten)]
     pub(crate) data: DataDir,
-}
-
-/// `rollback --savepoint`.
-pub(crate) struct RewindArgs {
-    pub(crate) act: ActArgs,
-    pub(crate) to: ToSavepoint,
-    pub(crate) accept_state_loss: bool,
 }
 
 #[derive(Default, ClapArgs)]

@@ -4,7 +4,7 @@ use clap::{Args as ClapArgs, Subcommand};
 
 use super::{ClusterArgs, DataDir, Format, OptionalFiles};
 
-#[derive(Subcommand)]
+#[derive(Debug, Subcommand)]
 pub(crate) enum TrashCommand {
     /// Lists the entries in the trash of output folders, databases and dead-letter locations.
     List {
@@ -36,7 +36,7 @@ pub(crate) enum TrashCommand {
 }
 
 // Selects targets: the folder that is named, those of manifests, or else those of the pipelines in a cluster or a data directory.
-#[derive(ClapArgs)]
+#[derive(Debug, ClapArgs)]
 pub(crate) struct TrashOf {
     /// The output folder, as a local path or a URL. It needs neither a manifest nor a data directory.
     #[arg(long, value_name = "FOLDER", conflicts_with_all = ["files", "pipeline", "namespace"])]

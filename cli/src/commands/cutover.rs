@@ -8,14 +8,13 @@ use conveyor_model::hash::fnv1a;
 
 use super::verify::compare::Strictness;
 use super::verify::{self, Replica};
-use crate::args::Files;
-use crate::args::added::CutoverArgs;
+use crate::args::CutoverArgs;
 use crate::manifests::{self, Failure};
 use crate::{codes, output, probes};
 
 /// Verifies all copies. Then asks each sink in turn, and prints what it did.
-pub(super) async fn run(files: &Files, args: &CutoverArgs, registry: &Registry) -> Result<(), Failure> {
-    let loaded = manifests::load(files, registry, true).await?;
+pub(super) async fn run(args: &CutoverArgs, registry: &Registry) -> Result<(), Failure> {
+    let loaded = manifests::load(&args.files, registry, true).await?;
     manifests::show_warnings(&loaded.skipped());
     let replicas =
         if args.no_verify { Vec::new() } else { verify::replicas(&loaded, registry, false).await? };

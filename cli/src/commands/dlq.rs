@@ -1,7 +1,7 @@
 //! `dlq ls|show|query|export|purge|corrections`; `dlq replay` is in `replay`.
 
-pub(super) mod corrections;
-pub(super) mod export;
+mod corrections;
+mod export;
 mod ls;
 
 use std::io::{BufRead, IsTerminal, Write};
@@ -20,7 +20,6 @@ use conveyor_store::DeadLetterReader;
 use conveyor_store::dlq::schema;
 use futures::StreamExt;
 
-use crate::args::dlq::CsvQueryArgs;
 use crate::args::{DataDir, DlqArgs, DlqCommand, Format, Global, Lives};
 use crate::codes;
 use crate::letters::lines::Lines;
@@ -48,7 +47,10 @@ pub(super) async fn run(
         DlqCommand::Show { dlq, filter, all, limit } => {
             Ok(show(&dlq, registry, filter.as_deref(), all, limit, global.quiet).await?)
         }
-        DlqCommand::Query { sql, dlq } => Ok(query(&dlq, registry, &sql).await?),
+        DlqCommand::Query { sql, csv, dlq } if csv.is_chosen => Ok(query_as_csv(&dlq, registry, &sql).await?),
+        DlqCommand::Query { sql, dlq, .. } => Ok(query(&dlq, registry, &sql).await?),
+        DlqCommand::Export(args) => Ok(export::run(&args, registry).await?),
+        DlqCommand::Corrections(args) => Ok(corrections::run(&args, registry).await?),
         DlqCommand::Purge { dlq, filter, yes } => Ok(purge(&dlq, registry, filter.as_deref(), yes).await?),
         DlqCommand::Replay { files, data, cluster, life, filter, from, apart, dry_run } => {
             let corrections = match from {
@@ -211,10 +213,10 @@ async fn query(args: &DlqArgs, registry: &Registry, sql: &str) -> Result<()> {
     passed.end()
 }
 
-pub(super) async fn query_as_csv(args: &CsvQueryArgs, registry: &Registry) -> Result<()> {
+async fn query_as_csv(args: &DlqArgs, registry: &Registry, sql: &str) -> Result<()> {
     let passed = PassedOver::default();
-    let (places, decoder) = places_with(&args.dlq, &passed, registry).await?;
-    let rows = letters::query_with_fields(places, decoder, &args.sql, QUERY_MEMORY).await?;
+    let (places, decoder) = places_with(args, &passed, registry).await?;
+    let rows = letters::query_with_fields(places, decoder, sql, QUERY_MEMORY).await?;
     let mut pieces = letters::export(rows, ExportFormat::Csv, false)?;
     while let Some(piece) = pieces.next().await.transpose()? {
         output::raw(|out| out.write_all(&piece))?;

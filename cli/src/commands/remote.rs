@@ -110,13 +110,12 @@ pub(super) async fn delete(
 }
 
 /// `rollback`.
-pub(super) async fn rollback(global: &Global, args: &RollbackArgs) -> Result<(), Failure> {
+pub(super) async fn rollback(global: &Global, args: &RollbackArgs, version: u64) -> Result<(), Failure> {
     let client = super::client(&args.act.cluster)?;
-    let body =
-        RollbackBody { version: args.to, accept_state_loss: args.accept_state_loss, reset: args.reset };
+    let body = RollbackBody { version, accept_state_loss: args.accept_state_loss, reset: args.reset };
     let id = args.act.pipeline.id();
     // Earlier releases have no such route, and the rollback reports any other error.
-    let diff = async { client.diff(&id, client.status(&id).await?.summary.version, args.to).await }.await;
+    let diff = async { client.diff(&id, client.status(&id).await?.summary.version, version).await }.await;
     let done = client.rollback(&id, &body, options(&args.act)).await;
     show(global, &args.act, "rollback", done.map_err(super::with_flags)?)?;
     let states = diff.iter().filter(|_| !args.reset && !global.quiet).flat_map(|diff| &diff.changes.state);

@@ -19,8 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::plan_file::{ApplySet, Candidate};
 use super::run::open_files;
-use crate::args::savepoint::{FromSavepoint, OffsetsArgs, RewindArgs, SavepointCommand};
-use crate::args::{ApplyArgs, ClusterArgs, DataDir, Format, Global, PlanArgs, RunArgs};
+use crate::args::savepoint::{FromSavepoint, OffsetsArgs, SavepointCommand};
+use crate::args::{ApplyArgs, ClusterArgs, DataDir, Format, Global, PlanArgs, RollbackArgs, RunArgs};
 use crate::cluster::{Client, context};
 use crate::letters::cluster_of;
 use crate::manifests::Failure;
@@ -124,7 +124,7 @@ pub(super) async fn run(global: &Global, command: &SavepointCommand) -> Result<(
 
 pub(super) async fn rollback(
     global: &Global,
-    RewindArgs { act, to, accept_state_loss }: &RewindArgs,
+    RollbackArgs { act, rewind: to, accept_state_loss, .. }: &RollbackArgs,
     registry: &Registry,
 ) -> Result<()> {
     let (id, request) =

@@ -21,8 +21,7 @@ use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, presets};
 use conveyor_model::hash::fnv1a;
 use conveyor_model::{Error, Result};
 
-use crate::args::added::SqlArgs;
-use crate::args::{Global, Values};
+use crate::args::{Global, SqlArgs, Values};
 use crate::signals::Signals;
 use crate::{codes, events, output};
 

@@ -13,8 +13,7 @@ use conveyor_model::{Error, Result};
 use serde_json::{Value, json};
 
 use self::compare::{Report, Strictness, qualified};
-use crate::args::Format;
-use crate::args::added::VerifyArgs;
+use crate::args::{Format, VerifyArgs};
 use crate::manifests::{self, Failure, Loaded};
 use crate::output::talk;
 use crate::{codes, output, probes};

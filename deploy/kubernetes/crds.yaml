@@ -692,7 +692,7 @@ spec:
                     - postgres
                   nullable: true
                 timeZone:
-                  description: "On Kubernetes: the time zone of `schedule`, such as Europe/Berlin; UTC by default."
+                  description: "On Kubernetes: the time zone of `schedule`, such as Europe/Berlin; UTC by default. It does not apply to SQL."
                   type: string
                   nullable: true
                 params:
@@ -11001,6 +11001,10 @@ spec:
                   nullable: true
                 schedule:
                   description: "On Kubernetes: when a job runs, as a cron expression; once by default."
+                  type: string
+                  nullable: true
+                sqlTimeZone:
+                  description: "On Kubernetes: the zone in which SQL and windows compute days, as `timeZone` in a manifest."
                   type: string
                   nullable: true
                 scheduleFrom:

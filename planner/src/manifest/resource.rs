@@ -3,6 +3,7 @@
 use super::check::Checker;
 use super::shape::{Shape, Table, key, required};
 use super::tables::{API_VERSION, KINDS, MAX_PARALLELISM};
+use crate::codes;
 use crate::yaml::{Entry, Node, Value};
 
 /// The keys of `metadata` that only Kubernetes uses.
@@ -20,6 +21,9 @@ const METADATA: [&str; 11] = [
     "uid",
 ];
 
+/// The key of an EtlPipeline that becomes the manifest's `timeZone`.
+const SQL_TIME_ZONE: &str = "sqlTimeZone";
+
 static CLUSTER_REF: Table = Table {
     connector: None,
     fields: &[
@@ -28,7 +32,7 @@ static CLUSTER_REF: Table = Table {
     ],
 };
 
-/// The keys of an EtlPipeline's spec that only the operator uses.
+/// The keys of an EtlPipeline's spec that a manifest lacks, or has with another meaning.
 pub(crate) static OPERATOR: Table = Table {
     connector: None,
     fields: &[
@@ -81,7 +85,12 @@ pub(crate) static OPERATOR: Table = Table {
         key(
             "timeZone",
             Shape::Text,
-            "On Kubernetes: the time zone of `schedule`, such as Europe/Berlin; UTC by default.",
+            "On Kubernetes: the time zone of `schedule`, such as Europe/Berlin; UTC by default. It does not apply to SQL.",
+        ),
+        key(
+            SQL_TIME_ZONE,
+            Shape::Text,
+            "On Kubernetes: the zone in which SQL and windows compute days, as `timeZone` in a manifest.",
         ),
         key(
             "scheduleFrom",
@@ -132,10 +141,28 @@ impl Checker<'_> {
             if key == "metadata" {
                 take(node, |key| METADATA.contains(&key));
             } else if key == "spec" && is_pipeline {
-                let own = take(node, |key| OPERATOR.fields.iter().any(|field| field.name == key));
-                self.object(&Node { at: node.at.clone(), value: Value::Map(own) }, &OPERATOR);
+                self.strip_pipeline(node);
             }
         }
+    }
+
+    fn strip_pipeline(&mut self, spec: &mut Node) {
+        let own = take(spec, |key| OPERATOR.fields.iter().any(|field| field.name == key));
+        let mut own = Node { at: spec.at.clone(), value: Value::Map(own) };
+        self.object(&own, &OPERATOR);
+        let given = |key| own.get(key).filter(|node| node.text().is_some());
+        if let (Some(zone), None, None) = (given("timeZone"), given("schedule"), given(SQL_TIME_ZONE)) {
+            self.diags.error_help(
+                codes::MISSING_KEY,
+                &zone.at,
+                "in an EtlPipeline, `timeZone` is the zone of `schedule`, which is missing".to_owned(),
+                "for the days of SQL and windows, rename it to `sqlTimeZone`; otherwise remove it".to_owned(),
+            );
+        }
+        let Value::Map(entries) = &mut spec.value else { return };
+        // A value that is not text has been reported above.
+        let zone = take(&mut own, |key| key == SQL_TIME_ZONE).pop().filter(|zone| zone.node.text().is_some());
+        entries.extend(zone.map(|zone| Entry { key: "timeZone".to_owned(), ..zone }));
     }
 }
 

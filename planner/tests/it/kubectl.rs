@@ -72,3 +72,17 @@ fn what_only_kubernetes_needs_does_not_change_the_plan() {
     assert!(parse(&full.replace("{name: c}", "c")).has_errors());
     assert!(parse(&full.replace("Secret", "List")).has_errors());
 }
+
+#[test]
+fn sql_has_another_key_for_its_zone_than_the_schedule() {
+    let bare = resource("filter: year > 1");
+    let with = |keys: &str| format!("{bare}{keys}");
+    let in_tokyo = plan(&with("  timeZone: Asia/Tokyo\n").replace("kind: Etl", "kind: "));
+    assert_ne!(in_tokyo, plan(&bare));
+    assert_eq!(plan(&with("  sqlTimeZone: Asia/Tokyo\n")), in_tokyo);
+    assert_eq!(plan(&with("  sqlTimeZone: Asia/Tokyo\n  timeZone: Europe/Berlin\n")), in_tokyo);
+    assert_eq!(plan(&with("  schedule: '@daily'\n  timeZone: Asia/Tokyo\n")), plan(&bare));
+    let without_schedule = with("  timeZone: Asia/Tokyo\n");
+    assert!(parse(&without_schedule).has_errors());
+    assert!(findings(&without_schedule).contains("rename it to `sqlTimeZone`"));
+}

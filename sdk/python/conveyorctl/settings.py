@@ -898,6 +898,7 @@ class PipelineKeys(TypedDict, total=False):
     deletionPolicy: Literal["Retain", "Delete"]
     deletionTimeout: str
     schedule: str
+    sqlTimeZone: str
     scheduleFrom: str
     historyLimit: int
     parallelismPerSidecar: int

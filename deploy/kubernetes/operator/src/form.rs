@@ -101,6 +101,11 @@ impl Findings {
         if zone(spec).is_none() {
             self.error("spec.timeZone", "this time zone is not known; write a name such as Europe/Berlin");
         }
+        if spec["timeZone"].is_string() && spec["schedule"].is_null() && spec["sqlTimeZone"].is_null() {
+            let why = "this is the zone of `schedule`, which is missing";
+            let help = "for the days of SQL and windows, rename it to `sqlTimeZone`; otherwise remove it";
+            self.error("spec.timeZone", &format!("{why}; {help}"));
+        }
         if spec["scheduleFrom"].is_string() && parse_time(&spec["scheduleFrom"]).is_none() {
             self.error("spec.scheduleFrom", "this is not a time; write it like \"2026-03-01T00:00:00Z\"");
         }

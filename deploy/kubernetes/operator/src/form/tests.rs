@@ -68,6 +68,23 @@ fn a_schedule_needs_a_job_and_a_time_that_exists() {
 }
 
 #[test]
+fn a_time_zone_that_would_have_no_effect_is_refused() {
+    let with = |keys: &str| {
+        check(&resource("EtlPipeline", &format!(r#"{{"source": "a", "sink": "b", "mode": "job", {keys}}}"#)))
+    };
+    let error = with(r#""timeZone": "Asia/Tokyo""#).unwrap_err();
+    assert!(error.message().contains("rename it to `sqlTimeZone`"), "{error}");
+    for keys in [
+        r#""timeZone": "Asia/Tokyo", "schedule": "@daily""#,
+        r#""timeZone": "Asia/Tokyo", "sqlTimeZone": "UTC""#,
+        r#""sqlTimeZone": "source""#,
+    ] {
+        assert!(with(keys).is_ok(), "{keys}");
+    }
+    assert!(with(r#""sqlTimeZone": 1"#).is_err());
+}
+
+#[test]
 fn the_metadata_of_an_invalid_resource_can_be_changed() {
     let invalid = resource("EtlSink", "{}");
     assert!(admit(&json!({"object": invalid})).is_err());

@@ -113,6 +113,7 @@ impl Bundle {
     /// A finding about the [text](Self::text_with) that was `sent`, with its resource and field in place of its line.
     pub(super) fn describe(&self, sent: &str, finding: &Finding) -> String {
         let Finding { path, message, code, .. } = finding;
+        let path = if path == "spec.timeZone" { "spec.sqlTimeZone" } else { path };
         let place =
             self.object_of(sent, finding).map_or(String::new(), |object| format!("{}: ", title(object)));
         let mut help = finding.help.as_ref().map_or(String::new(), |help| format!("; {help}"));
@@ -152,6 +153,9 @@ fn title(object: &Value) -> String {
 fn manifest(object: &Value) -> Value {
     let mut spec = object["spec"].as_object().cloned().unwrap_or_default();
     spec.retain(|key, _| !OWN_KEYS.contains(&key.as_str()));
+    if let Some(zone) = spec.shift_remove("sqlTimeZone") {
+        spec.insert("timeZone".to_owned(), zone);
+    }
     let metadata = json!({"name": name(object), "namespace": namespace(object)});
     // Without the prefix, the planner has no warnings about kubectl.
     let kind = text(&object["kind"]).trim_start_matches("Etl");

@@ -47,6 +47,22 @@ fn recorded(mut seen: PipelineSummary, ids: Ids) -> PipelineSummary {
 }
 
 #[test]
+fn routers_get_the_zone_of_sql_and_not_that_of_the_schedule() {
+    let mut spec = json!({"mode": "job", "schedule": "@daily", "timeZone": "Asia/Tokyo"});
+    let scheduled = wanted(spec.clone());
+    assert!(!scheduled.manifest().contains("Zone"), "{}", scheduled.manifest());
+    spec["sqlTimeZone"] = "Europe/Berlin".into();
+    let zoned = wanted(spec);
+    let sent = zoned.manifest();
+    let zones = Vec::from_iter(sent.lines().filter(|line| line.contains("Zone")));
+    assert!(
+        matches!(zones[..], [only] if only.contains("timeZone") && only.contains("Europe/Berlin")),
+        "{sent}"
+    );
+    assert_ne!(zoned.bundle.hash, scheduled.bundle.hash);
+}
+
+#[test]
 fn a_bundle_follows_names_through_transforms_and_takes_only_its_own_secrets() {
     let mut cache = Cache::default();
     let bundle = |cache: &Cache| Bundle::of(cache.get(Kind::PIPELINE, "shop", "p").unwrap(), cache);

@@ -13,11 +13,8 @@ use conveyor_store::dlq::Era;
 use conveyor_store::{DeadLetterReader, Store};
 use parking_lot::Mutex;
 
-#[doc(hidden)]
-pub use conveyor_control::letters::LetterLocation as Place;
 pub use conveyor_control::letters::{
-    ClusterStorage, ClusterStorage as Lies, Condition, LetterLocation, Standings, all_eras, filtered,
-    life_name, lines, of_pipeline,
+    ClusterStorage, Condition, LetterLocation, Standings, all_eras, filtered, life_name, lines, of_pipeline,
 };
 
 use crate::args::{ClusterArgs, DataDir, DlqArgs, Lives, NAMESPACE, pipeline_id};

@@ -14,7 +14,6 @@ use conveyor_model::stored::ObjectKey;
 use conveyor_model::{Error, Kind, PipelineId, Result};
 use conveyor_planner::schemas::Draft;
 use conveyor_planner::{Diagnostic, Document, ManifestText, Parsed, Severity, params};
-use serde::Deserialize as _;
 
 pub use conveyor_compile::manifests::{Failure, Loaded};
 pub use conveyor_control::node::Known;
@@ -168,12 +167,6 @@ impl Bundle {
                 && !conveyor_compile::folders::is_known_in(&here, &one.code, &one.message)
         };
         found.iter().filter(new).map(|one| self.diagnostic(one.clone())).collect()
-    }
-
-    /// The same for an untyped response.
-    #[deprecated(note = "use `relevant_warnings`")]
-    pub fn warnings(&self, answer: &serde_json::Value) -> Vec<Diagnostic> {
-        self.relevant_warnings(&Vec::deserialize(&answer["warnings"]).unwrap_or_default())
     }
 }
 
@@ -406,6 +399,8 @@ fn from_utf16(bytes: &[u8]) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use serde::Deserialize as _;
+
     use super::*;
 
     #[test]

@@ -119,19 +119,6 @@ impl Op {
     /// The step's name in manifests, plans and metrics.
     pub fn keyword(&self) -> &str {
         match self {
-            Op::Extension(extension) => &extension.keyword,
-            fixed => fixed.variant(),
-        }
-    }
-
-    /// As [`Op::keyword`], but `extension` for every [`Extension`].
-    #[deprecated(note = "use `keyword`")]
-    pub fn kind(&self) -> &'static str {
-        self.variant()
-    }
-
-    fn variant(&self) -> &'static str {
-        match self {
             Op::Filter { .. } => "filter",
             Op::Compute { .. } => "compute",
             Op::Project { .. } => "select",
@@ -145,7 +132,7 @@ impl Op {
             Op::RateLimit { .. } => "rate_limit",
             Op::Sql { .. } => "sql",
             Op::MergeByTime { .. } => "merge",
-            Op::Extension(_) => "extension",
+            Op::Extension(extension) => &extension.keyword,
         }
     }
 

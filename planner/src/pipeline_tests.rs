@@ -16,10 +16,6 @@ use crate::manifest::defs::{ConnectorDef, Named, PipelineDef, SinkDef, Unchecked
 use crate::objects::Objects;
 use crate::yaml::shown;
 
-/// The name of the built-in [`Registry::file_source`].
-#[deprecated(note = "ask `Registry::file_source`")]
-pub const GIVEN_CONNECTOR: &str = "file";
-
 /// A Test whose names are checked. Its columns and values can only be checked against a plan.
 #[derive(Debug)]
 #[non_exhaustive]

@@ -38,8 +38,6 @@ mod tests;
 pub use conveyor_objects::simulation;
 
 pub use backups::Backups;
-#[doc(hidden)]
-pub use conveyor_objects::StoreLocation as Place;
 pub use conveyor_objects::{EnvSecrets, StoreLocation, StoreOptions, set_temporary_folders};
 pub use dlq::{DeadLetterReader, DeadLetterStore};
 pub use ended_replays::EndedReplay;

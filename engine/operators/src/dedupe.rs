@@ -464,8 +464,4 @@ impl Operator for Dedupe {
     fn mark_clean(&mut self) {
         self.seen.mark_clean();
     }
-
-    fn is_saved(&mut self) {
-        self.mark_clean();
-    }
 }

@@ -192,10 +192,7 @@ pub trait Operator: Send {
     }
 
     /// Marks the restored state as clean: its parts stay in use, so only later changes need saving.
-    fn mark_clean(&mut self) {
-        #[allow(deprecated, reason = "operators may implement either name")]
-        self.is_saved();
-    }
+    fn mark_clean(&mut self) {}
 
     /// All parts are restored, and marked as clean if they stay in use.
     fn on_restored(&mut self) -> Result<()> {
@@ -205,10 +202,6 @@ pub trait Operator: Send {
     /// Called after [`Operator::on_restored`] if a row from the future has moved the watermark of a source past `limit`.
     /// A step whose own has followed lowers it, as far as it can without writing a result twice.
     fn rewind(&mut self, _limit: Watermark) {}
-
-    /// The former name of [`Operator::mark_clean`].
-    #[deprecated(note = "use `mark_clean`")]
-    fn is_saved(&mut self) {}
 
     /// How long the task should wait before the next batch. Barriers are still handled meanwhile.
     fn delay(&self) -> Option<Duration> {

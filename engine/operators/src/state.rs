@@ -37,8 +37,8 @@ use std::sync::Arc;
 use conveyor_model::Result;
 use smallvec::SmallVec;
 
+pub use budget::MemoryBudget;
 use budget::Reservation;
-pub use budget::{MemoryBudget, MemoryBudget as Room};
 pub(crate) use chunks::{ChunkId, HashRange};
 use disk::{Folder, Run};
 pub use kind::StateKind;
@@ -172,12 +172,6 @@ impl KeyedState {
     /// Marks the whole state as saved.
     pub fn mark_clean(&mut self) {
         self.shards.iter_mut().for_each(Shard::mark_clean);
-    }
-
-    /// The former name of [`KeyedState::mark_clean`].
-    #[deprecated(note = "use `mark_clean`")]
-    pub fn save(&mut self) {
-        self.mark_clean();
     }
 
     /// The changes since the last call or [`KeyedState::mark_clean`], with metadata. Expired values are omitted,

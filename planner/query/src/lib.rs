@@ -20,7 +20,7 @@ mod trees;
 use conveyor_sql::parse::planning;
 
 pub use crate::outline::{Outline, Output, TableName};
-pub use crate::steps::{Dialect, REPORTED, Step, Steps, Table};
+pub use crate::steps::{REPORTED, Step, Steps, Table};
 
 /// Adds the steps of a text's last query, and returns the last of them.
 ///

@@ -1,11 +1,8 @@
 //! What a query needs of the planner. Sources and steps are known by number.
 
-use std::sync::LazyLock;
-
 use arrow::datatypes::SchemaRef;
 use conveyor_expr::ExprError;
-use conveyor_expr::dialect::Dialect as ExprDialect;
-use conveyor_model::facts::SqlDialect;
+use conveyor_expr::dialect::Dialect;
 use conveyor_model::plan::Port;
 use conveyor_model::statistics::Statistics;
 use conveyor_model::windows::TimeColumn;
@@ -15,24 +12,6 @@ use crate::outline::TableName;
 
 /// The message of an error that [`Steps::add`] should have reported already.
 pub const REPORTED: &str = "the query cannot be planned";
-
-/// The dialects of release 0.3.0. Each converts into a value for [`Steps::dialect`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Dialect {
-    /// Dividing integers truncates, and so does a cast to one.
-    Steps,
-    /// `/` gives a float, a cast rounds, and some functions of text and lists differ.
-    DuckDb,
-}
-
-impl From<Dialect> for ExprDialect {
-    fn from(dialect: Dialect) -> Self {
-        Self::from(match dialect {
-            Dialect::Steps => SqlDialect::DataFusion,
-            Dialect::DuckDb => SqlDialect::DuckDb,
-        })
-    }
-}
 
 /// What a name in `FROM` stands for.
 #[derive(Debug, Clone)]
@@ -119,11 +98,8 @@ pub trait Steps {
         false
     }
 
-    /// What its expressions mean. The default is [`Dialect::Steps`].
-    fn dialect(&self) -> &ExprDialect {
-        static DEFAULT: LazyLock<ExprDialect> = LazyLock::new(ExprDialect::default);
-        &DEFAULT
-    }
+    /// What its expressions mean.
+    fn dialect(&self) -> &Dialect;
 
     /// Reports a warning. By default, warnings are ignored.
     fn warn(&mut self, _warning: ExprError) {}

@@ -37,8 +37,6 @@ pub use location::{Location, Store, local, locate, locate_store, no_secret, s3_w
 pub use names::{MAX_NAME, RESERVED, unescape};
 pub use pieces::Pieces;
 pub use secret::EnvSecrets;
-#[doc(hidden)]
-pub use settings::StoreLocation as Place;
 pub use settings::{StoreLocation, StoreOptions};
 pub use upload::Upload;
 pub use writer::{Writer, set_temporary_folders};

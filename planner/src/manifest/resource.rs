@@ -150,8 +150,7 @@ impl Checker<'_> {
         let own = take(spec, |key| OPERATOR.fields.iter().any(|field| field.name == key));
         let mut own = Node { at: spec.at.clone(), value: Value::Map(own) };
         self.object(&own, &OPERATOR);
-        let given = |key| own.get(key).filter(|node| node.text().is_some());
-        if let (Some(zone), None, None) = (given("timeZone"), given("schedule"), given(SQL_TIME_ZONE)) {
+        if let (Some(zone), None, None) = (own.get("timeZone"), own.get("schedule"), own.get(SQL_TIME_ZONE)) {
             self.diags.error_help(
                 codes::MISSING_KEY,
                 &zone.at,
